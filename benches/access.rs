@@ -11,7 +11,7 @@ use duramen::model::{Caller, Proof};
 use std::fmt::Write;
 use std::hint::black_box;
 
-const BOOK_MODEL: &str = "
+const PROGLOG_MODEL: &str = "
 [request_definition]
 r = sub, obj, act
 [policy_definition]
@@ -84,7 +84,8 @@ fn decisions(c: &mut Criterion) {
         });
     }
     let rules: String = (1..RULES_MAX).map(|at| format!("p, name-{at}, *, produce\n")).collect();
-    let files = Evaluator::of_files(BOOK_MODEL, &format!("{rules}p, ada, *, produce\n")).unwrap();
+    let files =
+        Evaluator::of_files(PROGLOG_MODEL, &format!("{rules}p, ada, *, produce\n")).unwrap();
     let gate = of(files);
     group.bench_function("by files, a name never asked about", |bencher| {
         bencher.iter(|| {

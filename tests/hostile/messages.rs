@@ -8,7 +8,7 @@ use duramen::log::batch::{BatchBuilder, HEADER_BYTES};
 use duramen::model::{Record, Timestamp};
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use prost::Message;
 use std::io::Write;
 use std::sync::OnceLock;
@@ -22,13 +22,13 @@ const PARTITIONS_MUCH: u32 = 17;
 
 pub fn corpus() -> &'static [Said] {
     static MADE: OnceLock<Vec<Said>> = OnceLock::new();
-    MADE.get_or_init(|| [log_of_the_book(), log(), admin(), observe(), others()].concat())
+    MADE.get_or_init(|| [proglog_messages(), log(), admin(), observe(), others()].concat())
 }
 
-fn log_of_the_book() -> Vec<Said> {
-    let record = book::Record { value: b"hostile".as_slice().into(), ..Default::default() };
-    let produce = book::ProduceRequest { record: Some(record) }.encode_to_vec();
-    let consume = book::ConsumeRequest { offset: 0 }.encode_to_vec();
+fn proglog_messages() -> Vec<Said> {
+    let record = proglog::Record { value: b"hostile".as_slice().into(), ..Default::default() };
+    let produce = proglog::ProduceRequest { record: Some(record) }.encode_to_vec();
+    let consume = proglog::ConsumeRequest { offset: 0 }.encode_to_vec();
     vec![
         ("/log.v1.Log/Produce", produce.clone()),
         ("/log.v1.Log/ProduceStream", produce),

@@ -8,7 +8,7 @@ use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use duramen::testing::{TestNode, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use pb::fetch_request::Position;
 use pb::log_client::LogClient;
 use serde_json::{Value, json};
@@ -92,8 +92,8 @@ fn assert_read_by_all(node: &TestNode, expected: &[u64], end: u64) {
     for offset in expected {
         let found = page(node, &format!("offset={next}&max_records=1&max_bytes=1"));
         assert_eq!(found["records"][0]["offset"], *offset);
-        let (_, of_the_book) = get(node, "/", &json!({"offset": next}).to_string());
-        assert!(of_the_book.contains(&format!("\"offset\":{offset}}}")), "{of_the_book}");
+        let (_, proglog_body) = get(node, "/", &json!({"offset": next}).to_string());
+        assert!(proglog_body.contains(&format!("\"offset\":{offset}}}")), "{proglog_body}");
         next = offset + 1;
     }
     let at_end = json!({"records": [], "next_offset": end, "high_watermark": end});
@@ -101,11 +101,12 @@ fn assert_read_by_all(node: &TestNode, expected: &[u64], end: u64) {
     assert_eq!(get(node, "/", &json!({"offset": next}).to_string()).0, 404);
 
     block_on(async {
-        let mut client = book::log_client::LogClient::connect(url(node)).await.unwrap();
-        let first = client.consume(book::ConsumeRequest { offset: 0 }).await.unwrap().into_inner();
+        let mut client = proglog::log_client::LogClient::connect(url(node)).await.unwrap();
+        let first =
+            client.consume(proglog::ConsumeRequest { offset: 0 }).await.unwrap().into_inner();
         assert_eq!(first.record.unwrap().offset, expected[0]);
-        assert!(client.consume(book::ConsumeRequest { offset: next }).await.is_err());
-        let stream = client.consume_stream(book::ConsumeRequest { offset: 0 }).await;
+        assert!(client.consume(proglog::ConsumeRequest { offset: next }).await.is_err());
+        let stream = client.consume_stream(proglog::ConsumeRequest { offset: 0 }).await;
         let mut stream = stream.unwrap().into_inner();
         for offset in expected {
             assert_eq!(stream.message().await.unwrap().unwrap().record.unwrap().offset, *offset);

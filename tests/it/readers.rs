@@ -12,7 +12,7 @@ use duramen::wire::client::{
     ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use pb::fetch_request::Position as At;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -259,20 +259,21 @@ fn a_client_with_grpcs_default_limit_gets_past_a_larger_record() {
     let address = format!("http://{}", node.rpc);
     block_on(async {
         // Generated clients accept messages of up to 4 MiB, as in other languages.
-        let mut client = book::log_client::LogClient::connect(address.clone()).await.unwrap();
-        let stream = client.consume_stream(book::ConsumeRequest { offset: 0 }).await;
+        let mut client = proglog::log_client::LogClient::connect(address.clone()).await.unwrap();
+        let stream = client.consume_stream(proglog::ConsumeRequest { offset: 0 }).await;
         let mut responses = stream.unwrap().into_inner();
         responses.message().await.unwrap();
         responses.message().await.expect_err("the client's own library refuses it");
 
-        let mut request = Request::new(book::ConsumeRequest { offset: 1 });
+        let mut request = Request::new(proglog::ConsumeRequest { offset: 1 });
         let bytes_max = "4194304".parse().unwrap();
         request.metadata_mut().insert("duramen-message-bytes-max", bytes_max);
         let mut responses = client.consume_stream(request).await.unwrap().into_inner();
         let told = responses.message().await.unwrap_err();
         assert_eq!(told.code(), Code::ResourceExhausted, "{told:?}");
         assert!(told.message().contains("go on at offset 2"), "{told:?}");
-        let past = client.consume(book::ConsumeRequest { offset: 2 }).await.unwrap().into_inner();
+        let past =
+            client.consume(proglog::ConsumeRequest { offset: 2 }).await.unwrap().into_inner();
         assert_eq!(past.record.unwrap().value, "last");
 
         let mut client = pb::log_client::LogClient::connect(address).await.unwrap();

@@ -8,7 +8,7 @@ use duramen::ops::audit;
 use duramen::testing::{TestNode, block_on, until};
 use duramen::wire::client::Target;
 use duramen::wire::pb::duramen::v1::{TestAccessRequest, change_access_request as change};
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use duramen_sim::simulate;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -71,20 +71,20 @@ fn a_stream_ends_when_its_token_expires() {
     });
 }
 
-/// Calls through the book's own interface, with a token.
-fn book_calls(node: &TestNode, token: &str) -> [Result<(), tonic::Status>; 3] {
+/// Calls through proglog's own interface, with a token.
+fn proglog_calls(node: &TestNode, token: &str) -> [Result<(), tonic::Status>; 3] {
     let mut bearer = duramen::wire::client::Bearer::new(token).unwrap();
     let address = format!("http://{}", node.rpc_addr());
     block_on(async {
         let channel = tonic::transport::Endpoint::from_shared(address).unwrap().connect().await;
         let mut client =
-            book::log_client::LogClient::with_interceptor(channel.unwrap(), move |request| {
+            proglog::log_client::LogClient::with_interceptor(channel.unwrap(), move |request| {
                 tonic::service::Interceptor::call(&mut bearer, request)
             });
-        let record = Some(book::Record { value: "x".into(), ..Default::default() });
-        let produce = book::ProduceRequest { record };
+        let record = Some(proglog::Record { value: "x".into(), ..Default::default() });
+        let produce = proglog::ProduceRequest { record };
         let produced = client.produce(produce.clone()).await.map(drop);
-        let consumed = client.consume(book::ConsumeRequest { offset: 0 }).await.map(drop);
+        let consumed = client.consume(proglog::ConsumeRequest { offset: 0 }).await.map(drop);
         let streamed = async {
             let stream = client.produce_stream(tokio_stream::once(produce)).await?;
             stream.into_inner().message().await.map(drop)
@@ -94,7 +94,7 @@ fn book_calls(node: &TestNode, token: &str) -> [Result<(), tonic::Status>; 3] {
 }
 
 #[test]
-fn the_books_files_decide_in_the_books_words_and_are_read_again_when_they_change() {
+fn proglog_acl_files_deny_with_proglog_messages_and_are_read_again_when_they_change() {
     const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition]\n\
         p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\
         m = r.sub == p.sub && r.obj == p.obj && r.act == p.act\n";
@@ -114,8 +114,8 @@ fn the_books_files_decide_in_the_books_words_and_are_read_again_when_they_change
         .start();
     let root = issuer.token("root");
     let nobody = issuer.token("nobody");
-    assert!(book_calls(&node, &root).iter().all(Result::is_ok));
-    let refused = book_calls(&node, &nobody).map(|outcome| outcome.unwrap_err());
+    assert!(proglog_calls(&node, &root).iter().all(Result::is_ok));
+    let refused = proglog_calls(&node, &nobody).map(|outcome| outcome.unwrap_err());
     let words = ["produce", "consume", "produce"];
     for (status, action) in refused.iter().zip(words) {
         assert_eq!(status.code(), Code::PermissionDenied);
@@ -125,16 +125,16 @@ fn the_books_files_decide_in_the_books_words_and_are_read_again_when_they_change
     assert_eq!(stored, 2, "what was refused is not stored");
     let becomes = |what: &str, text: &str, is_permitted: bool| {
         std::fs::write(&policy, text).unwrap();
-        until(what, || book_calls(&node, &root).iter().all(|call| call.is_ok() == is_permitted));
+        until(what, || proglog_calls(&node, &root).iter().all(|call| call.is_ok() == is_permitted));
     };
     becomes("a policy that is cut off denies", "p, root, *", false);
-    let told = book_calls(&node, &root)[0].clone().unwrap_err();
+    let told = proglog_calls(&node, &root)[0].clone().unwrap_err();
     assert!(told.message().contains("policy cannot be used"), "{}", told.message());
     becomes("and one that is whole permits again", POLICY, true);
     becomes("an empty one denies", "", false);
     becomes("the control", POLICY, true);
     std::fs::remove_file(&policy).unwrap();
-    until("a missing one denies", || book_calls(&node, &root).iter().all(Result::is_err));
+    until("a missing one denies", || proglog_calls(&node, &root).iter().all(Result::is_err));
 }
 
 /// A client without permission that tries without end, and what it achieved.

@@ -122,9 +122,9 @@ fn the_http_port_asks_as_well() {
     );
     let address = node.http_addr();
     let record = r#"{"records":[{"value":"aGk="}]}"#;
-    let book = r#"{"record":{"value":"aGk="}}"#;
+    let proglog = r#"{"record":{"value":"aGk="}}"#;
     let calls = [
-        ("POST", "/", book, "writer"),
+        ("POST", "/", proglog, "writer"),
         ("GET", "/", r#"{"offset":0}"#, "reader"),
         ("POST", "/v1/topics/log/records", record, "writer"),
         ("GET", "/v1/topics/log/records", "", "reader"),
@@ -143,7 +143,7 @@ fn the_http_port_asks_as_well() {
             assert_eq!(status, expected, "{name} {method} {path}: {text}");
         }
     }
-    let (_, text) = http(address, "POST", "/", Some(&issuer.token("canary")), book);
+    let (_, text) = http(address, "POST", "/", Some(&issuer.token("canary")), proglog);
     assert_eq!(text.trim(), "canary not permitted to produce to *");
     for path in ["/livez", "/readyz"] {
         assert_eq!(http(address, "GET", path, None, "").0, 200, "{path}");

@@ -13,7 +13,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-/// Any authenticated client may call these, as in the book and in Kafka. It sees only topics that it has a permission
+/// Any authenticated client may call these, as in proglog and in Kafka. It sees only topics that it has a permission
 /// for.
 pub const OPEN_TO_THE_KNOWN: [&str; 7] = [
     "/log.v1.Log/GetServers",

@@ -46,8 +46,9 @@ fn it_names_all_nodes_ends_connections_that_wait_for_a_leader_and_lists_no_part_
         cluster.until("a minority names all", |cluster| described(cluster) == 3);
         assert_eq!(brokers(&cluster), 3);
         let servers = block_on(async {
-            let book = LogClient::connect(format!("http://{}", cluster.node(1).rpc_addr())).await;
-            book.unwrap().get_servers(GetServersRequest {}).await.unwrap().into_inner().servers
+            let proglog =
+                LogClient::connect(format!("http://{}", cluster.node(1).rpc_addr())).await;
+            proglog.unwrap().get_servers(GetServersRequest {}).await.unwrap().into_inner().servers
         });
         assert_eq!(servers.len(), 3);
 

@@ -1,4 +1,4 @@
-// What a cluster reports about itself: to probes, to operators, and to the book's clients.
+// What a cluster reports about itself: to probes, to operators, and to proglog's clients.
 
 use super::*;
 use crate::harness::binary::{http, run};
@@ -96,7 +96,7 @@ fn a_node_that_does_not_know_its_topics_yet_says_try_again_and_never_that_there_
     });
 }
 
-/// Goal: the book's clients can connect to each server that they are told of.
+/// Goal: proglog's clients can connect to each server that they are told of.
 /// Method: one of three nodes is killed, and comes back.
 #[test]
 fn get_servers_lists_only_live_nodes() {

@@ -7,15 +7,15 @@ use duramen::model::{FIRST_TOPIC, Offset};
 use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::partition_of_key;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use duramen_sim::simulate;
 use tonic::Code;
 
-async fn book_produce(cluster: &Cluster, number: usize) -> Result<u64, tonic::Status> {
+async fn proglog_produce(cluster: &Cluster, number: usize) -> Result<u64, tonic::Status> {
     let address = format!("http://{}", cluster.node(number).rpc_addr());
-    let mut client = book::log_client::LogClient::connect(address).await.unwrap();
-    let record = Some(book::Record { value: "hello".into(), ..Default::default() });
-    let answered = client.produce(book::ProduceRequest { record }).await?;
+    let mut client = proglog::log_client::LogClient::connect(address).await.unwrap();
+    let record = Some(proglog::Record { value: "hello".into(), ..Default::default() });
+    let answered = client.produce(proglog::ProduceRequest { record }).await?;
     Ok(answered.into_inner().offset)
 }
 
@@ -38,24 +38,24 @@ fn records_that_are_produced_at_a_follower_reach_the_leader() {
         let leader = cluster.leader_of(FIRST_TOPIC, 0);
         let follower = other_than(&cluster, leader);
         assert_eq!(block_on(produce(&cluster, follower)).unwrap(), 0);
-        assert_eq!(block_on(book_produce(&cluster, follower)).unwrap(), 1);
+        assert_eq!(block_on(proglog_produce(&cluster, follower)).unwrap(), 1);
         assert_eq!(cluster.node(leader).values().unwrap(), [b"hello", b"hello"]);
     });
 }
 
 #[test]
-fn without_forwarding_a_follower_refuses_as_the_book_does_and_names_the_leader_to_others() {
+fn without_forwarding_a_follower_refuses_as_proglog_does_and_names_the_leader_to_others() {
     simulate(|| {
         let cluster = Cluster::start_with(3, |settings| settings.rpc.forward = false);
         let leader = cluster.leader_of(FIRST_TOPIC, 0);
         let follower = other_than(&cluster, leader);
-        let refused = block_on(book_produce(&cluster, follower)).unwrap_err();
+        let refused = block_on(proglog_produce(&cluster, follower)).unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::Unknown, "node is not the leader"));
         let refused = block_on(produce(&cluster, follower)).unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable);
         let leads = cluster.node(leader).rpc_addr().to_string();
         assert!(refused.message().contains(&leads) || has_leader(&refused, &leads), "{refused:?}");
-        assert_eq!(block_on(book_produce(&cluster, leader)).unwrap(), 0);
+        assert_eq!(block_on(proglog_produce(&cluster, leader)).unwrap(), 0);
     });
 }
 

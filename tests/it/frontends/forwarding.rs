@@ -10,7 +10,7 @@ use duramen::api::partition::ProduceError;
 use duramen::frontends::grpc::RpcLimits;
 use duramen::testing::{until_async, until_ok_async};
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use std::time::Duration;
 use tokio_stream::StreamExt;
 use tonic::Code;
@@ -28,9 +28,9 @@ fn produce(topic: &str, partition: u32, correlation_id: u64) -> pb::ProduceReque
     }
 }
 
-fn record(value: &'static str) -> book::ProduceRequest {
+fn record(value: &'static str) -> proglog::ProduceRequest {
     let value = value.into();
-    book::ProduceRequest { record: Some(book::Record { value, ..Default::default() }) }
+    proglog::ProduceRequest { record: Some(proglog::Record { value, ..Default::default() }) }
 }
 
 /// Two nodes: the first follows, the second leads log/0.
@@ -56,7 +56,7 @@ async fn requests_for_another_leader_are_forwarded_and_answered_in_order() {
     let told: Vec<_> = told.iter().map(|r| (r.correlation_id, r.base_offset, &r.error)).collect();
     assert_eq!(told, (0..100).map(|id| (id, id, &None)).collect::<Vec<_>>());
     assert_eq!((follower.partition.proposals(), leader.partition.proposals()), (0, 100));
-    let offset = follower.book().await.produce(record("x")).await.unwrap().into_inner().offset;
+    let offset = follower.proglog().await.produce(record("x")).await.unwrap().into_inner().offset;
     assert_eq!((offset, leader.partition.proposals()), (100, 101));
     let stored = leader.partition.values();
     assert_eq!((stored[7].as_str(), stored[100].as_str()), ("7", "x"));
@@ -100,7 +100,7 @@ async fn a_request_that_must_not_be_forwarded_is_refused_with_the_leaders_addres
 #[tokio::test]
 async fn with_forwarding_off_log_v1_clients_get_the_original_error() {
     let (follower, leader) = follower_and_leader(no_forward()).await;
-    let mut client = follower.book().await;
+    let mut client = follower.proglog().await;
     let unary = client.produce(record("x")).await.unwrap_err();
     let responses = client.produce_stream(tokio_stream::iter([record("x")])).await.unwrap();
     let streamed = responses.into_inner().message().await.unwrap_err();
@@ -252,7 +252,8 @@ async fn a_linearizable_read_that_times_out_is_an_error_and_not_a_stale_answer()
 #[tokio::test]
 async fn get_servers_lists_all_nodes_and_marks_the_leader_of_the_first_partition() {
     let (follower, leader) = follower_and_leader(rpc_limits()).await;
-    let servers = follower.book().await.get_servers(book::GetServersRequest {}).await.unwrap();
+    let servers =
+        follower.proglog().await.get_servers(proglog::GetServersRequest {}).await.unwrap();
     let servers = servers.into_inner().servers;
     let told: Vec<_> = servers.iter().map(|s| (s.id.as_str(), s.is_leader)).collect();
     assert_eq!(told, [("node-under-test", false), ("two", true)]);

@@ -10,7 +10,7 @@ use duramen::frontends::grpc::RpcLimits;
 use duramen::observe::metrics::Outcome;
 use duramen::testing::until_async;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use pb::fetch_request::Position;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -295,14 +295,14 @@ async fn a_log_that_cannot_be_read_yet_is_unavailable_and_not_empty() {
     let message = "the partition is being recovered".to_owned();
     server.partition.is_unreadable(ReadError::Unavailable { message, retry_after });
     let mut client = server.duramen().await;
-    let mut book = server.book().await;
+    let mut proglog = server.proglog().await;
     let asked = duramen::wire::pb::log::v1::ConsumeRequest { offset: 0 };
     let refused = [
         client.fetch(fetch(Position::Start(true))).await.map(|_| ()),
         client.fetch(fetch(Position::Offset(7))).await.map(|_| ()),
         client.fetch_once(fetch(Position::End(true))).await.map(|_| ()),
-        book.consume(asked).await.map(|_| ()),
-        book.consume_stream(asked).await.map(|_| ()),
+        proglog.consume(asked).await.map(|_| ()),
+        proglog.consume_stream(asked).await.map(|_| ()),
     ];
     for (at, refused) in refused.into_iter().enumerate() {
         let status = refused.unwrap_err();
@@ -320,7 +320,7 @@ async fn a_unary_produce_waits_no_longer_than_the_node_allows() {
     let status = server.duramen().await.produce_once(produce(1, &["x"])).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
     let request = duramen::wire::pb::log::v1::ProduceRequest { record: None };
-    let status = server.book().await.produce(request).await.unwrap_err();
+    let status = server.proglog().await.produce(request).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
 }
 
@@ -385,7 +385,7 @@ async fn a_request_that_its_client_abandons_is_counted_as_cancelled() {
 async fn an_offset_past_the_end_is_counted_as_invalid_whichever_interface_is_asked() {
     let server = Server::start().await;
     let invalid = |method| server.requests(method, Outcome::Invalid);
-    server.book().await.consume(book::ConsumeRequest { offset: 9 }).await.unwrap_err();
+    server.proglog().await.consume(proglog::ConsumeRequest { offset: 9 }).await.unwrap_err();
     assert_eq!(invalid("book_consume"), 1);
     server.duramen().await.fetch(fetch(Position::Offset(9))).await.unwrap_err();
     assert_eq!(invalid("fetch"), 1);

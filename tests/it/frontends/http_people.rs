@@ -25,7 +25,7 @@ async fn a_browser_gets_the_console_and_programs_get_the_api() {
         let expected = "EOF while parsing a value at line 1 column 0\n";
         assert_eq!((answer.status, answer.body.as_str()), (400, expected), "{of_programs}");
     }
-    // A request in the book's format gets the book's answer, whatever it accepts.
+    // A request in proglog's format gets proglog's answer, whatever it accepts.
     let asked = [get(&format!("{of_browsers}content-length: 12\r\n")), b"{\"offset\":0}".to_vec()];
     let answer = server.send_bytes(&asked.concat()).await;
     assert_eq!(answer.body, "{\"record\":{\"value\":\"b25seQ==\",\"offset\":0}}\n");

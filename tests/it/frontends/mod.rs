@@ -6,12 +6,12 @@
 mod browsers;
 mod echo;
 mod forwarding;
-mod grpc_book;
 mod grpc_duramen;
 mod grpc_port;
-mod http_book;
+mod grpc_proglog;
 mod http_people;
 mod http_port;
+mod http_proglog;
 mod http_records;
 mod http_server;
 mod http_spread;

@@ -6,7 +6,7 @@ use duramen::model::ManualClock;
 use duramen::net::quota::{QuotaLimits, Quotas};
 use duramen::observe::metrics::{Protocol, Snapshot};
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_stream::StreamExt;
@@ -50,15 +50,15 @@ async fn a_grpc_client_over_its_quota_is_rejected_until_its_retry_time() {
     let (quotas, clock) = quotas(Some(2), None);
     let server = Server::start_with_quotas(quotas.clone()).await;
     let mut client = server.duramen().await;
-    let mut book = server.book().await;
+    let mut proglog = server.proglog().await;
     client.produce_once(produce(1)).await.unwrap();
     client.fetch_once(fetch()).await.unwrap();
     let request_quota = ("REQUEST_QUOTA".to_owned(), SECOND);
     let over = client.produce_once(produce(1)).await.unwrap_err();
     assert_eq!(rejected(&over), request_quota);
-    let over = book.produce(book::ProduceRequest::default()).await.unwrap_err();
+    let over = proglog.produce(proglog::ProduceRequest::default()).await.unwrap_err();
     assert_eq!(rejected(&over), request_quota);
-    let over = book.consume(book::ConsumeRequest { offset: 0 }).await.unwrap_err();
+    let over = proglog.consume(proglog::ConsumeRequest { offset: 0 }).await.unwrap_err();
     assert_eq!(rejected(&over), request_quota);
 
     let stream = || tokio_stream::iter([produce(1), produce(1)]);

@@ -17,7 +17,7 @@ use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Outcome, ProtocolMetrics};
 use duramen::observe::{Instruments, InvalidRequestLog};
 use duramen::wire::pb::duramen::v1::log_client::LogClient as DuramenClient;
-use duramen::wire::pb::log::v1::log_client::LogClient as BookClient;
+use duramen::wire::pb::log::v1::log_client::LogClient as ProglogClient;
 use duramen::wire::peer::PeerProof;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -96,8 +96,8 @@ impl Server {
         endpoint.connect().await.unwrap()
     }
 
-    pub async fn book(&self) -> BookClient<Channel> {
-        BookClient::new(self.channel().await)
+    pub async fn proglog(&self) -> ProglogClient<Channel> {
+        ProglogClient::new(self.channel().await)
     }
 
     pub async fn duramen(&self) -> DuramenClient<Channel> {

@@ -10,7 +10,7 @@ use duramen::testing::{PATIENCE, block_on, until, until_async, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::admin_client::AdminClient;
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
-use duramen::wire::pb::log::v1 as book;
+use duramen::wire::pb::log::v1 as proglog;
 use pb::fetch_request::Position;
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -82,13 +82,13 @@ fn what_is_too_large_is_refused_by_the_limit_that_it_breaks() {
         assert_eq!(status, 413, "{text}");
         assert!(text.contains(setting), "{text}");
     }
-    // The book's methods accept no larger messages than the book's own server.
+    // proglog's methods accept no larger messages than proglog's own server.
     let value = vec![0; 5 << 20];
     let small = record(4_000);
-    let record = book::Record { value: value.into(), ..book::Record::default() };
-    let request = book::ProduceRequest { record: Some(record) };
+    let record = proglog::Record { value: value.into(), ..proglog::Record::default() };
+    let request = proglog::ProduceRequest { record: Some(record) };
     let refused = block_on(async {
-        let mut client = book::log_client::LogClient::new(channel(&node).await);
+        let mut client = proglog::log_client::LogClient::new(channel(&node).await);
         client.produce(request).await
     });
     assert_eq!(told(refused).0, Code::ResourceExhausted);
@@ -162,8 +162,8 @@ fn no_offset_time_or_partition_is_too_odd_to_be_answered() {
         let path = format!("/v1/topics/log/records?offset={offset}");
         assert_eq!(node.http("GET", &path, "").0, 404, "{offset}");
         let mut consumed = block_on(async {
-            let mut client = book::log_client::LogClient::new(channel(&node).await);
-            client.consume(book::ConsumeRequest { offset }).await
+            let mut client = proglog::log_client::LogClient::new(channel(&node).await);
+            client.consume(proglog::ConsumeRequest { offset }).await
         });
         assert!(consumed.as_mut().is_err_and(|status| status.message().contains("out of range")));
     }

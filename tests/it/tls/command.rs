@@ -279,8 +279,8 @@ fn openssl(dir: &Path, arguments: &str) {
     assert!(output.status.success(), "openssl {arguments}: {}", text(&output));
 }
 
-/// Certificates as in the book: RSA 2048, for servers or clients only, with the name as common name.
-fn as_the_book_does(dir: &Path) {
+/// Certificates as in proglog: RSA 2048, for servers or clients only, with the name as common name.
+fn create_proglog_certificates(dir: &Path) {
     let write = |file: &str, text: &str| std::fs::write(dir.join(file), text).unwrap();
     write("ca.ext", "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cRLSign\n");
     write(
@@ -320,10 +320,10 @@ fn as_the_book_does(dir: &Path) {
 }
 
 #[test]
-fn the_books_certificates_work_and_its_file_and_its_flags_name_them() {
+fn proglog_certificates_work_when_its_file_or_its_flags_name_them() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();
-    as_the_book_does(dir);
+    create_proglog_certificates(dir);
     let file = |name: &str| dir.join(name).display().to_string();
     let config = dir.join("config.yaml");
     let named = [

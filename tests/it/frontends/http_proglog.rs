@@ -1,4 +1,4 @@
-//! The book's first chapter, typed into curl.
+//! proglog's HTTP interface (docs/proglog.md), as curl uses it.
 
 use super::http_server::HttpServer;
 use duramen::api::partition::ProduceError;
@@ -6,7 +6,7 @@ use duramen::observe::metrics::Outcome;
 use std::time::Duration;
 
 #[tokio::test]
-async fn the_six_curl_commands_of_the_book_answer_byte_for_byte() {
+async fn six_curl_commands_get_the_responses_of_proglog_byte_for_byte() {
     let server = HttpServer::start().await;
     let values = ["TGV0J3MgR28gIzEK", "TGV0J3MgR28gIzIK", "TGV0J3MgR28gIzMK"];
     for (offset, value) in values.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The book's clients get what the book's server gave them.
+//! proglog's gRPC clients get the responses that its own server gave them (docs/proglog.md).
 
 use super::raw_http2;
 use super::server::Server;
@@ -21,7 +21,7 @@ fn request(value: &'static str) -> pb::ProduceRequest {
 #[tokio::test]
 async fn produced_records_get_offsets_from_0_and_are_consumed_by_them() {
     let server = Server::start().await;
-    let mut client = server.book().await;
+    let mut client = server.proglog().await;
     for (expected, value) in ["first", "second"].into_iter().enumerate() {
         let produced = client.produce(request(value)).await.unwrap().into_inner();
         assert_eq!(produced.offset, expected as u64);
@@ -35,14 +35,14 @@ async fn produced_records_get_offsets_from_0_and_are_consumed_by_them() {
 #[tokio::test]
 async fn a_produce_request_without_a_record_appends_an_empty_one() {
     let server = Server::start().await;
-    let mut client = server.book().await;
+    let mut client = server.proglog().await;
     let produced = client.produce(pb::ProduceRequest { record: None }).await.unwrap().into_inner();
     let asked = pb::ConsumeRequest { offset: produced.offset };
     let record = client.consume(asked).await.unwrap().into_inner().record.unwrap();
     assert!(record.value.is_empty());
 }
 
-fn assert_is_the_books_404(reply: &raw_http2::RawReply, offset: u64) {
+fn assert_is_proglog_404(reply: &raw_http2::RawReply, offset: u64) {
     let one = |name: &str| {
         let mut values = reply.status.get_all(name).iter();
         let value = values.next().unwrap().to_str().unwrap().to_owned();
@@ -70,7 +70,7 @@ async fn an_offset_past_the_end_is_status_404_on_the_wire_in_trailer_and_details
     let asked = pb::ConsumeRequest { offset: 1 };
     let reply = raw_http2::call(server.address, "/log.v1.Log/Consume", &asked).await;
     assert!(reply.body.is_empty());
-    assert_is_the_books_404(&reply, 1);
+    assert_is_proglog_404(&reply, 1);
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn a_stream_from_below_the_log_is_status_404_too() {
     server.partition.forget_below(2);
     let asked = pb::ConsumeRequest { offset: 1 };
     let reply = raw_http2::call(server.address, "/log.v1.Log/ConsumeStream", &asked).await;
-    assert_is_the_books_404(&reply, 1);
+    assert_is_proglog_404(&reply, 1);
 }
 
 #[tokio::test]
@@ -100,13 +100,13 @@ async fn status_404_also_comes_behind_messages() {
     partition.fill(&["b", "c"]);
     let reply = calling.await.unwrap();
     assert!(!reply.trailers_only && !reply.body.is_empty(), "a message came first");
-    assert_is_the_books_404(&reply, 1);
+    assert_is_proglog_404(&reply, 1);
 }
 
 #[tokio::test]
 async fn a_message_over_4_mib_is_resource_exhausted_as_in_other_grpc_servers() {
     let server = Server::start().await;
-    let mut client = server.book().await;
+    let mut client = server.proglog().await;
     let at_limit = Bytes::from(vec![7; (4 << 20) - 32]);
     let over = Bytes::from(vec![7; 4 << 20]);
     let request =
@@ -122,7 +122,7 @@ async fn a_message_over_4_mib_is_resource_exhausted_as_in_other_grpc_servers() {
 #[tokio::test]
 async fn a_produce_stream_answers_in_order_and_ends_well_at_half_close() {
     let server = Server::start().await;
-    let mut client = server.book().await;
+    let mut client = server.proglog().await;
     let requests = tokio_stream::iter((0..100).map(|_| request("x")));
     let responses = client.produce_stream(requests).await.unwrap().into_inner();
     let offsets: Vec<_> = responses.map(|response| response.unwrap().offset).collect().await;
@@ -132,7 +132,7 @@ async fn a_produce_stream_answers_in_order_and_ends_well_at_half_close() {
 #[tokio::test]
 async fn a_refusal_ends_a_produce_stream_behind_the_answers_before_it() {
     let server = Server::start().await;
-    let mut client = server.book().await;
+    let mut client = server.proglog().await;
     let (sender, receiver) = tokio::sync::mpsc::channel(4);
     sender.send(request("good")).await.unwrap();
     let responses = client.produce_stream(ReceiverStream::new(receiver)).await.unwrap();
@@ -148,7 +148,7 @@ async fn a_refusal_ends_a_produce_stream_behind_the_answers_before_it() {
 async fn a_consume_stream_reads_on_and_waits_at_the_end_even_beyond_it() {
     let server = Server::start().await;
     server.partition.fill(&["a", "b"]);
-    let mut client = server.book().await;
+    let mut client = server.proglog().await;
     let mut from = async |offset| {
         client.consume_stream(pb::ConsumeRequest { offset }).await.unwrap().into_inner()
     };
@@ -172,7 +172,7 @@ async fn a_consume_stream_reads_on_and_waits_at_the_end_even_beyond_it() {
 #[tokio::test]
 async fn get_servers_names_this_node_as_leader_at_an_address_that_can_be_dialled() {
     let server = Server::start().await;
-    let servers = server.book().await.get_servers(pb::GetServersRequest {}).await.unwrap();
+    let servers = server.proglog().await.get_servers(pb::GetServersRequest {}).await.unwrap();
     let servers = servers.into_inner().servers;
     assert_eq!(servers.len(), 1);
     assert!(servers[0].is_leader && servers[0].id == "node-under-test");
