@@ -2,7 +2,7 @@
 //! `progress.rs`.
 //!
 //! ```text
-//! group, positions ─▶ Progress of each partition ─▶ History (the last two minutes) ─▶ Finding
+//! committed offsets ─▶ progress of each partition ─▶ history (the last two minutes) ─▶ diagnosis
 //!                        ▲ measure: ends and times
 //! ```
 //!

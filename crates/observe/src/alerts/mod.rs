@@ -3,8 +3,8 @@
 //! `Alerts`.
 //!
 //! ```text
-//! Sample ─▶ PartitionWatch (a Signal for each quantity) ─▶ Finding ─▶ Alerts (one for each Cause)
-//! Symptom ─▶ Symptoms (those that last) ─▶ Condition ─▶ ServiceAlerts (one for each kind and subject)
+//! ReplicaCounterSample ─▶ PartitionBaselines (a RollingBaseline for each quantity) ─▶ Finding ─▶ Alerts (one for each Cause)
+//! Symptom ─▶ SymptomTracker (those that last) ─▶ Condition ─▶ ServiceAlerts (one for each kind and subject)
 //! ```
 
 mod culprits;
