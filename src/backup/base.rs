@@ -10,7 +10,7 @@ use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
-/// The maximum number of recent backups that are searched for one of the same cluster.
+/// The maximum number of recent backups that are searched for an earlier backup of the cluster being backed up.
 pub(super) const EARLIER_MAX: usize = 100;
 
 pub(super) struct IncrementalBase {
@@ -62,16 +62,16 @@ impl IncrementalBase {
         all.flat_map(|it| &it.files).map(|file| file.backup.as_str()).collect()
     }
 
-    /// Returns the partitions whose files are all present. Those that come from the failed backup are also added to
-    /// `notes`. The caller must hold the lease.
+    /// Returns the base's partitions whose files are all present in the store. Partitions that come from the failed
+    /// backup are also added to `notes`. The caller must hold the new backup's lease.
     pub async fn take_complete_partitions(
         &mut self,
         store: &Store,
         notes: &ProgressNoteWriter,
         meter: &ProgressReporter,
     ) -> Result<StoredPartitions, BackupError> {
-        // A deletion removes manifests and progress notes before it checks for leases. If they still exist, a deletion
-        // has either not begun or will see our lease.
+        // A deletion removes manifests and progress notes before it checks for leases. If the base's manifest or notes
+        // still exist, a deletion has either not begun or will see our lease.
         let mut partitions: Vec<Partition> = Vec::new();
         if let Some(earlier) = self.earlier.take()
             && store.has(&manifest_key(&earlier.name)).await?

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 const READS_MAX: usize = 4;
 /// The maximum number of concurrent requests for a file's length.
 const QUESTIONS_MAX: usize = 16;
-/// The number of oldest files whose length is requested individually, even if the listing shows them.
+/// The number of a backup's oldest files whose length is requested individually, even if the store's listing shows
+/// them. Only such a request reveals that a file is archived.
 const OLDEST_ASKED_MAX: usize = 64;
 
 /// The thoroughness of a backup check.

@@ -1,5 +1,5 @@
-//! Copies one partition up to its cut, from the replica that reported the cut. That replica does not have to remain the
-//! leader. Batches are copied unchanged.
+//! Copies one partition up to the end offset chosen for the backup (its cut), from the replica that reported that
+//! offset. That replica does not have to remain the leader. Batches are copied unchanged.
 
 use super::cut::PartitionAtCut;
 use super::error::{failed, interrupted};

@@ -1,4 +1,5 @@
-//! Backs up a running cluster: places a hold on the nodes' records, takes a cut, and copies the records into files.
+//! Backs up a running cluster: makes the nodes retain their records (a hold), chooses consistent end offsets for all
+//! partitions (a cut), and copies the records into files.
 
 use super::copy::copy;
 use super::cut::{self, ConsistentCut};
@@ -18,8 +19,8 @@ use tokio::time::Instant;
 /// The maximum number of attempts at one backup.
 const ATTEMPTS_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
-/// If the store delays a backup for this long, the backup takes new holds, because a node releases a hold after one
-/// minute without a request.
+/// If the store delays a backup for this long, the backup takes new retention holds, because a node releases a hold
+/// after one minute without a request.
 const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Backs up a running cluster. The backup starts over if a node that it reads from stops, or if a topic is deleted.
@@ -117,7 +118,7 @@ impl BackupAttempts<'_> {
     }
 }
 
-/// Takes a cut, and extends the partitions in `stored` up to that cut.
+/// Takes a consistent cut of the cluster, and copies the records up to that cut that the partitions in `stored` lack.
 async fn attempt(
     to: BackupDestination<'_>,
     cluster: &mut ClusterRetentionHold,

@@ -23,22 +23,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of attempts at a cut under the same holds. Commits catch up in the pause between attempts.
+/// The maximum number of attempts to take a consistent cut under one set of retention holds. Paused transaction commits
+/// catch up between attempts.
 const TRIES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum time for which nodes pause commits. If leaders take longer to report their offsets, every pause would
-/// expire.
+/// The maximum time for which nodes pause transaction commits. If leaders take longer to report their end offsets,
+/// every pause would expire before the cut is complete.
 const REPORTS_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of leaderless partitions that an error message names.
 const NAMED_MAX: usize = 5;
-/// The service whose topic is not restored.
+/// The name of the transaction coordinator's service, whose internal topic is not restored.
 const TRANSACTIONS: &str = "transactions";
 
-/// A partition at the cut, and where to read it.
+/// A partition's offsets in a backup's cut, and the node from which its records are read.
 pub(super) struct PartitionAtCut {
     pub topic: String,
     pub cut: pb::PartitionCut,
-    /// The index of the partition's leader among the held nodes.
+    /// The index of the partition's leader in `ClusterRetentionHold::nodes`.
     pub node: usize,
     /// The id under which the nodes record this cut.
     pub cut_id: u64,
@@ -56,7 +57,7 @@ pub(super) struct ConsistentCut {
 type CutEndOffsets = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
 
 enum CutAttemptError {
-    /// The cut can be retried under the same holds.
+    /// The attempt failed for this reason, and can be retried without taking new retention holds.
     Again(String),
     Ended(BackupError),
 }
@@ -81,8 +82,8 @@ pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<Consisten
     Err(interrupted(format!("no consistent cut was possible: {}", reasons.join("; "))))
 }
 
-/// Makes all nodes record the cut's id. This is the last step, so any copy of a leader's disk that contains the id also
-/// contains the records.
+/// Makes all nodes record the cut's id on disk. This is the last step of a cut, so any copy of a leader's disk that
+/// contains the id also contains the records up to the cut.
 async fn record_cut_id(
     cluster: &mut ClusterRetentionHold,
     mut cut: ConsistentCut,
@@ -228,7 +229,8 @@ async fn add_schemas(
     }
 }
 
-/// Undoes record deletions made since `before`, because they may extend beyond the committed offsets in the cut.
+/// Resets the partitions' start offsets to those in `before`. Records deleted since then may extend beyond the groups'
+/// committed offsets in the cut.
 fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
     for (name, topic) in &mut catalogue.topics {
         let Some(was) = before.topics.get(name).filter(|was| was.id == topic.id) else { continue };

@@ -19,9 +19,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How many times the search for unused files is attempted.
+/// The maximum number of attempts to search for unused files.
 const SEARCHES_MAX: u32 = 6;
-/// The pauses between those attempts.
+/// The backoff between attempts to search for unused files.
 const SEARCH_RETRIES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -91,7 +91,7 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
     Ok(())
 }
 
-/// Removes the files that no backup needs. A run whose lease is older than `lease` counts as killed.
+/// Removes the files that no backup needs. A running backup whose lease is older than `lease` counts as killed.
 ///
 /// # Errors
 /// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
@@ -99,7 +99,7 @@ pub async fn collect(
     store: &Store,
     lease: Duration,
 ) -> Result<GarbageCollectionStats, BackupError> {
-    // List the files before the leases: any backup that wrote one of these files had already taken its lease.
+    // List the files before the leases: any backup that wrote a listed file had already taken its lease.
     let listing = StoredObjects::of(store).await?;
     let mut searches = 0;
     let UnusedFileScan { unused, running, present, gone } = loop {
@@ -156,8 +156,8 @@ async fn search<'l>(
     let backups = listed_names(store).await?;
     let noted = unfinished::list_notes(store).await?;
     let Leases { running, leased } = leases(store, &backups, lease).await?;
-    // A run that has finished in the meantime has left a manifest or progress notes. A run that starts later builds on
-    // the backups that are known here.
+    // A backup that has finished since the first listings has left a manifest or progress notes. A backup that starts
+    // later builds on the backups that were listed.
     if listed_names(store).await? != backups
         || !unfinished::list_notes(store).await?.keys().eq(noted.keys())
     {
@@ -173,7 +173,7 @@ async fn search<'l>(
             }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
         }
-        // A new run may have started to build on the failed backups, so search again.
+        // A new backup may have started to build on the failed backups, so search again.
         return Err(UnusedScanError::Changed);
     }
     let is_needed =
@@ -188,7 +188,7 @@ async fn search<'l>(
     }
     gone.retain(|name| backups.binary_search(name).is_err() && !running.contains(name));
     for name in &gone {
-        // Check the lease first, because a run removes it last.
+        // Check the lease first, because a running backup removes its lease last.
         for key in [format!("{LEASES}/{name}"), manifest_key(name), note_key(name, 0)] {
             if store.has(&key).await? {
                 return Err(UnusedScanError::Unlisted(key));
@@ -251,7 +251,7 @@ async fn mark_needed_files(
 #[derive(Default)]
 struct Leases {
     running: BTreeSet<String>,
-    /// The backups whose files the running backups need.
+    /// The names of the backups whose files the running backups need.
     leased: BTreeSet<String>,
 }
 

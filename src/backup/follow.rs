@@ -96,7 +96,7 @@ impl BackupFollower {
         self.local.put(&manifest_key(&next.name), next.encode()).await?;
         self.cluster_id = Some(next.cluster_id.clone());
         self.held = Some(next);
-        // If the cleanup fails, the next call retries it.
+        // If removing the previous backup's files fails, the next call retries the removal.
         if let Err(error) = self.keep_only(None).await {
             meter.add_warning(format!("files of the earlier backup stay for now: {error}"));
         }
@@ -159,7 +159,8 @@ impl BackupFollower {
     /// Removes everything that neither the local copy nor the next backup needs. Returns the keys of the remaining
     /// files.
     async fn keep_only(&self, next: Option<&Manifest>) -> Result<BTreeSet<String>, BackupError> {
-        // This also removes a newer manifest whose upload appeared to fail, because its files are about to be deleted.
+        // This loop also removes a newer manifest whose upload appeared to fail, because its files are about to be
+        // deleted.
         for name in listed_names(&self.local).await? {
             if self.held.as_ref().is_none_or(|held| held.name != name) {
                 self.local.delete(&manifest_key(&name)).await?;

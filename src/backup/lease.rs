@@ -16,9 +16,10 @@ use tokio::time::timeout;
 pub const LEASE: Duration = Duration::from_secs(15 * 60);
 /// The interval between renewals of a lease.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// A run that cannot renew its lease for this long gives up, well before others consider it killed.
+/// The maximum time without a lease renewal. After that, a backup aborts, well before other processes consider it
+/// killed.
 const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
-/// The timeout for cleanup requests, which do not affect the outcome of a run.
+/// The timeout for cleanup requests to the store, which do not affect the outcome of a backup.
 pub(super) const TIDYING_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct BackupLease<'s> {
@@ -89,7 +90,7 @@ impl<'s> BackupLease<'s> {
     }
 
     pub async fn release(self) {
-        // If this fails, the lease expires and a later deletion removes it.
+        // If the deletion fails, the lease expires, and a later garbage collection removes it.
         let _ = timeout(TIDYING_MAX, self.store.delete(&self.key)).await;
     }
 }

@@ -19,7 +19,7 @@ pub struct Manifest {
     pub name: String,
     /// The cluster that was backed up.
     pub cluster_id: String,
-    /// The time of the cut, in milliseconds since the Unix epoch.
+    /// The time at which the backup's end offsets were taken, in milliseconds since the Unix epoch.
     pub taken_ms: i64,
     /// The version of duramen that wrote the backup.
     pub version: String,
@@ -28,7 +28,7 @@ pub struct Manifest {
     /// The access control configured in the nodes' settings, or `None` if an older program or node did not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_access: Option<SettingsAccess>,
-    /// Exactly the partitions of the catalogue, sorted by topic id and partition.
+    /// One entry for each partition in the catalogue, sorted by topic id and partition.
     pub partitions: Vec<Partition>,
     /// A snapshot of the controller's log, including the users' salted keys.
     #[serde(skip)]
@@ -47,7 +47,7 @@ pub enum SettingsAccess {
     Enabled,
 }
 
-/// A partition at the cut.
+/// The offsets and files of one partition in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
     /// The id of the partition's topic.
@@ -75,9 +75,9 @@ pub struct StoredFile {
     pub backup: String,
     /// The name of the cold file.
     pub name: String,
-    /// The first offset of its first batch.
+    /// The first offset of the file's first batch.
     pub base: Offset,
-    /// The offset after its last record.
+    /// The offset after the file's last record.
     pub end: Offset,
     /// The number of records in the file.
     pub records: u64,
@@ -93,11 +93,11 @@ pub struct StoredFile {
 /// A committed offset that is lowered to the end of its partition, so that the group does not skip new records.
 #[derive(Debug, Serialize)]
 pub struct LoweredPosition {
-    /// The group.
+    /// The name of the consumer group.
     pub group: String,
-    /// The topic.
+    /// The name of the topic.
     pub topic: TopicName,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
     /// The original committed offset.
     pub from: i64,

@@ -12,7 +12,8 @@ pub struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    /// Returns the approximate number of completed bytes and the total. Both are 0 before the cut.
+    /// Returns the approximate number of completed bytes and the total. Both are 0 until the end offsets to copy are
+    /// known.
     pub fn bytes(&self) -> (u64, u64) {
         (self.done_bytes.load(Relaxed), self.total_bytes.load(Relaxed))
     }

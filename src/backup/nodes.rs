@@ -1,4 +1,5 @@
-//! Discovers the nodes of a cluster, and places a hold on each reachable one, which makes it retain its records.
+//! Discovers the nodes of a cluster, and places a retention hold on each reachable node. A node with a hold retains its
+//! records.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
@@ -12,11 +13,12 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-/// The timeout for a node to start its hold. After that, the backup continues without the node.
+/// The timeout for a node to start its retention hold. After that, the backup continues without the node.
 const BEGIN_MAX: Duration = Duration::from_secs(8);
-/// The timeout for one step on a node.
+/// The timeout for one backup step (a `HoldRequest`) on a node.
 const STEP_MAX: Duration = Duration::from_secs(15);
-/// The interval between checks of a hold. A node releases a hold after one minute without a step.
+/// The interval between keep-alive checks of a retention hold. A node releases a hold after one minute without a
+/// request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The cluster to back up.
@@ -30,17 +32,17 @@ pub struct BackupSource {
     pub is_full: bool,
 }
 
-/// A node that retains its records until this value is dropped.
+/// A retention hold on one node, which retains its records until this value is dropped.
 pub(super) struct NodeRetentionHold {
     pub admin: Admin,
     hold: Hold,
 }
 
-/// The nodes that are held.
+/// The retention holds on all reachable nodes of a cluster.
 pub(super) struct ClusterRetentionHold {
     pub cluster_id: String,
     pub nodes: Vec<NodeRetentionHold>,
-    /// The reasons why the other nodes are not held.
+    /// The reason for each node on which no hold could be placed.
     pub absent: Vec<String>,
 }
 
@@ -53,7 +55,7 @@ pub(super) fn classify_client_error(address: &str, error: ClientError) -> Backup
     match &error {
         ClientError::Refused(refusal) => match refusal.code {
             Code::Unimplemented => BackupError::OldNode { address: address.into() },
-            // These are retriable. For example, a node whose disk fails will hand over its partitions or stop.
+            // These codes are retriable. For example, a node whose disk fails will hand over its partitions or stop.
             Code::Unavailable
             | Code::NotFound
             | Code::OutOfRange
@@ -112,7 +114,8 @@ impl NodeRetentionHold {
 }
 
 impl ClusterRetentionHold {
-    /// Holds the first reachable node of the given addresses, and then all other nodes in its catalogue.
+    /// Places a retention hold on the first reachable node of the given addresses, and then on all other nodes in its
+    /// catalogue.
     pub async fn hold(source: &BackupSource) -> Result<Self, BackupError> {
         let mut failure = failed("no address of a node is given");
         for address in &source.addresses {

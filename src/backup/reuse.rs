@@ -1,4 +1,4 @@
-//! Decides which files of an earlier backup a later one shares.
+//! Decides which files of an earlier backup an incremental backup reuses.
 
 use super::{Partition, StoredFile};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -37,7 +37,7 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
 /// the cuts that the partition's leader has recorded.
 pub(super) fn files_to_compare(earlier_cut_id: u64, noted: Option<&pb::NotedCuts>) -> usize {
     match noted {
-        // An older node records no cuts, so comparing would make every backup read all records twice.
+        // A node of an older version records no cuts, so comparing would make every backup read all records twice.
         None => 0,
         Some(noted) if noted.since_start.contains(&earlier_cut_id) => 0,
         // The node's disk is at least as new as the cut, but the end of a log may have been lost while the node was

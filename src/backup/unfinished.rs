@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of notes that are written immediately after their uploads. Later notes are at least `NOTE_INTERVAL`
-/// apart.
+/// The number of progress notes that are written immediately after their uploads. Later notes are at least
+/// `NOTE_INTERVAL` apart.
 const PROMPT_NOTES_MAX: u32 = 32;
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -51,7 +51,7 @@ impl ProgressNote {
         [format!("duramen-unfinished 1 {:08x}\n", crc32c::crc32c(json)).as_bytes(), json].concat()
     }
 
-    /// Decodes a note, or returns `None` if it is damaged or has a newer format.
+    /// Decodes a progress note, or returns `None` if it is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let json = &bytes[bytes.iter().position(|byte| *byte == b'\n')? + 1..];
         serde_json::from_slice(json).ok().filter(|_| Self::with_header(json) == bytes)
@@ -72,7 +72,8 @@ impl PartitionUploadDelta {
         let Self { kept, mut partition } = self;
         let place = (partition.topic, partition.partition);
         let mut files = stored.remove(&place).map_or_else(Vec::new, |it| it.files);
-        // Any other count means that a change is missing, and the gap would be mistaken for offsets without records.
+        // Any other value of `kept` means that a change is missing, and the gap would be mistaken for offsets without
+        // records.
         if kept == 0 || kept == files.len() {
             files.truncate(kept);
             files.append(&mut partition.files);
@@ -85,7 +86,7 @@ pub(super) fn note_key(backup: &str, number: u32) -> String {
     format!("{UNFINISHED}/{backup}/{number}")
 }
 
-/// Lists the backups that have notes, each with the numbers of its notes.
+/// Lists the backups that have progress notes, each with the sequence numbers of its notes.
 pub(super) async fn list_notes(store: &Store) -> Result<BTreeMap<String, Vec<u32>>, BackupError> {
     let mut found = BTreeMap::<String, Vec<u32>>::new();
     for object in store.list(UNFINISHED).await? {
@@ -100,7 +101,7 @@ pub(super) async fn list_notes(store: &Store) -> Result<BTreeMap<String, Vec<u32
     Ok(found)
 }
 
-/// Removes these notes of a backup. Note 0 is always removed first.
+/// Removes the given progress notes of a backup. Note 0 is always removed first.
 pub(super) async fn remove(
     store: &Store,
     backup: &str,
@@ -120,7 +121,7 @@ pub(super) struct UnfinishedBackup {
 }
 
 impl UnfinishedBackup {
-    /// Reads a backup's notes. Returns `None` unless it has notes that `fits` accepts.
+    /// Reads a backup's progress notes. Returns `None` unless the backup has notes that `fits` accepts.
     pub async fn read(
         store: &Store,
         name: &str,
@@ -147,11 +148,11 @@ impl UnfinishedBackup {
     }
 }
 
-/// Writes the notes of a running backup.
+/// Writes the progress notes of a running backup.
 pub(super) struct ProgressNoteWriter {
     store: Store,
     name: String,
-    /// The next note, and the result of all changes so far.
+    /// The next progress note, and the partitions that result from all changes so far.
     state: Mutex<(ProgressNote, StoredPartitions)>,
     /// The number of notes written, and the time of the last write. Locked while a note is written.
     written: tokio::sync::Mutex<(u32, Instant)>,
@@ -168,7 +169,7 @@ impl ProgressNoteWriter {
         }
     }
 
-    /// Adds a change to the next note.
+    /// Adds a change to the next progress note.
     pub fn add(&self, change: PartitionUploadDelta) {
         let (note, stored) = &mut *self.state.lock();
         note.changes.push(change.clone());
@@ -179,7 +180,7 @@ impl ProgressNoteWriter {
         self.state.lock().1.clone()
     }
 
-    /// Writes the next note if it has changes, and is either due or the last one.
+    /// Writes the next progress note if it has changes, and is either due or the backup's last note.
     pub async fn write(&self, is_last: bool) -> Result<(), StoreError> {
         let mut written = self.written.lock().await;
         let (number, at) = *written;
@@ -190,7 +191,7 @@ impl ProgressNoteWriter {
         if note.changes.is_empty() {
             return Ok(());
         }
-        // If this is cancelled, the changes are kept for the next attempt.
+        // If this upload is cancelled, the changes are kept for the next attempt.
         match self.store.put(&note_key(&self.name, number), note.encode()).await {
             // Backups must still work with credentials that are restricted to the prefixes used by older versions.
             Err(error) if error.is_denied() => {}
@@ -201,7 +202,7 @@ impl ProgressNoteWriter {
         Ok(())
     }
 
-    /// Removes the notes. Called once the backup's manifest is stored.
+    /// Removes the progress notes. Called once the backup's manifest is stored.
     pub async fn remove(&self) -> Result<(), StoreError> {
         match self.written.lock().await.0 {
             0 => Ok(()),

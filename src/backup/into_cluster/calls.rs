@@ -1,4 +1,4 @@
-//! Manages a restore's connections to the nodes, and decides which errors are retried in the next round.
+//! Manages a restore's connections to the nodes, and decides which errors the restore retries.
 
 use super::ClusterTarget;
 use crate::backup::BackupError;
@@ -20,11 +20,12 @@ const FIRST_CALL_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(super) struct RestoreConnection {
     client: Client,
-    /// Set when a call times out, so that the remaining calls of this round fail immediately.
+    /// Whether a call on this connection has timed out. The remaining calls of the restore's current round then fail
+    /// immediately.
     is_silent: Cell<bool>,
 }
 
-/// The nodes of the cluster.
+/// A restore's connections to the nodes of the target cluster.
 pub(super) struct RestoreConnections<'t> {
     target: &'t ClusterTarget,
     /// The addresses that the user gave, and those learned from the nodes.
@@ -34,8 +35,8 @@ pub(super) struct RestoreConnections<'t> {
     has_answered: bool,
 }
 
-/// Makes an error retriable if the catalogue may have rejected the step only temporarily. The next round reads the
-/// catalogue again.
+/// Makes an error retriable if the catalogue may have rejected a restore step only temporarily. The restore reads the
+/// catalogue again before it retries.
 pub(super) fn make_retriable(error: BackupError) -> BackupError {
     match &error {
         BackupError::Node(no)
@@ -86,7 +87,7 @@ impl RestoreConnection {
             return Err(timeout_error(address));
         };
         answer.map_err(|error| match &error {
-            // Every step is safe to retry, even if its outcome is unknown.
+            // Every step of a restore is safe to retry, even if its outcome is unknown.
             ClientError::Refused(no) if no.is_outcome_unknown() || no.retry_after.is_some() => {
                 interrupted(format!("the node at {address} says: {}", no.message))
             }

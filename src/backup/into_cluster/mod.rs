@@ -26,12 +26,12 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two rounds while replicas catch up. `PAUSE` applies after a failure.
+/// The interval at which a restore polls the cluster while replicas catch up. `PAUSE` applies after a failure.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(500);
 /// The interval between progress messages that say what the restore is waiting for.
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
-/// The number of consecutive failed rounds after which partitions are sent to other nodes.
+/// The number of consecutive failed rounds of a restore after which its partitions are uploaded to other nodes.
 const ROUNDS_PER_CHOICE: usize = 6;
 
 /// The cluster to restore into, and the options of the restore.
@@ -254,7 +254,8 @@ impl ClusterRestoreRun<'_> {
         }
     }
 
-    /// Performs the next step. Returns a description of what the restore is waiting for, or `None` if it is complete.
+    /// Performs the next step of the restore. Returns a description of what the restore is waiting for, or `None` if
+    /// the restore is complete.
     async fn run_round(&mut self) -> Result<Option<String>, BackupError> {
         let names = self.wanted.iter().map(|it| it.name.to_string()).collect();
         let state = self.nodes.describe(names).await?;
@@ -360,7 +361,7 @@ impl ClusterRestoreRun<'_> {
                     .map_err(make_retriable)
             }
         });
-        // A node that fails does not hold up the partitions of the others.
+        // Continue after a retriable error, so that a failing node does not delay the uploads to the other nodes.
         let mut fills = fills.buffer_unordered(COPIES_MAX);
         let mut outcome = Ok(());
         while let Some(filled) = fills.next().await {

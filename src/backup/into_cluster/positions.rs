@@ -143,7 +143,8 @@ impl OffsetsToRestore {
             }
             match outcome {
                 Ok(_) => {}
-                // For example, a group of the other type may have taken the name. The topic must still be restored.
+                // The coordinator may reject a group, for example if a share group has taken a consumer group's name.
+                // The topic must still be restored.
                 Err(BackupError::Node(ClientError::Refused(no)))
                     if matches!(
                         no.code,

@@ -26,7 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The size of schemas at which a request is full. `REQUEST_VERSIONS` limits its number of versions.
+/// The total size of schemas at which a restore request is full. `REQUEST_VERSIONS` limits the number of schema
+/// versions in a request.
 const REQUEST_BYTES: usize = 256 << 10;
 const REQUEST_VERSIONS: usize = 500;
 /// The maximum number of conflicts that are listed in an error or in warnings.
@@ -53,7 +54,7 @@ pub(super) struct SchemaSelection {
 }
 
 impl BackupSchemas {
-    /// Returns `None` if the backup has no schemas.
+    /// Reads the schema registry from a backup. Returns `None` if the backup has no schemas.
     pub async fn read(
         store: &Store,
         manifest: &Manifest,
@@ -76,7 +77,7 @@ impl BackupSchemas {
         Ok(has_schemas.then(|| Self { registry, cluster_id: manifest.cluster_id.clone() }))
     }
 
-    /// Returns a version that has the id, if possible one that is not deleted.
+    /// Returns a subject version that uses the schema id, preferring a version that is not deleted.
     fn version_with(&self, id: u32) -> Option<VersionKey> {
         let is_deleted = |(subject, number): &(&Arc<str>, i32)| {
             self.registry.version(subject, *number).is_none_or(|version| version.deleted)
@@ -152,7 +153,7 @@ impl ClusterRestoreRun<'_> {
             if self.ids_in_records(backup, &backup.registry.all_ids().collect()).await?.is_empty() {
                 return Ok(nothing());
             }
-            // In the cluster that the backup came from, an id refers either to the same schema or to none.
+            // In the cluster that the backup came from, a schema id refers either to the backed-up schema or to none.
             if is_same_cluster {
                 let note =
                     "the nodes are too old to restore schemas, so any that were deleted stay so";
@@ -164,7 +165,8 @@ impl ClusterRestoreRun<'_> {
         let doubtful_ids = survey.new_ids.iter().chain(survey.conflicts.keys()).copied().collect();
         let required_ids = self.ids_in_records(backup, &doubtful_ids).await?;
         check_conflicts(&survey, &required_ids)?;
-        // Permissions and `--encode` need subjects under the new name.
+        // A renamed topic needs subjects under its new name, because permissions and `--encode` depend on the subject
+        // names.
         let is_renamed = self.wanted.iter().any(|topic| topic.from != topic.name);
         if is_same_cluster && required_ids.is_empty() && !is_renamed {
             return Ok(nothing());

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 /// The maximum size of a response that carries no records.
 const ANSWER_BYTES_MAX: usize = 100 << 20;
-/// The pause between two attempts.
+/// The pause before a failed request to Kafka is retried.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The interval between progress messages that say what the backup is waiting for.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
@@ -198,7 +198,7 @@ impl<'s> SourceBrokers<'s> {
         self.send_request_with_limit(address, versions, request, ANSWER_BYTES_MAX).await
     }
 
-    /// Sends a request like `ask`, with `bytes_max` as the maximum response size.
+    /// Sends a request like `send_request`, with `bytes_max` as the maximum response size.
     pub async fn send_request_with_limit<R: Request<Response: ThrottleTime>>(
         &self,
         address: &str,
@@ -360,7 +360,8 @@ impl<'s> SourceBrokers<'s> {
         for topic in &response.topics {
             let name = name_of(topic);
             if topic.is_internal && name == GROUPS_TOPIC {
-                // Require a leader for each partition, because its groups would otherwise be omitted silently.
+                // Require a leader for each partition of `__consumer_offsets`, because the groups of a leaderless
+                // partition would be omitted silently.
                 listing.coordinators = SourceTopic::of(name, topic, &addresses)?.leaders;
             }
             if topic.is_internal || !selection.includes(name) {

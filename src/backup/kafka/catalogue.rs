@@ -44,7 +44,7 @@ const NODE: &str = "kafka";
 /// The label that the placeholder node has in a final copy.
 const FINAL_LABEL: &str = "final";
 
-/// How a backup of Kafka was made.
+/// The kind of a backup of Kafka: final or preliminary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyKind {
     /// Kafka was verified not to change during the copy.
@@ -54,7 +54,7 @@ pub enum CopyKind {
 }
 
 impl CopyKind {
-    /// Returns `None` for a backup of a duramen cluster.
+    /// Returns the kind of a backup of Kafka, or `None` for a backup of a duramen cluster.
     pub fn of(manifest: &Manifest) -> Option<Self> {
         let (catalogue, _) = manifest.snapshot().ok()?;
         let node = catalogue.nodes.values().find(|node| node.uuid == NODE)?;
@@ -203,13 +203,13 @@ async fn settings(
             .with_configuration_keys(None)
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-    // Look up a broker that is live now, because the leaders found by the survey may be gone.
+    // Look up a broker that is live now, because the leaders in the source snapshot may be gone.
     let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
     let answer = brokers.send_request(&leader.address, 1..=4, &request).await?;
     for (name, source) in topics {
         let result = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         if result.is_some_and(|it| it.error_code == Code::UnknownTopicOrPartition.code()) {
-            // This fails if the topic was deleted, as opposed to the broker having stale metadata.
+            // This lookup fails if the topic was deleted, but not if the broker only has stale metadata.
             brokers.topic(name.as_str(), source).await?;
         }
     }
@@ -285,7 +285,8 @@ fn catalogue(
         catalogue
             .apply(&command)
             .map_err(|no| format!("the topic {} cannot be copied: {no}", topic.name))?;
-        // A restore starts above these terms, and therefore above the leader epochs in the batches.
+        // Store Kafka's leader epochs as terms. A restored cluster starts above these terms, and therefore above the
+        // leader epochs in the batches.
         let placements =
             catalogue.topics.get_mut(topic.name).into_iter().flat_map(|it| &mut it.partitions);
         for (placement, leader) in placements.zip(&topic.source.leaders) {

@@ -128,7 +128,8 @@ impl<'c> Copier<'c> {
         Ok(files)
     }
 
-    /// Makes one attempt to copy the partition. The inner error is the offset from which it must be copied again.
+    /// Makes one attempt to copy the partition. If Kafka removes records meanwhile, the inner error is the offset from
+    /// which the partition must be copied again.
     async fn attempt(
         &mut self,
         Range { start, mut end }: Range<Offset>,
@@ -168,7 +169,8 @@ impl<'c> Copier<'c> {
                 writer.push(batch).await?;
             }
         }
-        // By now, the log cleaner may have removed a tombstone that was never read, for a key that was already copied.
+        // If the copy took longer than tombstones are retained, the log cleaner may have removed an unread tombstone
+        // for a key that was already copied. Count the records again to detect that.
         if self.topic.tombstones_kept.is_some_and(|kept| began.elapsed() >= kept) {
             match self.count(start..end).await? {
                 Ok(left) if left == records => {}

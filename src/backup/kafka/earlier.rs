@@ -20,7 +20,7 @@ pub(super) struct EarlierCopies {
     pub groups: BTreeSet<String>,
     /// The groups in the copies that `--keep` would delete.
     pub endangered_groups: BTreeSet<String>,
-    /// The topics in those copies that are not selected, and so get no new copy.
+    /// The topics that are in copies that `--keep` would delete, but are no longer selected and so get no new copy.
     pub abandoned_topics: BTreeSet<TopicName>,
 }
 
@@ -39,7 +39,7 @@ impl EarlierCopies {
             let manifest = match open(store, Some(name)).await {
                 Ok(manifest) if manifest.cluster_id == cluster_id => manifest,
                 Err(error) if error.is_of_store() => return Err(error),
-                // `surplus` deletes nothing while a manifest is unreadable.
+                // Skipping an unreadable manifest is safe, because `surplus_backups` deletes nothing while one exists.
                 Ok(_) | Err(_) => continue,
             };
             age += 1;
@@ -71,7 +71,8 @@ impl EarlierCopies {
                 self.groups.extend(groups);
                 continue;
             }
-            // Every catalogue has the first topic. It came from Kafka only if its partitions identify a topic there.
+            // Every catalogue has the default topic `log`. That topic came from Kafka only if its partitions' `cut_id`
+            // identifies a Kafka topic.
             let is_from_kafka = name.as_str() != FIRST_TOPIC
                 || manifest.partitions.iter().any(|it| it.topic == topic.id && it.cut_id != 0);
             if is_from_kafka && selection.selects(name.as_str()) {

@@ -31,7 +31,7 @@ pub enum KafkaFault {
     TooLarge,
     /// Kafka uses a feature or format that duramen does not support.
     Unsupported,
-    /// The source has changed in a way that this backup must not contain.
+    /// The Kafka cluster has changed during the copy in a way that invalidates the backup.
     Changed,
     /// A topic was deleted, or a partition has lost records, while it was copied. A new attempt may succeed.
     Replaced,

@@ -46,7 +46,7 @@ pub(super) enum FetchOutcome {
 #[derive(Clone, Copy)]
 pub(super) enum FetchAmount {
     OneBatch,
-    /// As many bytes as the quota allows.
+    /// A fetch of as many bytes as the quota allows.
     Bulk,
 }
 

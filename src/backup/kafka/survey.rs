@@ -42,8 +42,8 @@ fn fail_as_changed(what: String) -> Result<(), KafkaError> {
 }
 
 impl SourceSnapshot {
-    /// Reads the state of the source. Fails unless each topic and group of the `earlier` copies is either in the survey
-    /// or known to be deleted.
+    /// Reads the state of the source cluster. Fails unless each topic and group of the `earlier` copies is either in
+    /// the snapshot or known to be deleted.
     pub async fn take(
         brokers: &SourceBrokers<'_>,
         earlier: &EarlierCopies,
@@ -91,8 +91,8 @@ impl SourceSnapshot {
         }
     }
 
-    /// Checks that no topic was recreated since the survey, in which case records of a different topic may have been
-    /// read.
+    /// Checks that no topic was recreated since this snapshot was taken. Otherwise records of a different topic may
+    /// have been read.
     pub fn check_same_topics(&self, now: &SourceTopicListing) -> Result<(), KafkaError> {
         let is_other =
             |name, was: &SourceTopic| now.topics.get(name).is_some_and(|it| it.uuid != was.uuid);

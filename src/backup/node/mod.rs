@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The maximum time that a step waits for confirmation by a majority.
+/// The maximum time that a backup step waits for confirmation by a majority.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
@@ -58,7 +58,8 @@ struct Inner {
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// The free space below which a hold is released. This is twice the reserve at which appends are rejected.
+    /// The free disk space below which a backup's retention hold is released. This is twice the reserve at which
+    /// appends are rejected.
     free_bytes_min: u64,
     logger: Logger,
 }
@@ -127,7 +128,8 @@ impl NodeBackups {
         Ok(CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode())
     }
 
-    /// Returns the cuts of the given topics' partitions that this node is confirmed to lead.
+    /// Returns the backup offsets of those partitions of `topics` whose leadership by this node a majority has
+    /// confirmed.
     async fn cuts(&self, topics: &[u32]) -> Vec<pb::PartitionCut> {
         let topics: BTreeSet<u32> = topics.iter().copied().collect();
         let mut cutting = FuturesUnordered::new();
@@ -186,8 +188,8 @@ impl NodeBackups {
         let open: Vec<_> = open.collect();
         let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
         let chunk = replica.read_at_cut((from, end), &open, max_bytes).await?;
-        // Check this after the read. It can happen if the hold was released, for example for lack of space, or if a
-        // snapshot from another replica was installed.
+        // Check for compaction beyond the cut only after the read. Such compaction can happen if the retention hold was
+        // released, for example for lack of space, or if a snapshot from another replica was installed.
         if replica.compacted_offset().0 > cut.compacted.max(cut.stable) {
             return Err(Refusal::not_found("the partition was compacted beyond the cut"));
         }
@@ -205,7 +207,8 @@ impl NodeBackups {
     }
 }
 
-/// Returns the partition's cut, or `None` unless the replica is the leader and knows its start offset.
+/// Returns the partition's offsets for a backup's cut, or `None` unless the replica is the leader and knows its start
+/// offset.
 async fn cut_of(
     topic: TopicId,
     partition: u32,

@@ -10,10 +10,11 @@ use std::path::Path;
 const NAME: &str = "backup-cuts";
 const MAGIC: [u8; 4] = *b"DCUT";
 const VERSION: u32 = 1;
-/// The maximum number of cuts that are kept. A backup that builds on an older cut compares all records.
+/// The maximum number of cut ids that a node keeps. An incremental backup whose base has an older cut compares all
+/// records with the base.
 const CUTS_MAX: usize = 1024;
 
-/// The recorded cuts, which are loaded from disk at the first cut.
+/// The ids of the backup cuts that this node has taken part in. They are loaded from disk on first use.
 #[derive(Default)]
 pub(super) struct CutHistory(Mutex<Option<pb::NotedCuts>>);
 

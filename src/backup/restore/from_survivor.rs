@@ -63,7 +63,7 @@ pub struct FoundPartition {
     pub service: Option<String>,
     /// Whether the survivor has a replica. If not, the partition begins empty, or after its tiered records.
     pub is_here: bool,
-    /// Whether that replica was still catching up.
+    /// Whether the survivor's replica was still catching up.
     pub was_joining: bool,
     /// The other nodes that had a replica.
     pub other_nodes: Vec<String>,
@@ -155,8 +155,8 @@ impl<'s> Survivor<'s> {
         Ok(RestoredAccess::of(&self.catalogue, &self.users, Some(self.settings_access()?)))
     }
 
-    /// Checks that the store is the old cluster's. A different store would list nothing, and the new cluster would lack
-    /// all tiered records.
+    /// Checks that the tiering store is the old cluster's. A different store would list nothing, and the new cluster
+    /// would lack all tiered records.
     fn check_store(&self) -> Result<(), RestoreError> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
         let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
@@ -184,7 +184,7 @@ impl<'s> Survivor<'s> {
         }
     }
 
-    /// Builds a node from all data that was found.
+    /// Builds a new node's data directory at `path` from all data that was found on the survivor.
     ///
     /// # Errors
     /// [`RestoreError`].

@@ -1,5 +1,5 @@
-//! The steps that both sources share: creating the new node's catalogue and replicas, and writing its directory in the
-//! right order.
+//! The steps that a restore from a backup and a recovery from a survivor share: creating the new node's catalogue and
+//! replicas, and writing its directory in the right order.
 
 use super::catalogue::{NODE, build_new_catalogue, first_term};
 use super::parallel::{WAITING_THREADS, in_parallel};
@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The first offset of the controller's log. At offset 0, nodes would expect the commands that founded the cluster.
 const CATALOGUE_AT: Offset = Offset(1);
 
-/// The information that a source provides about the old cluster.
+/// The information that a backup or a surviving node provides about the old cluster.
 pub(super) struct OldClusterState<'o> {
     pub catalogue: &'o Catalogue,
     pub users: &'o Users,

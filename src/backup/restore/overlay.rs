@@ -34,7 +34,8 @@ struct OverlayFileChanges {
     pages: BTreeMap<u64, Vec<u8>>,
 }
 
-/// An open file, or a memory map of one. The real file stays open only as long as such a value exists.
+/// An open file of the overlay disk, or a memory map of such a file. The real file stays open only as long as an
+/// `OverlayFile` refers to it.
 #[derive(Debug, Clone)]
 struct OverlayFile {
     real: Option<Arc<File>>,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// The id of each topic, and the end offsets of its partitions.
 pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 
-/// The corrections for the keys whose newest record needs one.
+/// The corrections to a partition of the groups topic, for each key whose newest record must be corrected.
 #[derive(Debug, Default)]
 pub(super) struct OffsetCorrections(BTreeMap<Bytes, RestoredRecordCorrection>);
 

@@ -39,7 +39,7 @@ pub(super) struct ReplicaBuilder {
 }
 
 impl ReplicaBuilder {
-    /// Creates the replica's directory and writes its mark. Records before `start` count as deleted.
+    /// Creates the replica's directory and writes its marker file. Records before `start` count as deleted.
     pub fn create(
         (disk, directory): (Arc<dyn Disk>, PathBuf),
         record: ReplicaRecord,
@@ -145,11 +145,12 @@ impl ReplicaBuilder {
             self.fill_last_offset(end)?;
         }
         let list = Some(self.list.lock().clone()).filter(|list| !list.is_empty());
-        // Open the log first, because opening it removes a list that was saved ahead.
+        // Open the log before saving the list of cold files, because opening a log removes a list written by
+        // `save_ahead`.
         let log = new_log(&self.disk, &self.directory)?;
         self.store.save_ahead(&list.unwrap_or_default())?;
         write_log((log, &*self.disk, &self.directory), self.record.replica, term, end, records)?;
-        // Reloading removes the old version of a file that was rewritten with a marker.
+        // Reloading removes the old version of a cold file that `fill_last_offset` has rewritten.
         Ok(self.store.reload()?)
     }
 

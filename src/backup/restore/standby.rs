@@ -18,10 +18,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The file that a process locks to request finishing. Because it is a lock, the request disappears with that process,
-/// however it exits.
+/// The file that a process locks to ask the standby's follower to exit, so that the restore can be finished. Because
+/// the request is a lock, it disappears with that process, however the process exits.
 const FINISH: &str = "FINISH";
-/// The maximum number of times that the finishing process polls for the follower's exit.
+/// The maximum number of times that the process that finishes a standby polls for the follower's exit.
 const LOOKS_MAX: u32 = 1500;
 const PAUSE: Duration = Duration::from_millis(20);
 

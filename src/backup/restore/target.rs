@@ -1,4 +1,4 @@
-//! The directory that is being built. Everything is written into a staging subdirectory and then moved up, with
+//! The data directory that a restore builds. Everything is written into a staging subdirectory and then moved up, with
 //! `VERSION` last. Nodes of every release reject a directory that has other entries but no `VERSION`. The directory
 //! itself may be a mount point.
 

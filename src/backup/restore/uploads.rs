@@ -2,8 +2,8 @@
 //!
 //! Each partition has a directory in `restoring/`. A file is named `NAME.part` while it is uploaded, and `NAME.upload`
 //! once it is verified and synced. Sealing turns the files into a replica directory, and writes the hard state last.
-//! The replica's id is unknown until the catalogue assigns it, so adopting rewrites the hard state and the mark, and
-//! then moves the directory into place.
+//! The replica's id is unknown until the catalogue assigns it, so adopting rewrites the hard state and the marker file,
+//! and then moves the directory into place.
 
 use super::RestoreError;
 use super::replica::{ReplicaBuilder, write_vote};
@@ -43,7 +43,7 @@ pub(crate) struct Uploads {
     may_have_any: AtomicBool,
 }
 
-/// The directory of one partition, locked.
+/// The locked upload directory of one partition.
 pub(crate) struct PartitionUploads<'u> {
     uploads: &'u Uploads,
     group: GroupId,
@@ -97,8 +97,8 @@ impl Uploads {
         }
     }
 
-    /// Locks a partition's directory. The caller must read the catalogue only afterwards, so that no file arrives after
-    /// the directory was swept.
+    /// Locks a partition's upload directory. The caller must read the catalogue only afterwards, so that no file
+    /// arrives after `sweep` has removed the directory.
     pub fn lock_partition(&self, group: GroupId) -> PartitionUploads<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
         let directory = self.root.join(format!("{}-{partition}", topic.0));
@@ -107,7 +107,7 @@ impl Uploads {
         PartitionUploads { uploads: self, group, directory, _changing }
     }
 
-    /// Returns whether there may be directories to sweep. Does not block.
+    /// Returns whether there may be upload directories for `sweep` to remove. Does not block.
     pub fn may_have_any(&self) -> bool {
         self.may_have_any.load(Relaxed)
     }
@@ -233,7 +233,8 @@ impl PartitionUploads<'_> {
         Ok(Vec::new())
     }
 
-    /// Rolls back an interrupted sealing, and removes unwanted files. Returns the names of the files that are present.
+    /// Rolls back an interrupted call of `seal`, and removes unwanted files. Returns the names of the files that are
+    /// present.
     fn reset_to_uploads(&self, wanted: &BTreeSet<&str>) -> io::Result<BTreeSet<String>> {
         let disk = self.disk();
         let mut present = BTreeSet::new();
@@ -280,7 +281,7 @@ impl PartitionUploads<'_> {
     }
 
     /// Moves the sealed directory to `target`, as the directory of replica `me`. This is idempotent. If there is no
-    /// sealed directory, `target` is left without a mark, like a replica that has lost its files.
+    /// sealed directory, `target` is left without a marker file, like a replica that has lost its files.
     pub fn adopt(&self, me: ReplicaId, target: &Path) -> io::Result<()> {
         let disk = self.disk();
         let mark = ReplicaDirectoryMarker::new(self.group, me);
