@@ -19,11 +19,13 @@ mod here {
     const ARENAS_MAX: usize = 64;
     /// The interval between checks of the process's resident size.
     const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-    /// If a trim releases fewer bytes than this, the rest is in use, and the check interval doubles.
+    /// If `malloc_trim` releases fewer bytes than this, the remaining memory counts as in use, and the check interval
+    /// doubles.
     const GIVEN_BYTES_MIN: u64 = 1 << 20;
-    /// The maximum interval between checks.
+    /// The maximum interval between checks of the process's resident size.
     const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(3);
-    /// The minimum growth since startup that triggers a trim. Under steady load the process grows less than this.
+    /// The minimum growth of the resident size since startup that triggers `malloc_trim`. Under steady load the process
+    /// grows less than this.
     const GROWN_BYTES_MIN: u64 = 8 << 20;
 
     /// Configures glibc to retain little freed memory. Must be called before a second thread is started.

@@ -190,7 +190,7 @@ impl BackupRunner<'_> {
         if self.taken_ms.is_some()
             && let BackupSourceKind::Cluster(source) = &mut self.origin
         {
-            // Choose the nodes again, because the one that served the last backup may no longer be able to.
+            // Choose the nodes again, because the node that served the last backup may no longer be able to serve one.
             source.addresses = self.args.cluster.nodes().await?.0;
         }
         let created = match &self.origin {

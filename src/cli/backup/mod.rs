@@ -92,7 +92,7 @@ impl BackupLocationArgs {
     }
 }
 
-/// Runs the subcommand.
+/// Runs a `duramen backup` subcommand.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
     match args.act {
         BackupSubcommand::Create(args) => block_on(create::run(*args)),
@@ -150,7 +150,7 @@ pub(super) async fn with_progress<T>(
     }
 }
 
-/// Parses the interval between two runs.
+/// Parses the interval of `--every`, which must be at least `INTERVAL_MIN`.
 pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
     let time = duramen_commands::support::duration::duration(text)?;
     (time >= INTERVAL_MIN).then_some(time).ok_or_else(|| format!("give at least {INTERVAL_MIN:?}"))

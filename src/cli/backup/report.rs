@@ -22,7 +22,7 @@ pub(super) struct BackupCreateReport<'d> {
     pub backup: BackupSummary,
     /// The result of deleting old backups, or null without `--keep`.
     pub pruned: Option<&'d BackupDeleteReport>,
-    /// The age of the backup's cut. Present only with `--every`.
+    /// The age of the data in the backup, in milliseconds. Present only with `--every`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_ms: Option<u64>,
     /// The items that were not copied. Present only with `--from-kafka`.

@@ -122,7 +122,8 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let address = socket.local_addr().unwrap_or(address);
     let clock = Arc::new(SystemClock::new());
     let edge = Arc::new(EdgeCache::new(origin, capacity.bytes(), clock, logger.clone()));
-    // Start following before the first response is cached, so that no purge for it is missed.
+    // Start following the purge topic before the first response is cached, so that no purge of a cached response is
+    // missed.
     let follower = PurgeFollower::begin(purges, logger.clone()).await;
     tokio::spawn(follower.follow(Arc::clone(&edge)));
     info!(logger, "ready"; "listen" => %address, "origin" => %address_of_origin);
@@ -165,7 +166,7 @@ async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get(LIST_PATH).body(body).expect("it is a path");
     let answer = edge.send_request(request, LIST_MAX).await;
-    // Prefer the error's source, because its own message refers to an origin server.
+    // Prefer the error's source, because the message of an `OriginError` refers to an origin server.
     let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
     let answer = answer.map_err(|error| failed(cause(error)))?;
     let body = answer.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();

@@ -20,7 +20,7 @@ use tonic::Code;
 
 /// The retention of the purge topic. An edge drops a cached response after a day, with or without a purge.
 const RETENTION: (&str, &str) = ("retention_age", "7d");
-/// How long to wait for the leader of a new topic.
+/// The timeout for a newly created purge topic to get a leader.
 const LEADER_MAX: Duration = Duration::from_secs(5);
 /// The time that an edge waits for a node at startup before it serves without purges.
 const FIRST_MAX: Duration = Duration::from_secs(5);
@@ -140,7 +140,7 @@ impl PurgeFollower {
         new
     }
 
-    /// Follows the topic forever.
+    /// Applies the purges in the topic to `edge`, reconnecting after failures. Never returns.
     pub async fn follow(mut self, edge: Arc<EdgeCache>) {
         loop {
             let failure = match &mut self.open {

@@ -147,7 +147,7 @@ impl RestoreArgs {
         if !self.no_retention {
             retention::note_over_limit(&manifest, &topics);
         }
-        // `build` reports a catalogue that cannot be read.
+        // Ignore an unreadable catalogue here, because `build` reports that error.
         let access = manifest.snapshot().ok();
         let access =
             access.map(|(old, users)| RestoredAccess::of(&old, &users, manifest.settings_access));
@@ -249,7 +249,7 @@ fn note_access(access: RestoredAccess) {
 
 type BlockingRestoreTask = Box<dyn FnOnce(&Handle) -> Result<(), Failure> + Send>;
 
-/// Runs blocking work on another thread, while this one drives the connections to the store.
+/// Runs blocking work on another thread, while the current thread drives the connections to the store.
 fn run_blocking(work: BlockingRestoreTask) -> Result<(), Failure> {
     block_on(async {
         let runtime = Handle::current();

@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum pause between attempts. The pause doubles with each consecutive failure.
+/// The maximum pause between a standby's attempts to catch up. The pause doubles with each consecutive failure.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The interval at which the follower checks whether it should exit.
 const END_LOOK: Duration = Duration::from_millis(50);

@@ -13,7 +13,7 @@ use serde_json::json;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The entries that identify a data directory. Even a damaged one has at least one of them.
+/// The directory entries that identify a data directory. Even a damaged data directory has at least one of them.
 const OF_DATA_DIR: [&str; 3] = [CONTROLLER, PARTITIONS, "replicas.json"];
 const ADVICE_DAMAGED: &str =
     "copy the directory before anything else; `duramen segment dump` prints the undamaged part";

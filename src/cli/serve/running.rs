@@ -141,7 +141,7 @@ impl RunningNode<'_> {
         self.reloader.reload(self.handle, self.logger);
         self.node.show_settings(self.reloader.loaded());
         self.node.advertise_kafka(self.reloader.settings().kafka.advertised_addr.as_ref());
-        // This notification also reports readiness, so send it only once the node is ready.
+        // `Notifier::ready` ends the reload but also reports readiness, so call it only once the node is ready.
         if is_announced {
             self.notifier.ready("serving");
         }

@@ -103,7 +103,7 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
 /// tls init` writes the first node's files to the directory itself, and `duramen tls node` writes the others' to
 /// subdirectories.
 fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure> {
-    // A node reports invalid settings itself.
+    // Ignore invalid settings here, because each node reports them when it starts.
     let tls =
         SettingSources::gather(args.flags()?, args.config.as_deref())?.merge_and_validate().ok();
     let Some(tls) = tls.map(|loaded| loaded.settings.tls).filter(|tls| tls.is_on() && count > 1)
@@ -251,12 +251,13 @@ impl ChildNode {
     async fn stop_with_signal(&mut self, signal: Signal) {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         if let (Some(pid), Some((child, _))) = (pid, &mut self.process) {
-            // These calls fail only if the process has already exited.
+            // Signalling and waiting fail only if the process has already exited.
             let _ = kill_process(pid, signal);
             let _ = child.wait().await;
         }
         self.process = None;
-        // On other systems, such a socket would make clients hang and prevent the node from binding.
+        // Reserve the ports only on Linux. On other systems, a bound socket that does not listen would make clients
+        // hang and prevent the node from binding.
         if cfg!(target_os = "linux") && self.reserved.is_empty() {
             self.reserved = self.addresses().filter_map(|(_, addr)| reserve(addr).ok()).collect();
         }

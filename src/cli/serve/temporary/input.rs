@@ -24,7 +24,7 @@ pub(super) enum Command {
 }
 
 impl StdinWatcher {
-    /// An input that never closes, for a node that does not stop when standard input does.
+    /// A watcher that never reports a close, for a node that keeps running when standard input closes.
     pub const IGNORED: Self = Self(None);
 
     /// Watches standard input and discards its content. A terminal or a file is not read.
@@ -61,7 +61,7 @@ impl StdinWatcher {
     /// Completes once the pipe has closed. Never completes if standard input is not a pipe.
     pub async fn closed(&mut self) {
         match &mut self.0 {
-            // Nothing is ever sent: the error is the signal.
+            // Nothing is ever sent on this channel, so `changed` returns only when the reading thread drops the sender.
             Some(closed) => drop(closed.changed().await),
             None => std::future::pending().await,
         }

@@ -52,8 +52,8 @@ impl Startup {
         if !is_restart {
             check_free_space(settings)?;
         }
-        // Do not wait for a majority after a restart, because the caller may start the other nodes only after this
-        // node's line.
+        // Do not wait for a majority after a restart, because the caller may start the other nodes only after this node
+        // has printed its JSON line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
         let member = self.member.unwrap_or(if lacks_others && self.topics.is_empty() {
             ReadinessCondition::Recovered
@@ -81,7 +81,7 @@ impl Startup {
 /// Rejects a directory in which the node could not store a single record.
 fn check_free_space(settings: &Settings) -> Result<(), Failure> {
     let reserve = settings.log.reserve_free_bytes;
-    // If the file system does not respond, the first write reports why.
+    // Ignore errors from the file system here, because the first write reports them.
     let free_bytes = RealDisk.free_bytes(&settings.data_dir).unwrap_or(u64::MAX);
     if free_bytes > reserve.bytes() {
         return Ok(());
