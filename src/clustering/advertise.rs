@@ -176,7 +176,7 @@ fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn Routes) 
 /// The `Routes` of the real machine.
 #[derive(Default)]
 struct SystemRoutes {
-    /// Names are resolved once, and only if they are needed.
+    /// The addresses of the hosts in the settings, which are resolved once, on first use.
     names: OnceCell<HostAddresses>,
 }
 

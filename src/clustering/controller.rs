@@ -18,8 +18,8 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use spawn_controller as controller_below;
 
-/// Adds the controller's actors below their supervisor. They start with the tree.
-/// Formation then starts group 0 through `home`.
+/// Adds the controller's actors below `supervisor`. They start with the supervision tree, and the formation actor then
+/// starts the controller's Raft group through `home`.
 pub fn spawn_controller(
     supervisor: &Supervisor,
     control: &ControllerHandle,

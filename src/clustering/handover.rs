@@ -9,7 +9,7 @@ use slog::{Logger, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum time to wait for other nodes to take over leadership. After it, this node stops anyway.
+/// The maximum time to wait for other nodes to take over leadership. After this time, the node stops anyway.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// The delay before a leadership transfer is retried, in case the chosen successor did not respond.
 const AGAIN_AFTER: Duration = Duration::from_millis(300);
@@ -46,7 +46,8 @@ impl ShutdownHandOver {
         info!(self.logger, "hands over what it leads"; "groups" => count);
         let handed_over = async {
             self.until_nothing_is_led().await;
-            // Responses wait until the successors are known, and a draining node would no longer learn of them.
+            // Responses to clients wait until the new leaders are known, and a draining node would no longer learn of
+            // them.
             for group in led {
                 self.leadership.until_elected(group).await;
             }
@@ -67,7 +68,7 @@ impl ShutdownHandOver {
     /// Transfers any leadership that the node regains while it drains.
     pub async fn keep_transferring(&self) {
         let mut changes = self.leadership.changes();
-        // This never fails, because `self` keeps the leader table alive.
+        // `changed` never fails, because `self` keeps the leader table alive.
         while changes.changed().await.is_ok() {
             self.until_nothing_is_led().await;
         }
@@ -81,7 +82,7 @@ impl ShutdownHandOver {
                 return;
             }
             for here in led.into_iter().filter_map(|group| self.groups.get(group)) {
-                // A replica that refuses messages will not lead for much longer.
+                // Ignore a rejected message, because a replica that rejects messages will not lead for much longer.
                 let _ = here.raft.tell(Transfer { to: None });
             }
             let gone = changes.wait_for(|_| self.transferable_groups().is_empty());

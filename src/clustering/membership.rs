@@ -1,4 +1,5 @@
-//! Adds gossip to the tree. It has its own supervisor below the root, so that its crashes can never stop the node.
+//! Adds the gossip actor to the supervision tree. The actor has its own supervisor below the root, so that its crashes
+//! can never stop the node.
 
 use crate::actors::membership::{
     self, GossipIntervals, LocalNodeInfo, MembershipActor, MembershipOptions,
@@ -40,7 +41,7 @@ pub(crate) fn spawn_membership(
         metrics,
         panics: membership::panics_counted,
     });
-    // The limit is high because the backoff keeps restarts rare, and a node serves without gossip.
+    // The restart limit is high, because the backoff keeps restarts rare and a node can serve without gossip.
     let intensity = Intensity { restarts_max: 1000, window: Duration::from_secs(60) };
     let own = root.supervisor(SupervisorSpec {
         intensity,

@@ -1,8 +1,8 @@
-//! Connects the controller, the replicators and gossip, and applies the node's membership of
-//! a cluster to its data directory and its tree.
+//! Connects the controller, the replicators and gossip. When the node becomes a cluster member, this module records
+//! that in the data directory and starts the actors that a member needs.
 //!
-//! Start with [`Cluster`]. `controller.rs`, `peers.rs` and `membership.rs` each add one kind of actor to the tree, and
-//! `handover.rs` gives leadership away before the node stops.
+//! Start with `ClusterComponents`. `controller.rs`, `peers.rs` and `membership.rs` each add one kind of actor to the
+//! supervision tree, and `handover.rs` transfers leadership before the node stops.
 
 pub(crate) mod advertise;
 mod calls;
@@ -56,7 +56,7 @@ pub(crate) struct ClusterComponents {
     pub acts: Arc<dyn ReplicaControl>,
     /// The meter that serves [`ReplicaControl::usage`], once it is set.
     pub meter: Arc<OnceLock<UsageMeter>>,
-    /// `None` for a mirror.
+    /// The node's side of founding or joining a cluster, or `None` on a mirror.
     pub home: Option<Arc<NodeFormationHost>>,
     /// This node's replica of the controller's group, set once it has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
@@ -145,7 +145,8 @@ impl ClusterComponents {
     }
 }
 
-/// Returns the credential that proves to peers that this is a node, where certificates do not.
+/// Returns the credential with which this node proves to its peers that it is a node, where certificates do not prove
+/// that.
 pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
@@ -235,7 +236,7 @@ impl NodeFormationHost {
         let Replicators { peers, root, parent, addresses, known } = &self.replicators;
         let logger = logger.new(o!("actor" => parent.path().to_string()));
         match known.load() {
-            // A restored node has no such file.
+            // The list is empty on a restored node, which has no `members.json`.
             Ok(members) if members.is_empty() => {}
             Ok(members) => addresses.set_listed(members),
             Err(error) => warn!(logger, "the members of the last run are not known";
@@ -323,7 +324,7 @@ impl FormationHost for NodeFormationHost {
     }
 }
 
-/// Acts on groups through their Raft actors on this node.
+/// Changes the membership and leadership of Raft groups through their Raft actors on this node.
 #[derive(Debug)]
 struct LocalReplicaControl(Arc<LocalRaftGroups>, Arc<OnceLock<UsageMeter>>);
 

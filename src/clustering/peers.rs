@@ -35,7 +35,7 @@ impl PeerEvents for ReplicaPeerNotifier {
 
     fn reachable(&self, node: NodeId) {
         for (_, here) in self.0.all() {
-            // A replica that rejects the message does not need to be woken.
+            // Ignore a rejected message, because a replica that rejects messages does not need to be woken.
             let _ = here.raft.tell(PeerFound { node });
         }
     }
@@ -87,8 +87,8 @@ pub fn spawn_replicators(root: &Supervisor) -> Supervisor {
     })
 }
 
-/// Maintains a replicator for each other member and keeps the saved member list current, until the tree stops. Spawn
-/// this once the node has its identity.
+/// Maintains a replicator for each other member and keeps the saved member list current, until the supervision tree
+/// stops. The caller must spawn this task only once the node has its identity.
 pub async fn follow_members(
     peers: Arc<Peers>,
     parent: Supervisor,

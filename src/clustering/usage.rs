@@ -16,7 +16,7 @@ const IDLE_AFTER_MS: i64 = 60_000;
 /// The assumed record size for partitions that have no replica on this node.
 const RECORD_BYTES: u64 = 1024;
 
-/// Measures partition usage. It holds weak references because the controller owns it.
+/// Measures the size and activity of partitions. The meter holds weak references because the controller owns it.
 #[derive(Debug, Clone)]
 pub(crate) struct UsageMeter {
     pub control: Weak<dyn ControlApi>,
