@@ -66,7 +66,7 @@ pub(crate) struct NodeExplainer {
     pub groups: RaftGroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
     pub history: Arc<HistoryContext>,
-    /// `None` on a node without a store.
+    /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<StoreAccess>>,
     pub results: Arc<ResultAppendFailures>,
     pub transactions: Arc<TransactionMetrics>,
@@ -177,7 +177,7 @@ fn slowed_client_facts(
 fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
     let prefix = listener_label("");
     let members = || catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
-    // The values of user-defined labels contain no colon.
+    // Listener labels hold an address with a colon, which the values of user-defined labels never contain.
     let labels = members().flat_map(|node| &node.labels).filter(|(_, value)| value.contains(':'));
     let listeners: BTreeMap<&str, &String> =
         labels.filter_map(|(label, _)| Some((label.strip_prefix(&prefix)?, label))).collect();

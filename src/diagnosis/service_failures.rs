@@ -5,12 +5,13 @@ use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::time::Duration;
 
-/// The number of consecutive failures from which a series is reported. Fewer are normal, for example during a leader
-/// change.
+/// The minimum number of consecutive failures of a service that are reported. Fewer are normal, for example during a
+/// leader change.
 const REPORTED_FROM: u64 = 3;
-/// A series expires this long after its last failure, because the service may have moved to another node.
+/// The time after its last failure at which a series of failures expires, because the service may have moved to another
+/// node.
 const SERIES_GAP: Duration = Duration::from_secs(30);
-/// The minimum interval between log messages about a series.
+/// The minimum interval between log messages about a failing service.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A series of consecutive failures.
@@ -48,7 +49,7 @@ impl ServiceFailures {
         self.lock().0 = None;
     }
 
-    /// Returns the series if it is long and recent enough to be reported.
+    /// Returns the current series of failures, if it is long and recent enough to be reported.
     pub fn current(&self, now: Duration) -> Option<FailureSeries> {
         self.lock()
             .0

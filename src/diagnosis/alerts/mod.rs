@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of rounds between symptom checks, which are expensive because they visit every actor.
+/// The number of alert evaluations between two symptom checks, which are expensive because they visit every actor.
 const ROUNDS_PER_LOOK: u32 = 5;
 /// The maximum time between symptom checks, regardless of `alerts.interval`.
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ impl Alerter {
         task::spawn(root, "alerts", move || self.clone().run());
     }
 
-    /// Returns all reactions. Add new reactions to this list.
+    /// Returns all automatic reactions to alerts. Add new reactions to this list.
     fn reactions(&self) -> Vec<Box<dyn Reaction>> {
         let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
@@ -92,7 +92,7 @@ impl Alerter {
     async fn poll_symptoms(&self, symptoms: &RefCell<SymptomTracker>) {
         loop {
             self.until_next_check().await;
-            // With thousands of partitions, this takes too long to run on the actors' thread.
+            // With thousands of partitions, collecting the symptoms takes too long to run on the actors' thread.
             let explainer = Arc::clone(&self.explainer);
             let now = self.clock.monotonic();
             let mut found = task::blocking(move || explainer.symptoms()).await;
@@ -165,8 +165,8 @@ impl Alerter {
             let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
             let mut sample = sample(partition, me, now);
             sample.followers.retain(|(node, _)| !stops.explains_lag(*node));
-            // Start learning a baseline only at first use, so that an empty partition takes no memory and its first
-            // load does not count as a flood.
+            // Start learning a partition's baseline only at its first use, so that an empty partition takes no memory
+            // and its first load does not raise a flood alert.
             let is_used = sample.records + sample.errors + sample.restarts > 0;
             let since = now.saturating_sub(self.settings.interval);
             let new = || is_used.then(|| Box::new(PartitionBaselines::new((topic, number), since)));

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// A measure that a node takes for as long as an alert is active.
+/// An automatic action that a node takes for as long as an alert is active.
 pub(super) trait Reaction {
     /// Reconciles the node with the active alerts, and describes the result in [`Alert::reaction`].
     ///
-    /// This is called in every round, even without alerts, so a failed step is retried and no measure outlasts its
-    /// alert. It must not block.
+    /// The alerter calls this method at every evaluation, even without alerts, so a failed step is retried and no
+    /// action outlasts its alert. The method must not block.
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>);
 }
 
@@ -79,7 +79,7 @@ impl Reaction for HandOverLeadership {
     }
 }
 
-/// Finds the busiest client of each flooded partition, and throttles it to the alert's threshold.
+/// Finds the busiest client of each partition with a flood alert, and throttles that client to the alert's threshold.
 pub(super) struct ThrottleFloods {
     /// Whether to throttle. If not, the alert only names the client.
     pub is_on: bool,

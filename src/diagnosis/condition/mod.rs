@@ -24,9 +24,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
-/// The time between two measurements. A stall is noticed at most this much after `cluster.disk_stall_after`.
+/// The interval between measurements of the node's condition. A stalled disk is noticed at most this long after
+/// `cluster.disk_stall_after`.
 const ROUND: Duration = Duration::from_millis(250);
-/// A node may have thousands of replicas, so they are visited only in one of this many rounds.
+/// The number of measurements per scan of all replicas. Scans are less frequent because a node may have thousands of
+/// replicas.
 const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
 
 #[derive(Clone)]
@@ -40,7 +42,8 @@ pub(crate) struct ConditionMonitor {
     pub logger: Logger,
 }
 
-/// Withdraws the node's report when the task exits, because nothing would update it afterwards.
+/// Resets the node's reported condition when the monitor task exits, because nothing would update the report
+/// afterwards.
 struct ConditionResetGuard<'a>(&'a ConditionMonitor);
 
 impl Drop for ConditionResetGuard<'_> {
@@ -88,7 +91,8 @@ impl ConditionMonitor {
             if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) {
                 self.scan_replicas(&mut condition);
             }
-            // A slow disk needs no probation, because its alert clears only after a calm period.
+            // A slow disk needs no waiting period before the node leads again, because its alert clears only after a
+            // calm period.
             let is_sick = condition.handicap() >= Handicap::KafkaPort;
             condition.is_on_probation = probation.observe(is_sick, now);
             self.conditions().set_own(self.control.node(), condition.clone());
@@ -122,7 +126,8 @@ impl ConditionMonitor {
     fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeCondition>) {
         let mut current = BTreeMap::new();
         for (node, condition) in self.conditions().unwell() {
-            // A delay comes and goes often, and matters only to sick leaders, which tick anyway.
+            // Ignore `is_disk_delayed`, which changes often and matters only to leaders on unhealthy nodes. Those
+            // leaders tick anyway.
             let condition = NodeCondition { is_disk_delayed: false, ..(*condition).clone() };
             if condition != NodeCondition::default() {
                 current.insert(node, condition);

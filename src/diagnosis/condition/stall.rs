@@ -6,14 +6,16 @@ use std::time::Duration;
 /// The time for which a disk still counts as delayed after its calls have returned. If all disks recover at once, this
 /// lets each node notice its own recovery before it picks another node as a successor.
 const DELAY_LINGERS: Duration = Duration::from_secs(1);
-/// The length of the first probation, as a multiple of `cluster.disk_stall_after`.
+/// The length of the first probation, as a multiple of `cluster.disk_stall_after`. A probation is the time that a
+/// recovered node waits before it regains leadership.
 const PROBATION_FACTOR: u32 = 6;
-/// The maximum length of the first probation.
+/// The maximum time that a node waits to regain leadership after its first recovery.
 const FIRST_PROBATION_MAX: Duration = Duration::from_secs(30);
-/// Each relapse doubles the probation, up to this many times.
+/// The maximum number of times that a recovered node's wait for leadership doubles. It doubles each time that the node
+/// becomes unhealthy again.
 const DOUBLINGS_MAX: u32 = 6;
-/// The healthy time after which relapses are forgotten, as a multiple of the first probation. By default, that is an
-/// hour.
+/// The time for which a node must stay healthy until its earlier failures are forgotten, as a multiple of its first
+/// wait for leadership. By default, the result is an hour.
 const FORGET_FACTOR: u32 = 120;
 
 /// Detects a stalled disk from the age of the oldest pending write.
@@ -23,7 +25,7 @@ pub(super) struct StallDetector {
     delayed_until: Duration,
 }
 
-/// The state of the disk in one round.
+/// The state of the disk at one measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct DiskState {
     pub is_stalled: bool,
@@ -50,7 +52,7 @@ impl StallDetector {
 #[derive(Debug)]
 pub(super) struct LeadershipProbation {
     first: Duration,
-    /// The last time at which the node was sick.
+    /// The last time at which the node was unhealthy.
     sick_at: Option<Duration>,
     is_sick: bool,
     relapses: u32,
@@ -62,12 +64,12 @@ impl LeadershipProbation {
         Self { first, sick_at: None, is_sick: false, relapses: 0 }
     }
 
-    /// Returns how long the current or next probation lasts.
+    /// Returns how long the node must stay healthy, after its current or next recovery, before it regains leadership.
     pub fn length(&self) -> Duration {
         self.first * 2u32.pow(self.relapses)
     }
 
-    /// Records the state of one round, and returns whether the node is on probation.
+    /// Records one measurement of the node's health, and returns whether the node has recovered but may not lead yet.
     pub fn observe(&mut self, is_sick: bool, now: Duration) -> bool {
         let well_for = self.sick_at.map(|at| now.saturating_sub(at));
         if is_sick && !self.is_sick {
@@ -88,7 +90,7 @@ mod tests {
 
     const STALL_AFTER: Duration = Duration::from_secs(5);
 
-    /// Returns the seconds at which the node falls sick while it may lead.
+    /// Returns the seconds at which the node becomes unhealthy while it may lead.
     fn outages(seconds: u64, is_sick: impl Fn(u64) -> bool) -> Vec<u64> {
         let mut probation = LeadershipProbation::new(STALL_AFTER);
         let mut may_lead = true;

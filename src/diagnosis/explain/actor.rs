@@ -1,4 +1,4 @@
-//! The rules for an actor or a supervisor.
+//! Explains the state of an actor or a supervisor.
 
 use super::cluster::joining;
 use super::partition::{disk, partition};
@@ -7,7 +7,7 @@ use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
-/// The run time from which a message handler is reported as hung.
+/// The minimum run time at which a message handler is reported as hung.
 const LONG_HANDLER: Duration = Duration::from_secs(1);
 
 pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {

@@ -10,7 +10,7 @@ use duramen_api::presence::Duplicate;
 
 /// The path of the actor that founds or joins a cluster, relative to the tree's root.
 const FORMATION: &str = "/controller/formation";
-/// The maximum number of listed partitions that work queue results are waiting for.
+/// The maximum number of partitions that are listed as failing to accept results of the work queue.
 const RESULTS_NAMED_MAX: usize = 5;
 
 /// Returns all problems between this node and its cluster or its clients.

@@ -25,7 +25,7 @@ pub struct NodeObservations {
     pub readings: BTreeMap<String, Reading>,
     /// The partitions, and the controller's group.
     pub partitions: Vec<PartitionFacts>,
-    /// The attempt to join a cluster, while there is one.
+    /// The node's ongoing attempt to join a cluster, if any.
     pub joining: Option<Joining>,
     /// The node's view of its cluster.
     pub cluster: ClusterObservations,
@@ -52,7 +52,7 @@ pub struct ClusterObservations {
     pub is_removed: bool,
     /// Whether any write or sync of this node has been pending for `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
-    /// If this node is leaving: what delays that.
+    /// A description of what delays this node's departure, if it is leaving the cluster.
     pub leaving: Option<String>,
     /// The reason that this node cannot check permissions, or `None` if it can.
     pub policy: Option<String>,
@@ -91,7 +91,7 @@ pub struct StuckTransactionMarker {
     pub id: String,
     /// The participant that lacks the marker, for example `partition orders/3`.
     pub participant: String,
-    /// The last error.
+    /// The last error from sending the transaction marker.
     pub error: String,
     /// The time for which the marker has been failing.
     pub lasts: Duration,
@@ -115,7 +115,7 @@ pub struct DamagedReplicaInfo {
 pub struct ResultAppendFailure {
     /// The partition's name, for example `orders/3`.
     pub partition: String,
-    /// The last error.
+    /// The last error from appending a result.
     pub error: String,
     /// The time for which the appends have been failing.
     pub lasts: Duration,
@@ -126,13 +126,13 @@ pub struct ResultAppendFailure {
 pub struct RemotePartitionInfo {
     /// The partition's name, for example `orders/3`.
     pub name: String,
-    /// The node that leads it, if one is known and can be reached.
+    /// The partition's leader, if it is known and reachable.
     pub leader: Option<NodeId>,
     /// The nodes that have a replica.
     pub nodes: Vec<NodeId>,
 }
 
-/// A port of the node.
+/// The connection count and connection limit of a client port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortConnectionUsage {
     /// The port's settings section, such as `rpc` or `http`.
@@ -153,7 +153,7 @@ pub struct GroupFacts {
     pub leaderless: Option<Duration>,
 }
 
-/// The facts about one partition.
+/// A snapshot of one local replica's state, from which its explanation is derived.
 #[derive(Debug, Clone)]
 pub struct PartitionFacts {
     /// The path of the partition's raft actor, such as `…/partitions/log/0/raft`.
@@ -210,7 +210,7 @@ impl OverloadFacts {
     /// The time for which a rejection counts as recent.
     const RECENT: Duration = Duration::from_secs(5);
 
-    /// Returns whether a rejection at `now` would extend this streak.
+    /// Returns whether a rejection at `now` would extend this series of overload rejections.
     pub fn is_recent(&self, now: Duration) -> bool {
         now.saturating_sub(self.last) < Self::RECENT
     }

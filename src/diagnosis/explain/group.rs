@@ -1,4 +1,4 @@
-//! Problems of a partition's group: no majority, no leader, or a replica that does not keep up.
+//! Explains the problems of a partition's Raft group: no majority, no leader, or a replica that does not keep up.
 
 use super::partition::SLOW_FLUSH;
 use super::wording::{blank_explanation, format_waiting_count, plural};
@@ -15,7 +15,7 @@ const ELECTION_USUAL: Duration = Duration::from_secs(5);
 /// The reason that a Raft group currently cannot commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftGroupProblem {
-    /// No majority, no leader, or an election.
+    /// The kind of problem: no majority, no leader, or an election in progress.
     pub reason: Reason,
     /// A one-sentence description of the problem.
     pub sentence: String,
@@ -129,7 +129,7 @@ pub(super) fn slow_replica(
     })
 }
 
-/// Returns findings about replicas that currently do not contribute to the majority: learners and unreachable voters.
+/// Explains the replicas that currently do not contribute to the majority: learners and unreachable voters.
 pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
     let mut found = Vec::new();
     if known.status.role == ReplicaRole::Learner {

@@ -1,4 +1,5 @@
-//! Explains the journal: why logs sync their own segments, why an old file stays, or what it does.
+//! Explains the state of the journal: why logs sync their own segments instead of using it, why an old journal file is
+//! kept, or what the journal is doing.
 
 use super::rules::ALSO_MAX;
 use super::wording::{blank_explanation, plural};
@@ -58,7 +59,7 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &NodeObservations) -> 
     explain_retained_files(facts).next().or_else(|| journal_problem(facts)).unwrap_or(actor)
 }
 
-/// Returns a finding if an old journal file is being kept for this partition.
+/// Returns an explanation if an old journal file is being kept for this partition.
 pub(super) fn explain_retained_file(
     partition: &str,
     facts: &NodeObservations,
@@ -76,7 +77,7 @@ pub(super) fn explain_retained_file(
     })
 }
 
-/// Returns the `explain_retained_file` findings of the first few partitions that hold on to a journal file.
+/// Returns an explanation for each of the first few partitions that prevent a journal file from being erased.
 pub(super) fn explain_retained_files(
     facts: &NodeObservations,
 ) -> impl Iterator<Item = Explanation> {

@@ -22,7 +22,7 @@ const LAST_SHARE_OF_VALIDITY: u32 = 10;
 /// immediately, whereas the measurement may be stale.
 const FULL_MIN: Duration = Duration::from_secs(20);
 
-/// The facts that this module's rules use.
+/// The disk, certificate and backup state from which early warnings are derived.
 #[derive(Debug, Clone, Default)]
 pub struct EarlyWarningInputs {
     /// The free disk space, including the reserve.
@@ -40,7 +40,8 @@ pub struct EarlyWarningInputs {
     pub backup_age_max: Duration,
 }
 
-/// Returns each finding with its alert kind. The `Reason` is a healthy one as long as the node still serves.
+/// Returns each early warning with its alert kind. A warning's `Reason` counts as healthy as long as the node still
+/// serves.
 pub(super) fn early_warnings(facts: &NodeObservations) -> Vec<(&'static Kind, Explanation)> {
     [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
         .into_iter()

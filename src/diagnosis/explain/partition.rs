@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// The duration from which a flush counts as slow.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
-/// The duration from which even a single slow job is reported. Healthy disks have outliers too, but shorter ones.
+/// The minimum duration at which even a single slow disk job is reported. Healthy disks have outliers too, but shorter
+/// ones.
 const SLOW_EVEN_ONCE: Duration = Duration::from_secs(1);
 /// The log jobs whose duration depends on the disk, with their human-readable names.
 const DISK_JOBS: [(&str, &str); 3] =
@@ -48,7 +49,7 @@ pub(super) fn partition_at(
     );
     let group = group.map(|trouble| explain_group_problem(known, trouble, facts));
     let trouble = [
-        // While this replica is down, its own state is the reason and not the group.
+        // While this replica is down, report its own state instead of the Raft group's problem.
         group.filter(|_| down.is_none()),
         place.and_then(|place| handlers(place, facts)),
         disk(known, facts),

@@ -1,5 +1,5 @@
-//! Lists the clients that quotas are throttling. Throttling is not a problem of the node, so they are listed in
-//! addition to any other finding.
+//! Lists the clients that quotas are throttling. Throttling is not a problem of the node, so these clients are listed
+//! in addition to any other explanation.
 
 use super::rules::ALSO_MAX;
 use super::wording::blank_explanation;

@@ -1,4 +1,5 @@
-//! Selects the rules for a subject. The node as a whole is explained by the worst finding among its components.
+//! Dispatches an `explain` request by its subject. The node as a whole is explained by the most serious problem among
+//! its components.
 
 use super::actor::{actor, explain_state, visit_tree};
 use super::cluster::{cluster_problems, explain_remote_partition, removed};
@@ -13,10 +14,10 @@ use std::time::Duration;
 
 /// The time for which a client's invalid request is reported.
 const COMPLAINT_RECENT: Duration = Duration::from_secs(60);
-/// The maximum number of listed findings of one kind.
+/// The maximum number of explanations of one kind that are listed.
 pub(crate) const ALSO_MAX: usize = 5;
 
-/// Explains a subject; `None` if it does not exist.
+/// Explains the node, a partition or an actor. Returns `None` if the subject does not exist.
 pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanation> {
     let mut whole = explain_subject(subject, facts)?;
     with_background(&mut whole, facts);
@@ -24,7 +25,7 @@ pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanatio
     Some(whole)
 }
 
-/// Extends a slow-disk finding with the background work that was using the disk at the time.
+/// Extends the explanation of a slow disk with the background work that was using the disk at the time.
 fn with_background(finding: &mut Explanation, facts: &NodeObservations) {
     let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
     if let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush.filter(|_| is_slow) {
@@ -68,7 +69,7 @@ fn is_known(partition: &str, facts: &NodeObservations) -> bool {
         || facts.cluster.elsewhere.iter().any(|known| known.name == partition)
 }
 
-/// Returns the findings of all the node's components, in no particular order.
+/// Returns the explanations of all the node's components, in no particular order.
 pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> {
     let mut places = BTreeMap::new();
     visit_tree(&facts.tree, &mut |place| {
@@ -93,7 +94,8 @@ pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> 
         }
     });
     found.extend(cluster_problems(facts));
-    // Replace the per-partition journal findings with one list, which also covers partitions that have not started.
+    // Replace the per-partition explanations of retained journal files with one list, which also covers partitions that
+    // have not started.
     found.retain(|one| one.subject != journal::path(facts) || one.reason != Reason::ServiceFailing);
     found.extend(
         journal::journal_problem(facts).into_iter().chain(journal::explain_retained_files(facts)),
@@ -144,7 +146,7 @@ fn node(facts: &NodeObservations) -> Explanation {
     Explanation { also: found, ..worst }
 }
 
-/// Keeps only the worst slow-disk finding, because all partitions of a node share one disk.
+/// Keeps only the worst explanation of a slow disk, because all partitions of a node share one disk.
 fn keep_worst_slow_disk(found: &mut Vec<Explanation>, facts: &NodeObservations) {
     let journal = journal::path(facts);
     let is_slow = |one: &Explanation| one.reason == Reason::SlowFlush && one.subject != journal;
@@ -165,8 +167,8 @@ fn keep_worst_slow_disk(found: &mut Vec<Explanation>, facts: &NodeObservations) 
     }
 }
 
-/// Keeps only a few findings of each replication problem, which can affect a thousand partitions after the loss of a
-/// node.
+/// Keeps only a few explanations of each replication problem, which can affect a thousand partitions after the loss of
+/// a node.
 fn limit_replication_problems(found: &mut Vec<Explanation>) {
     const MANY: [Reason; 5] = [
         Reason::NoMajority,

@@ -1,4 +1,4 @@
-//! The rules for shard threads.
+//! Explains shard threads that do not respond.
 
 use super::wording::{blank_explanation, format_duration, plural};
 use super::{Explanation, NodeObservations, Reason};
@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The time after which an unresponsive shard is reported. Before that, it may just be busy.
 const LONG_SILENCE: Duration = Duration::from_secs(1);
 
-/// Returns a finding for each shard that has been unresponsive for too long.
+/// Returns an explanation for each shard thread that has been unresponsive for too long.
 pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> {
     let silent = facts.shards.each.iter().enumerate().filter_map(|(number, shard)| {
         let since = shard.silent_for.filter(|since| *since >= LONG_SILENCE)?;

@@ -7,10 +7,10 @@ use super::wording::blank_explanation;
 use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
-/// The wait from which a request counts as stalled, because clients with default timeouts give up soon after.
+/// The minimum wait at which a request counts as stalled. Clients with default timeouts give up soon after.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(10);
 
-/// Returns a finding if the node's disk has stalled, unless a partition already pages for it.
+/// Returns an explanation if the node's disk has stalled, unless a partition already raises the `stalled` alert for it.
 pub(super) fn stalled_disk(facts: &NodeObservations) -> Option<Explanation> {
     if !facts.cluster.is_disk_stalled {
         return None;

@@ -25,7 +25,8 @@ pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
         facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
     for finding in all {
         let known = partitions.get(finding.subject.as_str()).copied();
-        // A group without a leader raises its own page, with the right runbook, so its consequences are suppressed.
+        // A Raft group without a leader raises its own alert, with the right runbook, so alerts for its consequences
+        // are suppressed.
         let is_consequence = match finding.reason {
             Reason::PolicyUnknown => facts.cluster.waits_for_policy && lacks_controller,
             Reason::ServiceFailing => {
@@ -39,7 +40,7 @@ pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
         }
         found.extend(alert_kind_of(&finding, known, facts).map(|kind| (kind, finding)));
     }
-    // The replicas of a removed node serve no clients, so their findings are dropped.
+    // The replicas of a removed node serve no clients, so their problems raise no alerts.
     found.retain(|(_, finding)| !facts.cluster.is_removed || finding.reason == Reason::Removed);
     let symptom = |(kind, Explanation { subject, sentence, advice, .. })| {
         let known = partitions.get(subject.as_str()).map(|known| known.name());
@@ -61,8 +62,8 @@ fn partition_in(path: &str) -> Option<&str> {
     Some(&below[..end])
 }
 
-/// Returns the alert kind of a finding. Returns `None` for healthy findings, and for damage, which already has its own
-/// alert.
+/// Returns the alert kind for an explanation. Returns `None` if it describes a healthy state, or damage, which already
+/// has its own alert.
 fn alert_kind_of(
     finding: &Explanation,
     known: Option<&PartitionFacts>,

@@ -7,7 +7,8 @@ use crate::partition::table::IndexState;
 const MEANWHILE: &str = "appends go on; reads by key search the records, and conditional writes are rejected while \
                          this replica leads";
 
-/// Returns a finding if a table's replica lacks its index. The `Reason` is a healthy one unless an operator must act.
+/// Returns an explanation if a table's replica lacks its key index. The `Reason` counts as healthy unless an operator
+/// must act.
 pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
     let (reason, (sentence, advice)) = match status.state.trouble() {

@@ -1,9 +1,9 @@
-//! Helpers that the rules use to build and format explanations.
+//! Helpers that build and format explanations.
 
 use super::{Explanation, Reason};
 use std::time::Duration;
 
-/// Returns an explanation with empty texts, for a rule to fill in.
+/// Returns an explanation with empty texts, for the caller to fill in.
 pub(crate) fn blank_explanation(subject: &str, reason: Reason) -> Explanation {
     Explanation {
         subject: subject.to_owned(),

@@ -28,7 +28,7 @@ use std::time::Duration;
 /// The interval at which leaders sample their log ends.
 const LAG_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The children of the root that a node needs in order to replicate and serve fully.
+/// The children of the root supervisor that a node needs in order to replicate and serve fully.
 const NEEDED_ACTORS: [&str; 14] = [
     "access",
     "condition",
@@ -98,7 +98,7 @@ impl HealthCheck {
             for member in &replica.progress {
                 let node = member.replica.node();
                 let is_behind = !member.is_learner && due.is_some_and(|due| member.matched < due);
-                // A replica that cannot store is reported with that cause.
+                // Skip a replica that cannot store entries, because it is reported with that cause instead.
                 if is_behind && view.leadership.conditions().of(node).can_store(group) {
                     behind.entry(node).or_default().push(name());
                 }

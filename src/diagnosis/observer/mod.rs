@@ -32,20 +32,20 @@ const PARTITIONS: &str = "partitions/";
 /// The node's implementation of [`ObserveApi`].
 pub struct NodeObserver {
     pub tree: TreeHandle,
-    /// The recorders, and taps on them.
+    /// The actors' message recorders, and the taps that stream their messages to operators.
     pub hub: Arc<Hub>,
     /// The clock of the recorders.
     pub clock: Arc<dyn Clock>,
-    /// `None` if the node does not control its logger.
+    /// The control of the log levels, or `None` if the node does not control its logger.
     pub log_levels: Option<Arc<dyn LogLevelControl>>,
     /// Explains why something waits.
     pub explainer: Arc<dyn Explainer>,
-    /// The alerts after the latest round.
+    /// The alerts as of their latest evaluation.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,
-    /// The front end that operators use. It cannot be quarantined, because nobody could release it.
+    /// The path of the front end that operators use. It cannot be quarantined, because nobody could then release it.
     pub entrance: ActorPath,
-    /// Logs what operators do.
+    /// The logger for operator actions.
     pub logger: Logger,
 }
 
@@ -142,7 +142,8 @@ impl ObserveApi for NodeObserver {
             // A mistyped partition is looked up in the tree, like an actor.
             Subject::Partition(name) => {
                 check_len(&name)?;
-                // Also explains partitions that only other nodes have, and the controller's group.
+                // Try the name directly first, which also covers partitions that only other nodes have, and the
+                // controller's Raft group.
                 if let Some(explanation) = self.explainer.explain(&Subject::Partition(name.clone()))
                 {
                     return Ok(explanation);

@@ -4,7 +4,7 @@ use duramen_api::observe::ObserveError;
 use duramen_observe::Pattern;
 use duramen_ops::suggest::nearest;
 
-/// The minimum similarity for a suggestion.
+/// The minimum similarity at which a known name is suggested for a mistyped one.
 pub const LIKENESS_MIN: f64 = 0.75;
 
 /// Resolves a full path or an unambiguous path suffix.

@@ -1,4 +1,4 @@
-//! Tests of which alert each finding gets.
+//! Tests which kind of alert each explanation raises.
 
 use super::super::{NodeObservations, symptoms};
 use super::{NOW, calm, of_node};
