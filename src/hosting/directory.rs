@@ -21,7 +21,8 @@ use std::time::Duration;
 /// The service name that marks the internal topic.
 const SERVICE: &str = "directory";
 const PARTITION: u32 = 0;
-/// The maximum replication factor, because a node with a replica can serve lookups without contacting another node.
+/// The replication factor of the directory's topic. It is the maximum, because a node with a replica can serve lookups
+/// without contacting another node.
 const REPLICATION_FACTOR: u32 = 7;
 /// The timeout for a request, including the creation of the topic at the first registration.
 const CREATION_MAX: Duration = Duration::from_secs(10);
@@ -50,7 +51,7 @@ impl NodeServiceDirectory {
         Self { topics, hosts, known, clock }
     }
 
-    /// Runs the service below `root`.
+    /// Starts the task that runs the service directory, as a child of `root`.
     pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
         let hosts = Arc::clone(&self.hosts);
         task::spawn(root, "directory", move || Arc::clone(&hosts).run(place.clone()));

@@ -26,7 +26,8 @@ use tokio::sync::watch;
 
 /// The pause after failing to create a topic on demand, because clients keep requesting it.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
-/// The pause after a replica has stopped, because it stays in the node's replica table for a moment.
+/// The pause before a host is started again after its replica has stopped, because a stopped replica stays in the
+/// node's replica registry for a moment.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// An error that prevented the creation of a service's topic.
@@ -38,7 +39,7 @@ pub(crate) enum ServiceTopicError {
     /// The name belongs to a user's topic or to another service.
     #[error("there is another topic of this name")]
     NameTaken,
-    /// The catalogue was not changed.
+    /// The request to change the catalogue failed.
     #[error(transparent)]
     Refused(#[from] ControlError),
 }
@@ -245,7 +246,8 @@ impl<S: Service> ServiceHosts<S> {
         let known = self.actors.lock().clone();
         // Remove old hosts first, because a new topic may have the name of a deleted one.
         for (hosted, path) in known.iter().filter(|(hosted, _)| !wanted.contains_key(hosted)) {
-            // This fails if an earlier incarnation of the task has removed the host, or if the node is stopping.
+            // Removal fails only if an earlier incarnation of the task has removed the host, or if the node is
+            // stopping.
             let _ = parent.handle().remove(path).await;
             self.actors.lock().remove(hosted);
         }

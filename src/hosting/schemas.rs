@@ -20,7 +20,8 @@ use std::sync::Arc;
 /// registries that run next to the cluster.
 const NAMES: [&str; 2] = ["__duramen_schemas", "__duramen_schema_registry"];
 const PARTITION: u32 = 0;
-/// The maximum replication factor, so that `recover` finds the schemas on any survivor.
+/// The replication factor of the registry's topic. It is the maximum, so that `duramen recover` finds the schemas on
+/// any surviving node.
 const REPLICATION_FACTOR: u32 = 7;
 
 /// A handle to this node's schema registry. Cheap to clone.
@@ -37,7 +38,7 @@ impl fmt::Debug for NodeSchemaRegistry {
 }
 
 impl NodeSchemaRegistry {
-    /// Runs the service below `root`.
+    /// Starts the task that runs the schema registry, as a child of `root`.
     pub fn spawn(
         root: &Supervisor,
         place: ServiceHostPlacement,

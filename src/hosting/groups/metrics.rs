@@ -24,7 +24,8 @@ const GROUPS_IN_USE_MAX: usize = 10_000;
 /// The maximum number of (group, topic) pairs with a metric series. Groups without members are checked only while there
 /// are fewer groups than this.
 const SERIES_MAX: usize = 1_000;
-/// The maximum number of partitions with a history, across all groups. Each history takes about a kilobyte.
+/// The maximum number of partitions with a lag history, across all consumer groups. Each history takes about a
+/// kilobyte.
 const WATCHED_MAX: usize = 20_000;
 
 #[derive(Debug)]
@@ -41,10 +42,10 @@ struct GroupMetricsSnapshot {
     states: [u64; 4],
     members: u64,
     series: Vec<GroupTopicSeries>,
-    /// The number of groups that lack metric series because of the limit.
+    /// The number of groups that lack metric series because of `SERIES_MAX` or `GROUPS_IN_USE_MAX`.
     omitted: usize,
     histories: BTreeMap<String, GroupLagHistory>,
-    /// Whether some groups have no history because of the limits.
+    /// Whether some groups have no lag history because too many groups or partitions are monitored.
     is_full: bool,
     /// The active alerts, by group name.
     alerts: BTreeMap<String, StuckGroupAlert>,

@@ -50,9 +50,10 @@ const NUMBERED_SINCE: u32 = 7;
 const LOADING_MAX: Duration = Duration::from_secs(1);
 /// The interval at which a group listing polls coordinators that are still loading.
 const LOADING_LOOK: Duration = Duration::from_millis(50);
-/// How often a request checks whether the replica and host of its coordinator have started. Neither signals that.
+/// The interval at which a request polls for the start of its coordinator's replica and host. Neither sends a
+/// notification when it starts.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How long to wait for the controller to confirm the catalogue.
+/// The timeout for the controller to confirm that the catalogue is current.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// A handle to this node's group coordinators. Cheap to clone.
@@ -74,7 +75,8 @@ struct Inner {
 #[derive(Clone, Copy)]
 enum LeadershipCheckMode {
     Needed,
-    /// Used for metrics, which must not wake the partition's Raft group.
+    /// The coordinator responds without confirming its leadership. Metrics use this mode, because they must not wake
+    /// the partition's Raft group.
     Skipped,
 }
 
@@ -324,8 +326,8 @@ impl NodeGroupCoordinators {
         let this = self.clone();
         let group = group.to_owned();
         let control = self.0.topics.control();
-        // Confirm the catalogue, because the topic may just have been recreated. If the controller is unavailable, that
-        // cannot have happened, so consumers proceed anyway.
+        // Confirm the catalogue before fetching offsets, because a topic may just have been recreated. If the
+        // controller is unavailable, no topic can have been recreated, so consumers proceed anyway.
         let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
         Box::pin(async move {
             let coordinator = this.started_host_of(&group).await?;

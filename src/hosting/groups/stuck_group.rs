@@ -30,7 +30,7 @@ pub(crate) struct StuckGroupAlert {
 }
 
 impl StuckGroupAlert {
-    /// Returns the group's alert, if any, given the previous alert and the findings of the latest check.
+    /// Returns the group's alert, if any, given the previous alert and the diagnoses of the latest check.
     pub fn next(
         before: Option<&Self>,
         name: &str,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// The maximum number of queues with their own series on one node.
 const QUEUES_MAX: usize = 200;
-/// The maximum number of those queues that are selected for their dead letters. Dead letters stay for a long time, and
-/// must not displace all other queues.
+/// The maximum number of queues that get metric series because of their dead letters. Dead letters stay for a long
+/// time, and must not displace all other queues.
 const BY_DEAD_LETTERS_MAX: usize = QUEUES_MAX / 2;
 pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 

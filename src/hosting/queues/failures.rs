@@ -31,13 +31,13 @@ impl ResultAppendFailures {
         self.lock().values().cloned().collect()
     }
 
-    /// Begins a series at this monotonic time.
+    /// Begins a series of append failures at the monotonic time `since`.
     pub fn begin(self: &Arc<Self>, key: ResultFailureKey, since: Duration) -> ResultFailureSeries {
         ResultFailureSeries { all: Arc::clone(self), key, since, logged: LogThrottle::default() }
     }
 }
 
-/// A run of consecutive failures. Dropping it clears the report.
+/// A series of consecutive failures to append results to one partition. Dropping it clears the report.
 pub(crate) struct ResultFailureSeries {
     all: Arc<ResultAppendFailures>,
     key: ResultFailureKey,

@@ -19,7 +19,7 @@ pub(crate) struct QueueDiskReserve {
     directory: PathBuf,
     /// The space that must stay free, which is twice the reserve at which all appends are rejected.
     kept_bytes: u64,
-    /// Bytes that are known to fit.
+    /// The number of bytes that may be enqueued without checking the free space again.
     budget_bytes: AtomicU64,
 }
 

@@ -72,7 +72,7 @@ impl fmt::Debug for NodeQueues {
 }
 
 impl NodeQueues {
-    /// `replication_default` is the setting `cluster.replication_factor`.
+    /// Creates the node's work queue. `replication_default` is the setting `cluster.replication_factor`.
     pub fn new(
         topics: NodeTopics,
         headroom: QueueDiskReserve,
@@ -115,8 +115,8 @@ impl NodeQueues {
         QueueResultsTask { hosts, route, control, wanted, failures, clock, logger }
     }
 
-    /// Runs the namespaces below `root`. They run on the shard's thread, so only requests that arrive over HTTP have to
-    /// change threads.
+    /// Starts the task that runs the queue namespaces, as a child of `root`. They run on the shard's thread, so only
+    /// requests that arrive over HTTP have to change threads.
     pub fn spawn(
         &self,
         root: &Supervisor,
@@ -178,7 +178,7 @@ impl NodeQueues {
                 let sealed =
                     self.call_shard((topic, shard), QueueShardRequest::Seal(generation)).await;
                 if matches!(sealed, Ok(QueueShardResponse::Sealed(true))) {
-                    // If this fails, the next iteration retries.
+                    // If retiring the shard fails, the next iteration retries.
                     let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
                 }
             }

@@ -35,9 +35,10 @@ use tokio::time::{sleep, timeout};
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the target partition's leader to respond. The result is then resent with the same sequence number.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// The maximum number of tasks with a request to their shard in flight. Client requests wait in the same mailbox.
+/// The maximum number of result appenders with a request to their shard in flight. It is limited because client
+/// requests wait in the same mailbox.
 const ASKING_MAX: usize = 1_000;
-/// A salt that keeps these producer ids apart from other numbers that are derived from small seeds.
+/// A salt that keeps the producer ids for queue results apart from other numbers that are derived from small seeds.
 const PRODUCERS: u64 = 0x7175_6575_6500_0000;
 /// The first cluster protocol in which a producer epoch for results may begin at any sequence number.
 const FIRST_NUMBER_SINCE: u32 = 7;

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time for which a shard counts as slow after a late response. Busy workers poll a slow shard more often than
-/// this.
+/// The time for which a queue shard counts as slow after a late response. Busy workers poll a slow shard several times
+/// within this period.
 const REMEMBERED: Duration = Duration::from_secs(30);
 
 /// The monotonic time at which each shard was last late, by namespace and shard number.
