@@ -1,4 +1,5 @@
-//! Finds damage in the files of this node's replicas, and remembers it until it is repaired. Start with `Checker`.
+//! Finds damage in the files of this node's replicas, and remembers the damage until it is repaired. Start with
+//! `IntegrityChecker`.
 //!
 //! One task runs three loops concurrently: slow background rounds over all files, checks that clients request, and
 //! checks of files in which a reader hit an error. The task occupies a thread only while it reads.
@@ -32,13 +33,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The pause after checking suspect files. It limits the work if readers keep hitting the same error.
+/// The pause after checking files in which readers hit an error. It limits the work if readers keep hitting the same
+/// error.
 const SUSPECTS_PAUSE: Duration = Duration::from_millis(500);
 
 /// The raw id of a group, and the incarnation of its replica on this node.
 type CheckedReplicaKey = (u64, u32);
 
-/// Checks the files of a node's replicas. Each node has one.
+/// Checks the files of a node's replicas for damage. Each node has one checker.
 #[derive(Debug)]
 pub(crate) struct IntegrityChecker {
     partitions: LocalReplicaRegistry,
@@ -51,7 +53,7 @@ pub(crate) struct IntegrityChecker {
     /// The path of the file that stores `record`.
     path: PathBuf,
     record: Mutex<PersistedCheckState>,
-    /// Held while the record is written.
+    /// The lock that is held while `record` is written to disk.
     saving: Arc<tokio::sync::Mutex<()>>,
     /// The requested checks, at most one per replica.
     requests: Mutex<BTreeMap<CheckedReplicaKey, CheckRequestState>>,
@@ -60,7 +62,7 @@ pub(crate) struct IntegrityChecker {
     tree: TreeHandle,
 }
 
-/// A client's request for a check of one replica.
+/// The state of a client's request to check one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum CheckRequestState {
     Waiting,
@@ -76,7 +78,7 @@ enum CheckRequestState {
 struct IntegrityCheckTarget {
     key: CheckedReplicaKey,
     handle: Option<PartitionHandle>,
-    /// `None` for the controller's replica.
+    /// The partition replica, or `None` for the controller's replica.
     local: Option<Arc<LocalReplica>>,
 }
 
@@ -150,7 +152,7 @@ impl IntegrityChecker {
         checker
     }
 
-    /// Fails the open requests if the task is out of service, so that their clients stop waiting.
+    /// Fails the open check requests if the checker's task is out of service, so that their clients stop waiting.
     fn fail_unserved(&self) {
         let root = self.tree.status();
         let task = root.find(&root.path.child("check"));

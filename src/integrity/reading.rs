@@ -12,7 +12,7 @@ use slog::{error, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minimum size that a step counts as for rate limiting. This bounds the reads per second when files are small.
+/// The minimum size that one read counts as for rate limiting. This bounds the reads per second when files are small.
 const STEP_BYTES_MIN: u64 = 32 << 10;
 /// The maximum number of attempts to check a file that the log keeps replacing.
 const ATTEMPTS_MAX: u32 = 3;

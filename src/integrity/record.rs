@@ -1,4 +1,5 @@
-//! The check state that survives restarts: the progress of the current round, and the damage found so far.
+//! The state of integrity checks that survives restarts: the progress of the background scan over all files (a round),
+//! and the damage found so far.
 
 use super::{CheckedReplicaKey, IntegrityChecker};
 use crate::log::disk::Disk;
@@ -19,17 +20,17 @@ const FINDINGS_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PersistedCheckState {
-    /// The start of the latest round, in wall-clock milliseconds, or 0 if there was none.
+    /// The start of the latest background scan, in wall-clock milliseconds, or 0 if there was none.
     pub began_ms: i64,
-    /// The end of the last round that could read all files, or 0 if there was none.
+    /// The end of the last background scan that could read all files, or 0 if there was none.
     pub finished_ms: i64,
-    /// The position of the round in progress, if any.
+    /// The position of the background scan in progress, if any.
     pub cursor: Option<CheckRoundCursor>,
     pub findings: Vec<FileDamageRecord>,
 }
 
-/// The position of a round. It has checked all groups before `group`, and those files of `group` that end at or before
-/// `offset`.
+/// The position of a background scan. The scan has checked all Raft groups before `group`, and those files of `group`
+/// that end at or before `offset`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CheckRoundCursor {
     pub group: u64,
@@ -52,8 +53,8 @@ pub(super) struct FileDamageRecord {
 }
 
 impl PersistedCheckState {
-    /// Loads the record, blocking on disk I/O. If the file is unreadable, the record is empty, so a round is due and
-    /// finds the damage again.
+    /// Loads the check state, blocking on disk I/O. If the file is unreadable, the state is empty, so a background scan
+    /// is due and finds the damage again.
     pub fn load(disk: &dyn Disk, path: &Path, logger: &Logger) -> Self {
         let loaded = match stable::read(disk, path, MAGIC, VERSION) {
             Ok((_, bytes)) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
@@ -70,7 +71,7 @@ impl PersistedCheckState {
         self.findings.iter().any(|known| known.replica == replica && known.name == file)
     }
 
-    /// Sets or clears the finding of a file. Returns whether that has changed anything.
+    /// Sets or clears the damage record of a file. Returns whether the state has changed.
     pub fn set(
         &mut self,
         replica: CheckedReplicaKey,
@@ -82,7 +83,7 @@ impl PersistedCheckState {
         }
         self.findings.retain(|known| known.replica != replica || known.name != file);
         if self.findings.iter().filter(|known| known.replica == replica).count() == FINDINGS_MAX {
-            // Evict the oldest finding, whose file may no longer exist.
+            // Evict the replica's oldest damage record, whose file may no longer exist.
             let oldest = self.findings.iter().position(|known| known.replica == replica);
             self.findings.remove(oldest.expect("they were counted"));
         }
@@ -92,7 +93,7 @@ impl PersistedCheckState {
 }
 
 impl IntegrityChecker {
-    /// Saves the record. If that fails, the record stays in memory and is saved by the next write.
+    /// Saves the check state. If that fails, the state stays in memory and is saved by the next write.
     pub(super) async fn save(&self) {
         let disk = Arc::clone(&self.disk);
         let path = self.path.clone();

@@ -10,7 +10,7 @@ use duramen_observe::alerts::{Condition, Culprit, DAMAGE};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
-/// The maximum number of files that one sentence names.
+/// The maximum number of files that the description of a replica's damage names.
 const NAMED_MAX: usize = 3;
 
 impl IntegrityChecker {
@@ -47,7 +47,7 @@ impl IntegrityChecker {
             .collect()
     }
 
-    /// Returns the facts of each damaged replica.
+    /// Returns a description of each damaged replica, for `explain` and alerts.
     pub fn facts(&self) -> Vec<DamagedReplicaInfo> {
         let facts = |(target, damage): (IntegrityCheckTarget, Vec<pb::DamagedFile>)| {
             let partition = target.name();

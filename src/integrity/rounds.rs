@@ -7,9 +7,9 @@ use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
 use std::time::Duration;
 
-/// The delay before the first round, which leaves the disk to recovery and catching up after a start.
+/// The delay before the first background scan after a start, which leaves the disk to recovery and catching up.
 const START_PAUSE: Duration = Duration::from_secs(60);
-/// The minimum interval between saves of the cursor. It is saved only between files.
+/// The minimum interval between saves of the background scan's position. The position is saved only between files.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 impl IntegrityChecker {
@@ -66,7 +66,7 @@ impl IntegrityChecker {
     fn end_round(&self, has_skipped: bool) {
         let targets = self.targets();
         let mut record = self.record.lock();
-        // Findings about replicas and files that are gone are no longer shown, and are forgotten here.
+        // Forget the damage records of replicas and files that no longer exist. Reports already leave them out.
         record.findings.retain(|finding| {
             let at = targets.binary_search_by_key(&finding.replica, |target| target.key);
             at.is_ok_and(|at| {
@@ -83,7 +83,8 @@ impl IntegrityChecker {
     }
 }
 
-/// Returns the time until the next round. The result never exceeds `interval`, even if the wall clock was set back.
+/// Returns the time until the next background scan. The result never exceeds `interval`, even if the wall clock was set
+/// back.
 fn time_until_next_round(
     record: &PersistedCheckState,
     interval: Duration,
@@ -96,7 +97,7 @@ fn time_until_next_round(
     interval.saturating_sub(Duration::from_millis(since_ms))
 }
 
-/// Whether a round that was resumed at `cursor` has yet to check this file of `group`.
+/// Returns whether a background scan that was resumed at `cursor` has yet to check this file of `group`.
 fn is_ahead(cursor: CheckRoundCursor, group: u64, file: &Listed) -> bool {
     group > cursor.group || cursor.offset == Offset(0) || file.offsets.end > cursor.offset
 }
