@@ -30,7 +30,7 @@ pub mod wire {
     pub use duramen_client::wire::*;
 }
 
-// Internal: public for the binary and the integration tests.
+// The modules below are internal. Some are public only for the binary and the integration tests.
 #[doc(hidden)]
 pub mod actors;
 #[doc(hidden)]
