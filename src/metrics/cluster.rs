@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of topics that have their own series in each metric.
 const TOPICS_MAX: usize = 100;
-/// The label under which the remaining topics are summed. It is not a valid topic name.
+/// The label under which the topics beyond `TOPICS_MAX` are summed. It is not a valid topic name.
 const OTHERS: &str = "(other)";
 
-/// Adds the metrics to a snapshot. A node that is not a cluster member reports none of them.
+/// Adds the cluster-wide metrics to a snapshot. A node that is not a cluster member reports none of them.
 pub(super) fn add_to_snapshot(snapshot: &mut Snapshot, view: &ClusterView) {
     let catalogue = view.control.catalogue();
     let own = view.control.node().and_then(|own| catalogue.nodes.get(&own));

@@ -1,4 +1,4 @@
-//! The metrics of compaction. Partitions without it have no such series.
+//! The metrics of compaction. Partitions that are not compacted have no such series.
 
 use crate::replicas::LocalReplica;
 use duramen_api::compaction::CompactionStatus;

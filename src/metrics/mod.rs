@@ -51,7 +51,8 @@ pub(crate) const STATES: [PartitionState; 5] = [
 
 /// The maximum number of partitions that have their own series.
 const PARTITIONS_SHOWN_MAX: usize = 1000;
-/// The labels under which the remaining partitions are summed. The first is not a valid topic name.
+/// The labels under which the partitions beyond `PARTITIONS_SHOWN_MAX` are summed. The first label is not a valid topic
+/// name.
 const OTHERS: [&str; 2] = ["(other)", ""];
 /// The maximum number of partitions up to which a node also reports empty histograms.
 const WHOLE_MAX: usize = 20;
@@ -72,11 +73,11 @@ pub(crate) struct NodeMetrics {
     pub names: duramen_api::names::Names,
     pub cluster: duramen_frontends::cluster::ClusterView,
     pub copies: Option<Arc<MirrorProgressTracker>>,
-    /// Set once the tree runs.
+    /// The supervision tree, set once it runs.
     pub tree: OnceLock<TreeHandle>,
-    /// Set if the ports use TLS.
+    /// The node's certificates, if the ports use TLS.
     pub certificates: Option<Arc<Certificates>>,
-    /// Counts rejections.
+    /// The authenticator, which counts rejected clients.
     pub authenticator: Arc<Authenticator>,
     /// Consumer groups that this node coordinates.
     pub groups: Arc<GroupMetrics>,
@@ -86,7 +87,7 @@ pub(crate) struct NodeMetrics {
     pub transactions: Arc<transactions::metrics::TransactionMetrics>,
     pub backup: Arc<crate::backup::node::LastBackup>,
     pub space: Arc<space::DiskSpaceMonitor>,
-    /// The alerts after the latest round.
+    /// The alerts as of their latest evaluation.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,
 }
@@ -248,7 +249,7 @@ impl MetricsSource for NodeMetrics {
         self.read_recorders(&mut snapshot, &kinds);
         let lines = self.log_control.as_ref().map_or(0, LogControl::dropped_count);
         snapshot.number(&of::LINES_DROPPED, &[], lines as f64);
-        // Logs how many messages a burst left out, if no later message has reported it.
+        // Log how many messages a burst left out of the log, in case no later message has reported that count.
         self.hub.tell_of_unlogged();
         snapshot.number(&of::UNLOGGED, &[], self.hub.unlogged() as f64);
         let CrashCounts { written, suppressed, dropped, failed } = self.crashes.counts();

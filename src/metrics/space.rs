@@ -32,7 +32,7 @@ impl DiskSpaceMonitor {
         })
     }
 
-    /// Measures the free space. There is no timeout, so this takes as long as the disk does.
+    /// Measures the free space. There is no timeout, so the call waits for as long as the disk hangs.
     pub async fn measure(&self, now: Duration) {
         let disk = Arc::clone(&self.disk);
         let directory = self.directory.clone();
