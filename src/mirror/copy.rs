@@ -43,7 +43,7 @@ const PAUSES: RetryPolicy = RetryPolicy {
     jitter: 0.2,
 };
 
-/// Copies until an operator must act, and returns the reason.
+/// Copies one partition until an error requires an operator's action, and returns the reason.
 pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u32) -> String {
     let topic = mirror.plan.topic.to_string();
     let target = Target { topic, partition };
@@ -99,7 +99,7 @@ struct ChunkAppendOutcome {
     acked: Result<Ack, ProduceError>,
 }
 
-/// The batches of a chunk before its first hole.
+/// The batches of a fetched chunk before its first gap in the offsets.
 struct ContiguousBatchPrefix {
     bytes: usize,
     next: Offset,
@@ -270,7 +270,7 @@ impl PartitionCopier {
         if !self.is_tiered {
             let described = self.client.describe(&self.target.topic).await?;
             let source = described.partitions.iter().find(|one| one.id == self.target.partition);
-            // Only a node that has a replica reports either of these fields.
+            // Only a node that has a replica reports `stable_offset` or `compaction`.
             let source = source.filter(|it| it.stable_offset.is_some() || it.compaction.is_some());
             let unknown = || MirrorError::Passing("no replica of the source describes it".into());
             self.is_tiered = source.ok_or_else(unknown)?.tiering.is_some();

@@ -163,7 +163,7 @@ impl MirrorProgressTracker {
     }
 }
 
-/// Copies the topic, on the control thread.
+/// The task that copies the mirrored topic. It runs on the control thread.
 #[derive(Debug)]
 pub(crate) struct Mirror {
     pub plan: MirrorPlan,
@@ -209,7 +209,7 @@ impl Mirror {
             .child(spec, ActorThread::Control, move |_, env| TaskActor::new(env, serve.clone()));
     }
 
-    /// Copies until an operator must act, and returns the reason.
+    /// Copies all partitions until an error requires an operator's action, and returns the reason.
     async fn run(self: Arc<Self>) -> String {
         let known = match self.data_dir.mirror() {
             Ok(known) => known,
@@ -464,8 +464,8 @@ struct SourceTopicDescription {
     partitions: Vec<(Offset, Offset)>,
 }
 
-/// Creates the log of a new partition so that its first record gets the offset `start`. The replica's mark is written
-/// last, because a log without a mark is created again. Blocks on disk I/O.
+/// Creates the log of a new partition so that its first record gets the offset `start`. The replica's marker file is
+/// written last, because a log without that file is created again. Blocks on disk I/O.
 fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> Result<(), String> {
     let disk = &*context.disk;
     let directory = plan.directory(&context.settings);
