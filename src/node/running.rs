@@ -152,7 +152,7 @@ impl Node {
         out.unwrap_or(PartitionState::Serving)
     }
 
-    /// Whether the node will soon have read its catalogue without help from other nodes.
+    /// Returns whether the node will soon have read its catalogue without help from other nodes.
     fn reads_its_catalogue(&self) -> bool {
         let control = &self.view.control;
         let is_read = control.is_current() && control.catalogue().is_founded();

@@ -28,7 +28,7 @@ use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
 impl NodeStartContext {
-    /// Returns the route through which the node appends its own records to partitions.
+    /// Returns the router through which the node appends its own records to partitions.
     pub(super) fn route(&self, topics: &NodeTopics) -> PartitionRouter {
         let request_max = self.settings.rpc.message_bytes_max.len();
         let forwarder = Forwarder::new(request_max, self.links.clone());

@@ -352,7 +352,8 @@ impl NodeStartContext {
         monitor.spawn(&self.root);
     }
 
-    /// The node's view of its cluster: agreed on with the other nodes, or, for a mirror, read from its source.
+    /// Starts the components that provide the catalogue: the controller or, on a mirror, the task that reads the
+    /// catalogue from the source cluster.
     fn cluster(
         &self,
         mirrored: Option<MirrorPlan>,

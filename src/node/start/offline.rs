@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Returns the logs that a node would expect at its start, each with the reason if its files are missing. `found` lists
-/// the directories that exist. Those that a member was still creating or removing are omitted.
+/// the log directories that exist. Directories that a cluster member was still creating or removing are omitted.
 pub fn expected_logs(
     data_dir: &Path,
     found: Vec<PathBuf>,

@@ -38,7 +38,7 @@ pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError>
 }
 
 impl NodeStartContext {
-    /// Starts the actor that moves old records to the store, if there is one.
+    /// Starts the actor that moves old records to the object store, if the node has a store.
     pub(super) fn spawn_tiering(
         &self,
         store: Option<Store>,
