@@ -68,7 +68,7 @@ impl Port {
     }
 }
 
-/// The node as one of its front ends sees it.
+/// The node's APIs and shared state, on which a front end is built.
 pub type NodeBackend = Backend;
 
 /// A listening socket that nothing serves yet.

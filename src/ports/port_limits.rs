@@ -86,8 +86,8 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
     }
 }
 
-/// Returns the maximum size of a Kafka request. Configurations that predate `kafka.request_bytes_max` raise it through
-/// `rpc.message_bytes_max`, so that still applies while the former is at its default.
+/// Returns the maximum size of a Kafka request. Older configurations raise this limit through `rpc.message_bytes_max`,
+/// so that setting still applies while `kafka.request_bytes_max` is at its default.
 fn request_bytes_max(Settings { kafka, rpc, .. }: &Settings) -> ByteSize {
     let is_default = kafka.request_bytes_max == Settings::default().kafka.request_bytes_max;
     if is_default && rpc.message_bytes_max > kafka.request_bytes_max {

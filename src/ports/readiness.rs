@@ -158,7 +158,7 @@ fn collect_quarantined(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
 
 fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> Condition {
     match state {
-        // This state may last a long time, and other partitions keep working meanwhile.
+        // A log may stay unopened for a long time, and other partitions keep working meanwhile.
         _ if local.is_unopened() => Condition::Degraded,
         PartitionState::Serving if reason.is_empty() => Condition::Ready,
         PartitionState::Serving | PartitionState::Quarantined => Condition::Degraded,

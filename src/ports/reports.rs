@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub(crate) struct NodeReports {
     pub settings: Arc<Settings>,
-    /// See `Node::show_settings`.
+    /// The current settings with their origins, once `Node::show_settings` has been called.
     pub loaded: Arc<ArcSwapOption<Loaded>>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
