@@ -30,8 +30,8 @@ impl<'c> PlannedReplicas<'c> {
     }
 }
 
-/// Returns the topics that were created, changed or deleted since `before`, which the node's replicas match. Returns
-/// `None` if any replica may be affected. `seen_incarnation` comes from the node's record of its replicas.
+/// Returns the topics that were created, changed or deleted since `before`, the catalogue that the node's replicas
+/// currently match. Returns `None` if any replica may be affected. `seen_incarnation` comes from `replicas.json`.
 pub(super) fn changed_topics(
     before: &Catalogue,
     now: &Catalogue,

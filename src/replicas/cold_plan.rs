@@ -17,12 +17,12 @@ const SEGMENT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 /// The space that compaction leaves free beyond the log's reserve, so that it stops before appends are rejected.
 const SPARE_BYTES: u64 = 48 << 20;
 
-/// A compacted replica is checked in every housekeeping round, even while idle, if one of its compaction lags,
-/// retention times or its segment age is below this.
+/// The threshold below which a compaction lag, retention time or segment age counts as short. A compacted replica with
+/// such a setting is checked in every housekeeping round, even while idle.
 const SHORT: Duration = Duration::from_secs(600);
 
-/// The configuration of a replica's log. In a tiered topic, the limits of its retention are the local ones. If all
-/// segments become cold files, they get a maximum age.
+/// Returns the configuration of a replica's log. In a tiered topic, the log gets the local retention limits. If all
+/// segments become cold files, as in a compacted topic, segments get a maximum age.
 pub(super) fn log_config(
     wanted: &PartitionPlan,
     settings: &LogSettings,
@@ -57,8 +57,8 @@ pub(super) fn log_config(
     }
 }
 
-/// Returns the size at which new segments are rolled early in order to enforce the topic's `retention_bytes`, if they
-/// are.
+/// Returns the size at which new segments are rolled early in order to enforce the topic's `retention_bytes`, or `None`
+/// if the topic's segments are not rolled early.
 fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> {
     let limit = options.retention_bytes_max?;
     topic.rolls_early().then(|| segment_bytes_for(limit).min(options.segment_bytes_max))

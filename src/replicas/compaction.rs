@@ -20,8 +20,8 @@ use tokio::sync::Semaphore;
 
 /// The size of the parts in which a cold file is sent.
 const PART_BYTES: usize = 1 << 20;
-/// The maximum number of parts that a node requests concurrently, and separately of those that it reads for other
-/// nodes.
+/// The maximum number of cold file parts that a node requests concurrently. A separate limit of the same size applies
+/// to the parts that it reads for other nodes.
 const PARTS_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -68,7 +68,8 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
         if !started.handle.published().history().request_compaction() {
             return Err("the replica does not have the topic's new settings yet; try again".into());
         }
-        // A log that is down sees the request at its first housekeeping run.
+        // Ignore a rejected message, because a log actor that is down sees the compaction request at its first
+        // housekeeping run.
         let _ = started.log.tell(RunRetention);
     }
     let tombstones_due_before = Some(tombstones::due_before(started).0);

@@ -45,7 +45,7 @@ impl PartitionOffsetLookup {
         Self { topics: Topics::new(topics), control, links }
     }
 
-    /// This node's replica, unless the catalogue lists another topic under its name.
+    /// Returns this node's replica of the partition, unless the catalogue lists another topic under the same name.
     fn replica(&self, at: &TopicPartition) -> Option<Partition> {
         let name = at.topic.as_str();
         let found = match self.topic_id(&at.topic) {
@@ -62,7 +62,8 @@ impl PartitionOffsetLookup {
     fn extent_here(&self, at: &TopicPartition) -> Option<PartitionExtent> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;
-        // Read in this order, so that an append in between is not mistaken for an open transaction.
+        // Read the high watermark before the stable offset, so that an append in between is not mistaken for an open
+        // transaction.
         let high_watermark = replica.high_watermark();
         let end = replica.stable_offset();
         let failing = replica.tiering().filter(|status| status.state.is_trouble());
@@ -76,7 +77,8 @@ impl PartitionOffsetLookup {
         })
     }
 
-    /// The timestamp of the first record from `offset` on; `Some(None)` if there is none.
+    /// Returns the timestamp of the first local record from `offset` on. Returns `Some(None)` if there is no such
+    /// record, and `None` if the replica cannot be read.
     async fn time_here(&self, at: &TopicPartition, offset: Offset) -> Option<Option<Timestamp>> {
         let records = self.replica(at)?.read_records(offset, 1, 1).await.ok()?;
         Some(records.first().map(|(_, record)| record.timestamp))
@@ -103,7 +105,8 @@ impl PartitionOffsetLookup {
         extents
     }
 
-    /// Queries another node. Returns `None` if it does not respond.
+    /// Queries another node for the offsets of the partitions that it leads. Returns `None` if the node does not
+    /// respond.
     async fn query_node(
         &self,
         node: NodeId,

@@ -1,5 +1,5 @@
-//! The mark that assigns a directory to one replica. A replica whose mark is gone has lost its
-//! vote too, and must never vote again under its id.
+//! The marker file that assigns a directory to one replica. A replica whose marker file is gone has lost its vote too,
+//! and must never vote again under its id.
 
 use crate::log::disk::Disk;
 use duramen_model::{GroupId, ReplicaId};
@@ -14,11 +14,11 @@ pub const PARTITIONS: &str = "partitions";
 
 const MARK: &str = "replica";
 const MARK_NEW: &str = "replica.new";
-/// The mark of a replica that has left this node, until `replicas.json` says so too.
+/// The name of the marker file of a replica that has left this node, until `replicas.json` records the removal too.
 const MARK_DROPPED: &str = "replica.dropped";
 const MARK_BYTES_MAX: u64 = 4096;
 
-/// The replica that a directory belongs to.
+/// The content of a marker file, which names the replica that a directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaDirectoryMarker {
     /// The group's id, as returned by [`GroupId::raw`].
@@ -31,12 +31,12 @@ impl ReplicaDirectoryMarker {
         Self { group: group.raw(), replica }
     }
 
-    /// The mark of a directory; `None` if it is missing or cannot be parsed. Blocks.
+    /// Reads a directory's marker file, or returns `None` if it is missing or cannot be parsed. Blocks on disk I/O.
     pub fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Self>> {
         Self::read_file(disk, &directory.join(MARK))
     }
 
-    /// Whether [`drop_files`] has begun to remove this replica from the directory. Blocks.
+    /// Returns whether [`drop_files`] has begun to remove this replica from the directory. Blocks on disk I/O.
     pub fn is_dropped(self, disk: &dyn Disk, directory: &Path) -> bool {
         Self::read_file(disk, &directory.join(MARK_DROPPED)).is_ok_and(|mark| mark == Some(self))
     }
@@ -51,7 +51,8 @@ impl ReplicaDirectoryMarker {
         Ok(serde_json::from_slice(&bytes).ok())
     }
 
-    /// Marks a directory, and creates it if it is missing. Atomic, and durable when this returns. Blocks.
+    /// Writes the marker file into a directory, creating the directory if it is missing. The write is atomic, and
+    /// durable when this returns. Blocks on disk I/O.
     pub fn write(self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         disk.create_dir_all(directory)?;
         let new = directory.join(MARK_NEW);
@@ -67,8 +68,8 @@ impl ReplicaDirectoryMarker {
     }
 }
 
-/// Rejects symbolic links between the data directory and a replica's: through them a node would
-/// read, write or delete files elsewhere. Blocks.
+/// Rejects symbolic links between the data directory and a replica's directory, through which a node would read, write
+/// or delete files elsewhere. Blocks on disk I/O.
 pub(crate) fn reject_symlinks(data_dir: &Path, directory: &Path) -> io::Result<()> {
     let inside = directory.ancestors().take_while(|path| path.starts_with(data_dir));
     for path in inside.filter(|path| *path != data_dir) {
@@ -87,7 +88,7 @@ pub(crate) fn reject_symlinks(data_dir: &Path, directory: &Path) -> io::Result<(
     Ok(())
 }
 
-/// The names in a directory; none where it is missing.
+/// Returns the file names in a directory, or an empty list if the directory is missing.
 pub(crate) fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
     match disk.list(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -95,8 +96,8 @@ pub(crate) fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>
     }
 }
 
-/// Removes the files of a replica that has left this node, except for its mark. The mark is renamed first, so that
-/// startup can distinguish an interrupted removal from lost files. Blocks.
+/// Removes the files of a replica that has left this node, except for its marker file. The marker file is renamed
+/// first, so that startup can distinguish an interrupted removal from lost files. Blocks on disk I/O.
 pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let mut names = names(disk, directory)?;
     if names.iter().any(|name| name == MARK) {
@@ -106,7 +107,7 @@ pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    // Sync even if it was an earlier attempt that renamed the mark.
+    // Sync the directory even if an earlier attempt renamed the marker file.
     disk.sync_dir(directory)?;
     for name in names {
         disk.remove(&directory.join(name))?;
@@ -114,7 +115,8 @@ pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     disk.sync_dir(directory)
 }
 
-/// Removes all files in a directory that `replicas.json` does not list, the mark first. Blocks.
+/// Removes all files in a directory that `replicas.json` does not list, starting with the marker file. Blocks on disk
+/// I/O.
 pub(crate) fn wipe(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let mut names = names(disk, directory)?;
     if names.is_empty() {

@@ -10,20 +10,20 @@ use duramen_model::{Clock, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-/// Reports the health of this node's groups. Cheap to clone.
+/// Reports the health of this node's Raft groups. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct RaftGroupHealth {
     pub view: ClusterView,
     pub clock: Arc<dyn Clock>,
-    /// Whether the node started outside any cluster, with none to join: then
-    /// there is no catalogue that it could lack.
+    /// Whether the node started outside any cluster, with none to join. Such a node has no existing catalogue to catch
+    /// up with.
     pub is_new: bool,
-    /// The replica of the controller's group, once there is one.
+    /// This node's replica of the controller's Raft group, set once it has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
 
 impl RaftGroupHealth {
-    /// The state of a group that has a replica on this node.
+    /// Returns the state of a Raft group that has a replica on this node.
     pub fn facts(&self, group: GroupId, replica: &PartitionHandle) -> GroupFacts {
         let members = Arc::clone(&replica.published().replica().members);
         let me = self.view.control.node();
@@ -51,7 +51,7 @@ impl RaftGroupHealth {
         group_problem(known.role, leader, &facts, &name_of, self.clock.monotonic())
     }
 
-    /// Like `trouble`, for the group of a replica in the registry.
+    /// Like `problem`, but for the Raft group of a replica in the registry.
     pub fn problem_of(&self, local: &LocalReplica) -> Option<RaftGroupProblem> {
         self.problem(local.plan.group, &local.started()?.handle)
     }

@@ -1,4 +1,4 @@
-//! The journal in a node: opening it before the logs, its actor, and closing it after them.
+//! Manages the journal in a node: opens it before the logs, starts its actor, and closes it after the logs.
 
 use super::Partitions;
 use crate::actors::journal::{self, FindLogs, JournalActor};
@@ -29,7 +29,7 @@ pub(crate) fn open(
         reserve_free_bytes: settings.log.reserve_free_bytes.bytes(),
         seed,
     };
-    // If the record of replicas cannot be read, startup fails a moment later.
+    // An unreadable `replicas.json` can be ignored here, because it makes startup fail a moment later.
     let recorded = LazyCell::new(|| {
         let known = data_dir.replicas().ok()?.replicas;
         Some(known.iter().map(|it| LogKey::new(it.group, it.replica)).collect::<HashSet<_>>())
@@ -39,7 +39,7 @@ pub(crate) fn open(
     Ok(Arc::new(journal.with_space(Arc::clone(space))))
 }
 
-/// Puts the journal's actor below `root`.
+/// Adds the journal's actor as a child of `root`.
 pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
     let age_max = partitions.0.context.settings.log.journal_age_max;
     let io_pool = Arc::clone(&partitions.0.context.io_pool);
@@ -56,7 +56,7 @@ pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
     });
 }
 
-/// Erases the files that no log needs.
+/// Closes the journal, which erases the journal files that no log needs.
 pub(crate) async fn close(partitions: &Partitions, logger: &Logger) {
     let io_pool = &partitions.0.context.io_pool;
     let Some(journal) = io_pool.journal().filter(|it| it.has_files()).cloned() else {

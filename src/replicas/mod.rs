@@ -1,5 +1,6 @@
-//! The replicas of this node, and how they follow the catalogue. A replica is recorded before anything is
-//! written to its log. After a restart the recorded replicas start before the node has heard from others.
+//! The replicas of this node, and how they follow the catalogue. A replica is recorded in `replicas.json` before
+//! anything is written to its log. After a restart, the recorded replicas start before the node has heard from other
+//! nodes.
 //!
 //! Start with `partition.rs`, which adds one replica to the supervision tree. `reconcile.rs` is the task that follows
 //! the catalogue, and `topics.rs` shows all topics to the front ends.
@@ -55,7 +56,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The time that a replica gets to close its log. After it, the removal is left to a later attempt.
+/// The timeout for a replica to close its log. After the timeout, the replica's removal is left to a later attempt.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of replica directories that are created or removed in parallel.
 const CHANGED_AT_ONCE: usize = 16;
@@ -68,7 +69,7 @@ const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(2);
 /// An error that keeps the node's replicas from matching the catalogue.
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
-    /// The record of replicas cannot be read or written.
+    /// The node's list of replicas, `replicas.json`, cannot be read or written.
     #[error(transparent)]
     Record(#[from] DataDirError),
     /// A replica's directory cannot be made or removed.
@@ -79,7 +80,7 @@ pub enum ReconcileError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// The supervision tree has stopped, or the name is taken.
+    /// The supervision tree has stopped, or already has a child with the replica's name.
     #[error(transparent)]
     Tree(#[from] TreeError),
     /// A log was not closed in time. The remaining changes wait until it is closed.
@@ -107,14 +108,14 @@ struct Inner {
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     registry: LocalReplicaRegistry,
-    /// The newest incarnation seen, as recorded with the replicas. Locked during a change, so that changes run one
-    /// after another.
+    /// The newest replica incarnation seen, as recorded in `replicas.json`. The lock is held during a change of
+    /// replicas, so that changes run one after another.
     seen_incarnation: tokio::sync::Mutex<u32>,
     logger: Logger,
 }
 
 impl Partitions {
-    /// Starts the recorded replicas. Blocks: it is called before anything runs.
+    /// Starts the replicas recorded in `replicas.json`. This function blocks, and is called before any actor runs.
     ///
     /// # Errors
     /// Fails if the record of replicas cannot be read.
@@ -132,7 +133,8 @@ impl Partitions {
         let mut recovered = Vec::new();
         for known in &record.replicas {
             let plan = plan_of(known);
-            // If that fails, the catalogue leads to another attempt.
+            // Finish an interrupted removal. If the deletion fails, the next reconciliation with the catalogue retries
+            // it.
             if plan.is_dropped(&context)
                 && delete(
                     std::slice::from_ref(&plan),
@@ -152,8 +154,8 @@ impl Partitions {
         Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, seen_incarnation, logger })))
     }
 
-    /// Creates the first partition of a node that founds a cluster, or adopts the log of a node from before
-    /// there were clusters. Blocks: it is called before anything runs.
+    /// Creates the first partition of a node that founds a cluster, or adopts the log of a node from before there were
+    /// clusters. This function blocks, and is called before any actor runs.
     ///
     /// # Errors
     /// Fails if the replica cannot be recorded.
@@ -188,18 +190,18 @@ impl Partitions {
         Ok(())
     }
 
-    /// The partition, if its replica on this node was started.
+    /// Returns the handle of a partition, if its replica on this node was started.
     pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
         self.0.registry.get(topic, partition)
     }
 
-    /// All replicas assigned to this node: topic, partition and replica.
+    /// Returns the topic, partition and id of each replica that is assigned to this node.
     pub fn list(&self) -> Vec<(TopicName, u32, ReplicaId)> {
         let all = self.0.registry.all();
         all.into_iter().map(|(topic, partition, local)| (topic, partition, local.plan.me)).collect()
     }
 
-    /// The table of replicas, for code that only reads it.
+    /// Returns the read-only registry of the replicas.
     pub(crate) fn registry(&self) -> &LocalReplicaRegistry {
         &self.0.registry
     }
@@ -207,11 +209,12 @@ impl Partitions {
     /// Makes the node's replicas match the catalogue: starts new ones, stops and deletes those that are no longer
     /// listed, passes changed settings on to the others, and sends each group the members that it should have.
     ///
-    /// The catalogue may be an old one, read on the way to the newest. So replicas that are newer than it
-    /// stay, and replicas that were dropped since are not created again.
+    /// The catalogue may be outdated while the node catches up. Replicas that are newer than the catalogue are
+    /// therefore kept, and replicas that were dropped since are not created again.
     ///
     /// # Errors
-    /// The first change that failed. The others are made where possible, and another call does the rest.
+    /// Returns the error of the first change that failed. The other changes are made where possible, and another call
+    /// makes the rest.
     pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
         self.follow_since(None, catalogue, true, me).await
     }
@@ -307,7 +310,7 @@ impl Partitions {
         }
     }
 
-    /// Marks the directories, records the replicas, then starts them.
+    /// Writes the marker files of new replicas, records the replicas in `replicas.json`, and then starts them.
     async fn add(
         &self,
         seen: &mut u32,
@@ -340,8 +343,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// Stops replicas, deletes their files and their records. A replica that does not close
-    /// its log in time is left for the next attempt.
+    /// Stops replicas, and deletes their files and their entries in `replicas.json`. A replica that does not close its
+    /// log in time is left for the next attempt.
     async fn drop_replicas(
         &self,
         unlisted: Vec<RegistryEntry>,
@@ -361,7 +364,8 @@ impl Partitions {
         let registry = self.0.registry.clone();
         blocking(move || delete(&plans, &registry, &context, &data_dir)).await?;
         for (_, _, local) in &closed {
-            // If the group lives on elsewhere, keep its leader: other nodes report that only once.
+            // If the Raft group still exists on other nodes, remember its leader, because other nodes report a leader
+            // only once.
             if !placements.contains_key(&local.plan.group) {
                 self.0.context.leadership.forget(local.plan.group);
             }
@@ -370,7 +374,7 @@ impl Partitions {
         removed
     }
 
-    /// Marks the directories of the new replicas, then records the change.
+    /// Writes the marker files of the new replicas, and then records the change in `replicas.json`.
     async fn record(
         &self,
         recorded: ReplicasChange,
@@ -392,7 +396,8 @@ impl Partitions {
             });
             let _claim = claim.transpose()?;
             change_in_parallel(&new, |plan| plan.prepare(&context))?;
-            // This may use the ballast, because new settings may lower a retention and so free space.
+            // The write may use the space reserved by the ballast file, because new settings may lower a retention and
+            // so free space.
             let write = || data_dir.change_replicas(recorded.clone());
             context.space.using_ballast(Priority::Freeing, write).map_err(ReconcileError::from)
         })
@@ -448,7 +453,7 @@ impl Partitions {
         in_time.map_err(|_| ReconcileError::Closing { replica: format!("{topic}/{partition}") })
     }
 
-    /// Objects that must be gone once the node has stopped, with their names.
+    /// Returns named weak references to the objects that must be freed once the node has stopped, for leak checks.
     pub fn traces(&self) -> Vec<crate::tree::Trace> {
         let mut traces: Vec<crate::tree::Trace> =
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
@@ -464,7 +469,8 @@ impl Partitions {
     }
 }
 
-/// Deletes closed replicas and their records. The files go first, which makes room on a full disk. Blocks.
+/// Deletes closed replicas and their entries in `replicas.json`. The files are deleted first, which makes room on a
+/// full disk. Blocks on disk I/O.
 fn delete(
     plans: &[PartitionPlan],
     registry: &LocalReplicaRegistry,
@@ -505,14 +511,14 @@ fn change_in_parallel(
     })
 }
 
-/// For tests: the tree that replicas are started in, and where partitions are on disk.
+/// Accessors for tests.
 impl Partitions {
     /// Returns the supervision tree that replicas are started in.
     pub fn tree(&self) -> TreeHandle {
         self.0.parent.handle()
     }
 
-    /// Whether a partition's log is open and no thread works on it.
+    /// Returns whether a partition's log is open and no thread is working on it.
     pub fn is_at_rest(&self, topic: &str, partition: u32) -> bool {
         let local = self.0.registry.local(topic, partition);
         local.is_some_and(|local| local.started().is_some_and(|one| one.plan.is_at_rest()))

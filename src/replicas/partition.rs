@@ -48,10 +48,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// An entry accepts no further proposal beyond this many bytes.
+/// The size beyond which no further proposal is added to a Raft entry.
 const ENTRY_BYTES_MAX: usize = 8 << 20;
 
-/// Approximate size of one message to a peer (unit: bytes).
+/// The approximate maximum size of one Raft message to a peer, in bytes.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of messages with entries in flight to one peer, per group.
 const MESSAGES_IN_FLIGHT_MAX: usize = 16;
@@ -73,7 +73,7 @@ pub(crate) struct PartitionContext {
     pub io_pool: Arc<IoPool>,
     pub history: Arc<HistoryContext>,
     pub index_memory: Arc<IndexMemory>,
-    /// `None` on a node without a store.
+    /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
     pub(crate) uploads: Arc<Uploads>,
@@ -146,12 +146,13 @@ impl PartitionPlan {
         }
     }
 
-    /// Whether it is the first replica of a partition that is being restored, and starts on uploaded files.
+    /// Returns whether this is the first replica of a partition that is being restored, which starts on uploaded files.
     pub fn starts_from_uploaded_files(&self) -> bool {
         self.settings.restoring().is_some() && self.founders == [self.me]
     }
 
-    /// Marks the directory of a new replica as its own, after deleting what another replica left there. Blocks.
+    /// Writes a new replica's marker file into its directory, after deleting any files that another replica left there.
+    /// Blocks on disk I/O.
     pub fn prepare(&self, context: &PartitionContext) -> io::Result<()> {
         let disk = &*context.disk;
         let directory = self.directory(&context.settings);
@@ -167,7 +168,8 @@ impl PartitionPlan {
         Ok(())
     }
 
-    /// Deletes the files of a replica that leaves this node, before that is recorded. Blocks.
+    /// Deletes the files of a replica that leaves this node, before the removal is recorded in `replicas.json`. Blocks
+    /// on disk I/O.
     pub fn drop_files(&self, context: &PartitionContext) -> io::Result<()> {
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
@@ -177,14 +179,15 @@ impl PartitionPlan {
         Ok(())
     }
 
-    /// Deletes the replica's directory, after its removal is recorded. A leftover mark does no harm. Blocks.
+    /// Deletes the replica's directory, after its removal is recorded in `replicas.json`. A leftover marker file does
+    /// no harm. Blocks on disk I/O.
     pub fn remove_directory(&self, context: &PartitionContext) {
         let directory = self.directory(&context.settings);
         let _ = files::wipe(&*context.disk, &directory);
         remove_empty(&directory);
     }
 
-    /// Whether an earlier run has begun [`PartitionPlan::drop_files`]. Blocks.
+    /// Returns whether [`PartitionPlan::drop_files`] was begun before the node's last restart. Blocks on disk I/O.
     pub fn is_dropped(&self, context: &PartitionContext) -> bool {
         let directory = self.directory(&context.settings);
         ReplicaDirectoryMarker::new(self.group, self.me).is_dropped(&*context.disk, &directory)
@@ -196,19 +199,19 @@ impl PartitionPlan {
 pub(crate) struct RunningReplica {
     pub path: ActorPath,
     pub handle: PartitionHandle,
-    /// `handle` as front ends take it. It is made once, so that a lookup does not allocate.
+    /// The type-erased form of `handle` that front ends use. It is created once, so that a lookup does not allocate.
     pub object: PartitionObject,
     pub log: ActorRef<LogActor>,
     pub plan: Arc<LogPlan>,
     pub metrics: Arc<LogMetrics>,
     supervisor: Supervisor,
-    /// The topic settings that the replica runs with. They can be newer than the recorded ones.
+    /// The topic settings that the replica runs with. They can be newer than those in `replicas.json`.
     settings: Arc<Mutex<TopicSettings>>,
 }
 
 impl RunningReplica {
-    /// Adds the replica's supervisor below `parent`, with its actors on one shard.
-    /// From then on it gets messages from peers.
+    /// Adds the replica's supervisor below `parent`, with its actors on one shard. From then on, the replica receives
+    /// messages from peers.
     pub fn start(
         parent: &Supervisor,
         context: &PartitionContext,
@@ -288,12 +291,12 @@ impl RunningReplica {
         Ok(partition)
     }
 
-    /// Whether the replica runs with these settings.
+    /// Returns whether the replica runs with these settings.
     pub fn has_settings(&self, settings: &TopicSettings) -> bool {
         *self.settings.lock() == *settings
     }
 
-    /// Whether it was given the settings of a tiered topic.
+    /// Returns whether the replica runs with the settings of a tiered topic.
     pub fn is_tiered(&self) -> bool {
         self.settings.lock().is_tiered()
     }
@@ -361,8 +364,9 @@ fn raft_spec(settings: &Settings) -> ChildSpec {
     ChildSpec { hang_after, admission, mailbox_len_max, ..raft_actor::spec() }
 }
 
-/// The settings of an internal topic's log. It is always `fsync`, and has no retention: only its service knows which
-/// records are still needed. Its segments are small, because a segment is removed or read again as a whole.
+/// Returns the log settings of an internal topic. The log always uses `fsync`, and has no retention, because only its
+/// service knows which records are still needed. Its segments are small, because a segment is removed or read again as
+/// a whole.
 fn internal_topic_log_settings(own: LogSettings) -> LogSettings {
     let segment_bytes_max = own.segment_bytes_max;
     let settings = controller_log_settings(own);
@@ -371,7 +375,7 @@ fn internal_topic_log_settings(own: LogSettings) -> LogSettings {
     LogSettings { segment_bytes_max, ..settings }
 }
 
-/// The settings of the controller's log. It is always `fsync`, and has no retention: only the
+/// Returns the settings of the controller's log. The log always uses `fsync`, and has no retention, because only the
 /// controller knows which entries are still needed.
 fn controller_log_settings(own: LogSettings) -> LogSettings {
     // Every node must be able to read what another one wrote, so its limits are never below the defaults.
@@ -414,8 +418,8 @@ pub(super) fn batch_limits(log: &LogSettings) -> BatchLimits {
     BatchLimits {
         batch_bytes_max,
         record_bytes_max: log.record_bytes_max.len(),
-        // Checking a compressed batch takes this much extra memory, so decompressed it
-        // may be no larger than any other batch.
+        // Validating a compressed batch takes its decompressed size in extra memory, so that size may not exceed the
+        // limit for any other batch.
         decompressed_bytes_max: batch_bytes_max,
     }
 }
@@ -431,7 +435,7 @@ fn raft_options(settings: &Settings, log: &LogSettings, seed: u64) -> RaftOption
             wait_max: log.gather_wait_max,
             ..GatherOptions::default()
         },
-        // Half, because each small record may need the header of a batch.
+        // Use only half of the payload limit, because each small record may need its own batch header.
         entry_bytes_max: ENTRY_BYTES_MAX.min(log.batch_bytes_max.len()).min(payload_bytes_max / 2),
         payload_bytes_max,
         limits: batch_limits(log),

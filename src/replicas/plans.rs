@@ -4,7 +4,7 @@ use super::partition::PartitionPlan;
 use duramen_metadata::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
 use duramen_ops::data_dir::ReplicaRecord;
 
-/// The plan that a recorded replica is restarted from.
+/// Returns the plan from which a replica in `replicas.json` is restarted.
 pub(super) fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
     PartitionPlan {
         group: known.group,

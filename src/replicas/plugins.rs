@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use slog::{Logger, o};
 use std::sync::Arc;
 
-/// Adds the plugins below `root`. Added before the partitions and the front ends, they stop after them.
+/// Adds the plugin actors below `root`. They are added before the partitions and the front ends, and therefore stop
+/// after them.
 pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> Arc<Plugins> {
     let wanted = &settings.plugins;
     let bytes_max = settings.rpc.message_bytes_max.len();

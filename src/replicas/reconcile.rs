@@ -15,7 +15,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The timeout for the controller to confirm the catalogue, after which the request is repeated.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
-/// Spawns the task under `root`.
+/// Spawns the task that reconciles the node's replicas with the catalogue, as a child of `root`.
 pub(crate) fn spawn(
     root: &Supervisor,
     partitions: Partitions,
@@ -37,10 +37,10 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     let mut is_current = false;
     loop {
         catalogues.mark_unchanged();
-        // Read before the catalogue, which may become current at any moment.
+        // Read `is_current` before the catalogue, which may become current at any moment.
         if !is_current && control.is_current() {
             is_current = true;
-            // No settings were compared so far.
+            // Compare all topics again, because settings were not applied while the catalogue was stale.
             before = None;
         }
         let catalogue = catalogues.borrow().clone();

@@ -20,7 +20,7 @@ impl ReplicaSettingsChange {
     pub fn of(local: &LocalReplica, settings: TopicSettings) -> Option<Self> {
         let replica = local.started()?;
         let is_known = settings == local.plan.settings && replica.has_settings(&settings);
-        // Tiering cannot be turned off, so such settings are older than those of the replica.
+        // Tiering cannot be turned off, so settings without tiering are older than those of a tiered replica.
         let is_outdated = replica.is_tiered() && !settings.is_tiered();
         if is_known || is_outdated {
             return None;
@@ -49,8 +49,9 @@ impl ReplicaSettingsChange {
 }
 
 impl Partitions {
-    /// Records the new settings, and gives them to the replicas. The replicas get them even if the record cannot be
-    /// written: a lower retention may be what frees a full disk, and a higher one must stop the old limit.
+    /// Records the new settings in `replicas.json`, and applies them to the replicas. They are applied even if that
+    /// file cannot be written: a lower retention may be what frees a full disk, and a higher retention must replace the
+    /// old limit.
     pub(super) async fn reconfigure(
         &self,
         changes: Vec<ReplicaSettingsChange>,
@@ -70,7 +71,7 @@ impl Partitions {
             info!(self.0.logger, "a partition gets new settings"; "partition" => plan.name());
             let applied = change.replica.reconfigure(&self.0.context, &plan).await;
             outcome = outcome.and(applied.map_err(ReconcileError::from));
-            // There may be thousands, and the controller runs on this thread too.
+            // Yield after each replica, because there may be thousands and the controller runs on this thread too.
             tokio::task::yield_now().await;
         }
         // The registry holds only recorded settings, so that the next call retries after a failure.

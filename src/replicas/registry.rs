@@ -26,14 +26,14 @@ struct ReplicaRegistryInner {
     by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
     /// Notified when replicas are added.
     added: Notify,
-    /// See [`LocalReplicaRegistry::has_recovered`].
+    /// Whether the node's startup is complete. See [`LocalReplicaRegistry::has_recovered`].
     has_recovered: AtomicBool,
 }
 
 /// The replicas by topic and partition. Clones share the topics that do not change.
 type ReplicasByTopic = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
 
-/// A replica and where it is: topic and partition.
+/// A local replica with its topic and partition number.
 pub(crate) type RegistryEntry = (TopicName, u32, Arc<LocalReplica>);
 
 /// A replica that was assigned to this node.
@@ -52,7 +52,7 @@ pub(crate) enum ReplicaSlot {
 }
 
 impl LocalReplica {
-    /// The replica, if it was started.
+    /// Returns the running replica, if it was started.
     pub fn started(&self) -> Option<&RunningReplica> {
         match &self.slot {
             ReplicaSlot::Started(partition) => Some(partition),
@@ -60,25 +60,27 @@ impl LocalReplica {
         }
     }
 
-    /// Whether its topic is being restored. The replica knows that before its node has read the catalogue.
+    /// Returns whether the replica's topic is being restored, and is therefore hidden from clients. The replica knows
+    /// this before its node has read the catalogue.
     pub fn is_hidden(&self) -> bool {
         self.plan.settings.restoring().is_some()
     }
 
-    /// Whether the replica should serve soon, without help. One that waits for free file
-    /// descriptors or room does not count, because that can take long.
+    /// Returns whether the replica should serve soon, without help. A replica that waits for free file descriptors or
+    /// disk space does not count, because that wait can be long.
     pub fn is_about_to_serve(&self) -> bool {
         let (state, _) = self.state();
         matches!(state, PartitionState::Recovering | PartitionState::Restarting)
             && !self.is_unopened()
     }
 
-    /// Whether its log is not open yet because the process has too many files open, or the disk is full.
+    /// Returns whether the replica's log is not open yet because the process has too many open files or the disk is
+    /// full.
     pub fn is_unopened(&self) -> bool {
         self.started().is_some_and(|one| one.handle.published().is_unopened())
     }
 
-    /// The state, and the reason if something is wrong.
+    /// Returns the replica's state, and the reason if something is wrong.
     pub fn state(&self) -> (PartitionState, String) {
         match &self.slot {
             ReplicaSlot::Started(partition) => partition.handle.state(),
@@ -94,7 +96,7 @@ impl LocalReplicaRegistry {
         registry
     }
 
-    /// The partition, if its replica on this node was started.
+    /// Returns the handle of a partition, if its replica on this node was started.
     pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
         let table = self.0.table.load();
         let local = table.get(topic)?.get(&partition)?;
@@ -130,7 +132,7 @@ impl LocalReplicaRegistry {
         self.0.table.load().iter().flat_map(|(topic, here)| entries(topic, here)).collect()
     }
 
-    /// The topics that have a replica here.
+    /// Returns the topics that have a replica on this node.
     pub fn topics(&self) -> Vec<TopicName> {
         self.0.table.load().keys().cloned().collect()
     }
@@ -153,7 +155,8 @@ impl LocalReplicaRegistry {
 
     /// Adds replicas. Pass them in one batch, because each call copies the list of topics.
     pub fn put(&self, started: Vec<RegistryEntry>) {
-        // Update the flag now, because afterwards the new replicas would look like an unfinished startup of the node.
+        // Update the `has_recovered` flag first, because the new replicas would otherwise look like an unfinished
+        // startup of the node.
         self.has_recovered();
         self.insert(&started);
     }
@@ -234,7 +237,7 @@ impl LocalReplicaRegistry {
         self.all().iter().map(|(_, _, local)| local.state().0).collect()
     }
 
-    /// True when all logs are closed and no thread works on one.
+    /// Returns whether all logs are closed and no thread is working on any of them.
     pub fn are_closed(&self) -> bool {
         let all = self.all();
         all.iter().all(|(_, _, local)| local.started().is_none_or(|one| one.plan.is_closed()))

@@ -18,11 +18,12 @@ use duramen_supervision::{
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
-/// The number of times that a shard's actor runs within `supervision.hang_after`. The watchdog seldom checks an idle
-/// actor, and this may be the only actor on its thread.
+/// The number of times that a shard's actor wakes within `supervision.hang_after`. The watchdog seldom checks an idle
+/// actor, and the shard's actor may be the only one on its thread.
 const RUNS_PER_HANG: u32 = 8;
 
-/// All shards. Code that runs on a shard must not hold this: a thread would keep itself alive.
+/// The shard threads of a node. Code that runs on a shard must not hold this value, or the thread would keep itself
+/// alive.
 #[derive(Debug)]
 pub(crate) struct NodeShardThreads {
     /// The shards, each with a guard that adds its actor only once.
@@ -47,7 +48,7 @@ impl NodeShardThreads {
         let shard = |number| (Shard::numbered(thread_name(number), number as u32), Once::new());
         let all: Vec<_> = (0..count).map(shard).collect();
         let threads = all.iter().map(|(shard, _)| shard.threads()).collect();
-        // A shard that hangs again and again gets no more connections, and the node goes on.
+        // A shard that hangs repeatedly is quarantined: it gets no more connections, and the node keeps running.
         let spec = supervisor("shards", Strategy::OneForOne, Exhausted::Quarantine, settings);
         let spec = SupervisorSpec { order: Order::Together, ..spec };
         let parent = (count > 1).then(|| root.supervisor(spec));
@@ -62,12 +63,12 @@ impl NodeShardThreads {
         })
     }
 
-    /// The shard of a replica's actors.
+    /// Returns the shard thread on which a replica's actors run.
     pub fn of_replica(&self, plan: &PartitionPlan) -> ActorThread {
         self.thread(shard_of(plan, self.all.len()))
     }
 
-    /// The shard with this number. From now on it takes connections too.
+    /// Returns the shard thread with this number, which from now on also serves connections.
     pub fn thread(&self, number: usize) -> ActorThread {
         let (shard, has_actor) = &self.all[number];
         let thread = ActorThread::Shard(Arc::clone(shard));
@@ -116,7 +117,7 @@ impl ShardThreadsView {
     }
 }
 
-/// Linux keeps 15 bytes of a thread's name.
+/// Returns the name of a shard's thread, within the 15 bytes that Linux keeps.
 fn thread_name(number: usize) -> String {
     if number < 10 { format!("duramen-shard-{number}") } else { format!("duramen-shard{number}") }
 }

@@ -1,4 +1,4 @@
-//! Starts a replica, or puts an actor in its stead that reports why it was not started.
+//! Starts a replica, or a placeholder actor that reports why the replica was not started.
 
 use super::files::{self, ReplicaDirectoryMarker};
 use super::partition::{PartitionContext, PartitionPlan, RunningReplica};

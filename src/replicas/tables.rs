@@ -41,7 +41,7 @@ pub(super) async fn end(
     parent.handle().remove(&parent.path().child(ACTOR)).await?;
     partition.published().end_table();
     table.discard();
-    // The raft actor may be waiting for the index.
+    // Wake the raft actor, which may be waiting for the index.
     partition.index_changed();
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! The task that tells replicas which of their tombstones the other replicas let expire.
+//! The task that tells each compacted replica which tombstones it may remove, based on how far the other replicas have
+//! compacted.
 
 use super::partition::RunningReplica;
 use super::topics::NodeTopics;
@@ -22,7 +23,7 @@ const GATHER: Duration = Duration::from_millis(20);
 /// The maximum number of topics that are queried concurrently.
 const TOPICS_MAX: usize = 8;
 
-/// Spawns the task under `root`.
+/// Spawns the task that coordinates the expiry of tombstones between replicas, as a child of `root`.
 pub(crate) fn spawn(
     root: &Supervisor,
     topics: NodeTopics,
@@ -34,8 +35,8 @@ pub(crate) fn spawn(
     });
 }
 
-/// Returns the offset that a replica reports to the others: below it, the replica needs no other replica to keep a
-/// tombstone.
+/// Returns the offset that a replica reports to the other replicas. Below this offset, it does not need them to keep
+/// any tombstone.
 pub(super) fn due_before(replica: &RunningReplica) -> Offset {
     let retention = replica.plan.config().rules.tombstone_retention;
     let now = replica.plan.clock.wall();
@@ -47,7 +48,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
     let mut catalogues = topics.control().watch();
     loop {
         catalogues.mark_unchanged();
-        // Read this before the catalogue, which may become current at any moment.
+        // Read `is_current` before the catalogue, which may become current at any moment.
         let is_current = topics.is_current();
         let catalogue = catalogues.borrow().clone();
         let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
@@ -76,7 +77,8 @@ async fn send_expiry_limits(
         let placement = topic.partitions.get(number as usize);
         let (Some(placement), Some(started)) = (placement, local.started()) else { continue };
         let replicas: Vec<_> = placement.replicas.iter().map(|replica| replica.id).collect();
-        // Otherwise the replica belongs to an earlier topic of this name, or has left.
+        // Skip a replica that the placement does not list: it belongs to an earlier topic of this name, or has left
+        // this node.
         if replicas.contains(&local.plan.me) {
             let history = started.handle.published().history();
             let state = history.state();
@@ -99,12 +101,13 @@ async fn send_expiry_limits(
         let same = reports[first..].iter().take_while(|one| one.partition == number);
         let limit =
             strictest_limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
-        // A log that is down repeats its request.
+        // The response may be lost if the log actor is down, which then repeats its request.
         replica.handle.published().history().send_event(Event::ExpiryAllowed(limit, replicas));
     }
 }
 
-/// Returns the strictest limit of the other replicas. A replica that reports nothing allows no expiry.
+/// Returns the strictest limit on tombstone expiry that the other replicas report. A replica that reports nothing
+/// allows no expiry.
 fn strictest_limit<'r>(
     catalogue: &Catalogue,
     others: impl Iterator<Item = &'r pb::ReplicaCompaction>,

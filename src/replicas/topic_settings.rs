@@ -10,7 +10,7 @@ use duramen_ops::settings::fields::{self, Field};
 use duramen_ops::settings::{LogSettings, Settings};
 use slog::{Logger, warn};
 
-/// Released versions gave these settings of a topic no limits, so they keep every value with which a log works.
+/// The topic settings that released versions did not limit. They still accept every value with which a log works.
 const WITHOUT_LIMITS: [&str; 4] =
     ["retention_age", "retention_bytes", "segment_age_max", "segment_bytes_max"];
 
@@ -78,7 +78,7 @@ pub(crate) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger)
         topic.0.iter().filter(|(name, _)| *name != INTERNAL && !is_topic_only(name))
     {
         if !declaration(name).is_some_and(|field| (field.set)(&mut settings, value)) {
-            // The node's own limit may be lower than the topic's.
+            // Do not fall back to the node's own retention limit, which may be lower than the topic's.
             let fallback = match name.as_str() {
                 "retention_age" => {
                     settings.log.retention_age = None;

@@ -26,7 +26,7 @@ use std::time::Duration;
 pub struct NodeTopics {
     pub(crate) partitions: LocalReplicaRegistry,
     pub(crate) groups: RaftGroupHealth,
-    /// Set if this node accepts no records; says where to produce instead.
+    /// The error message for producers if this node accepts no records. It says where to produce instead.
     pub read_only: Option<Arc<str>>,
 }
 
@@ -45,7 +45,8 @@ impl NodeTopics {
         RemoteNodeClient { links, address: self.address_of(node), cluster_id }
     }
 
-    /// The group of a partition: from the catalogue or, if that does not list it, from the replica here.
+    /// Returns a partition's Raft group, from the catalogue or, if the catalogue lacks the topic, from the local
+    /// replica.
     fn group(&self, topic: &str, partition: u32) -> Option<GroupId> {
         let known = self.control().catalogue().topics.get(topic).map(|topic| topic.id);
         let listed = known.map(|id| GroupId::partition_of(id, partition));
@@ -74,7 +75,7 @@ impl NodeTopics {
         partition: u32,
     ) -> Result<Elsewhere, TopicError> {
         let name = TopicName::new(topic)?;
-        // Read this before the catalogue, which may become current at any moment.
+        // Read `is_current` before the catalogue, which may become current at any moment.
         let is_current = self.is_current();
         let catalogue = self.control().catalogue();
         let Some(known) = catalogue.topics.get(&name) else {
@@ -249,7 +250,7 @@ impl TopicsApi for NodeTopics {
             // The node is alive, and only the connection to it is lost.
             Some(present) if present.seen == Seen::Alive => return Some(Duration::ZERO),
             Some(present) => present.since,
-            // Not heard of since this node started.
+            // Gossip has not heard of the other node since this node started.
             None => Duration::ZERO,
         };
         Some(self.groups.clock.monotonic().saturating_sub(since))

@@ -1,20 +1,21 @@
-//! Protects topics whose names differ only in case, such as `orders` and `Orders`. On a file system that ignores case, as
-//! on macOS, their replicas have the same directory. It stays with the replica that has marked it: the other one neither
-//! starts in it nor deletes it.
+//! Protects topics whose names differ only in case, such as `orders` and `Orders`. On a file system that ignores case,
+//! as on macOS, their replicas have the same directory. The directory belongs to the replica named in its marker file:
+//! the other replica neither starts in it nor deletes it.
 
 use super::LocalReplicaRegistry;
 use super::files::ReplicaDirectoryMarker;
 use super::partition::{PartitionContext, PartitionPlan};
 use duramen_model::TopicName;
 
-/// Whether one of the names differs from that of the replica's topic only in case.
+/// Returns whether one of `names` differs from the name of the replica's topic only in case.
 pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> bool {
     plan.place
         .as_ref()
         .is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
 }
 
-/// Leaves out the replicas whose directory has the mark of a twin on this node. Blocks.
+/// Returns the plans without those whose directory belongs to another local replica, of a topic whose name differs only
+/// in case. Blocks on disk I/O.
 pub(super) fn with_own_directory(
     plans: &[PartitionPlan],
     registry: &LocalReplicaRegistry,
@@ -27,7 +28,7 @@ pub(super) fn with_own_directory(
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {
             let mark =
                 ReplicaDirectoryMarker::read(&*context.disk, &plan.directory(&context.settings));
-            // A mark that cannot be read may be the twin's.
+            // Keep away from a directory whose marker file cannot be read, because it may belong to the other topic.
             mark.map_or(true, |mark| {
                 mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.me))
             })
