@@ -1,6 +1,6 @@
-//! Copies this node's audit log to a topic of the cluster while access control is on. An attacker who
-//! controls the node's disk can forge its own files, but not the copies on other nodes. After a crash
-//! a line may be copied twice; its number shows that.
+//! Copies this node's audit log to a topic of the cluster while access control is on. An attacker who controls the
+//! node's disk can forge the node's files, but not the copies on other nodes. After a crash a line may be copied twice,
+//! which its line number reveals.
 
 use crate::tree::task;
 use duramen_api::control::ControlApi;
@@ -39,7 +39,7 @@ pub(crate) struct AuditLogCopier {
 }
 
 impl AuditLogCopier {
-    /// Adds the task below `root`.
+    /// Spawns the task that copies the audit log, as a child of `root`.
     pub fn spawn(self, root: &Supervisor) {
         task::spawn(root, "audit", move || self.clone().follow());
     }
@@ -69,7 +69,7 @@ impl AuditLogCopier {
                 }
                 Ok(false) => {
                     failures = 0;
-                    // These never fail: `self` holds the senders.
+                    // `changed` never fails, because `self` holds both senders.
                     tokio::select! {
                         _ = stored.changed() => {}
                         _ = policies.changed() => {}
@@ -204,7 +204,7 @@ mod tests {
         let mut tail = cut_off.tail(last_copied_line(cut_off.directory()));
         let to_copy = tail.read(COPY_BYTES).unwrap();
         assert_eq!(to_copy.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [2, 3]);
-        // It is reported only once.
+        // The truncation is reported only once.
         set_copied(cut_off.directory(), 3).unwrap();
         assert!(start(data_dir.path()).flush(PATIENCE));
         assert_eq!(whats(&cut_off).len(), 3);

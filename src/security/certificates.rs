@@ -39,7 +39,7 @@ pub(crate) struct Certificates {
     pub failures: Counter,
     /// The reason that the current files have not been applied, if any.
     problem: Mutex<Option<String>>,
-    /// The node's UUID and its catalogue, which has the name and host that other members know it by.
+    /// The node's UUID and a watch of the catalogue, which has the name and host by which other members know this node.
     membership: OnceLock<(String, watch::Receiver<Arc<Catalogue>>)>,
     logger: Logger,
 }
@@ -50,7 +50,7 @@ impl Certificates {
         self.problem.lock().clone()
     }
 
-    /// The certificate that clients see.
+    /// Returns the certificate that this node presents to clients.
     pub fn served_certificate(&self) -> Option<Described> {
         client_facing_certificate(&self.tls.now())
     }
@@ -69,7 +69,7 @@ impl Certificates {
         Ok(own.inspect(Self::log_status).inspect(Self::report_lost_lists).map(Arc::new))
     }
 
-    /// Raises the alert if the node had to start with the saved copy of a revocation list.
+    /// Records a problem, which raises an alert, if the node had to start with the saved copy of a revocation list.
     fn report_lost_lists(&self) {
         if !self.tls.now().served().has_crl() {
             return;
@@ -249,7 +249,7 @@ impl Certificates {
 /// applied even while the disk is stalled.
 #[derive(Default)]
 struct CrlSaver {
-    /// The generation of the last attempt.
+    /// The certificate generation whose revocation lists were last written, successfully or not.
     attempted: Option<Arc<Generation>>,
     writing: Option<JoinHandle<io::Result<()>>>,
     has_failed: bool,
@@ -290,7 +290,7 @@ fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
     }
 }
 
-/// The certificate that clients see.
+/// Returns the certificate that this node presents to clients.
 fn client_facing_certificate(now: &Generation) -> Option<Described> {
     now.served().chain().first().map(describe)?.ok()
 }

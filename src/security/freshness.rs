@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The number of confirmations that are requested per `stale_after`. It is more than two, so that an election in
-/// between does no harm.
+/// The number of catalogue confirmations that are requested per `stale_after`. It is more than two, so that one
+/// election does not make the catalogue count as stale.
 const CONFIRMED_TIMES: u32 = 3;
 /// The delay before a failed confirmation is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(250);

@@ -1,5 +1,5 @@
-//! Enforces the cluster's access policy, users and quotas, and the node's own policy files. `Access` keeps them current
-//! from a task on the control thread, which is supervised like a front end.
+//! Enforces the cluster's access policy, users and quotas, and the node's own policy files. `NodeAccessControl` keeps
+//! them current from a task on the control thread, which is supervised like a front end.
 //!
 //! A node that does not know the current policy denies requests:
 //!
@@ -49,7 +49,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LOOK_EVERY_UNKNOWN: Duration = Duration::from_millis(10);
 /// The poll interval while clients are waiting for the catalogue.
 const LOOK_EVERY_HELD: Duration = Duration::from_millis(1);
-/// This file exists while access control is on.
+/// The name of the marker file that exists in the data directory while access control is on.
 pub(crate) const MARK: &str = "ACCESS";
 
 /// The authenticator, and the state that keeps its policy up to date.
@@ -153,7 +153,7 @@ impl NodeAccessControl {
         });
     }
 
-    /// Whether access control is on, by the node's settings or by this catalogue.
+    /// Returns whether access control is enabled by the node's settings or by this catalogue.
     fn is_on(&self, catalogue: &Catalogue) -> bool {
         self.settings.enabled || catalogue.access.is_on
     }
@@ -199,7 +199,7 @@ impl NodeAccessControl {
         let mut known = None;
         let mut known_users = None;
         loop {
-            // Check this first, so that the catalogue that is read afterwards is at least as new.
+            // Call `is_current` before reading the catalogue, so that the catalogue is at least as new as the result.
             let has_caught_up = control.is_current();
             let catalogue = catalogues.borrow_and_update().clone();
             let is_current = has_caught_up && catalogue.is_founded();
