@@ -71,7 +71,7 @@ impl TestNodeBuilder {
         Self { logger, ..self }
     }
 
-    /// Lets `duramen log` show and set these levels; by default the node rejects that.
+    /// Lets `duramen log` show and set the log levels through `control`. By default, the node rejects that command.
     #[must_use]
     pub fn log_control(self, control: LogControl) -> Self {
         Self { log_control: Some(control), ..self }

@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// The nodes that run, with their numbers.
+    /// Returns the running nodes with their numbers.
     pub fn nodes(&self) -> impl Iterator<Item = (usize, &TestNode)> {
         (1..).zip(&self.members).filter_map(|(number, member)| match member {
             TestClusterMember::Up(node) => Some((number, &**node)),
@@ -224,7 +224,7 @@ impl Cluster {
 
     // Clients
 
-    /// An administrative connection to a node.
+    /// Opens an administrative connection to a node.
     ///
     /// # Panics
     /// Panics if the node is unreachable.
@@ -232,7 +232,7 @@ impl Cluster {
         self.client(number).admin()
     }
 
-    /// A connection to a node.
+    /// Opens a client connection to a node.
     ///
     /// # Panics
     /// See [`Cluster::admin`].

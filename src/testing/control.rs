@@ -25,7 +25,7 @@ pub(super) struct TestNodeHandles {
     pub(super) kafka_addr: Option<SocketAddr>,
     pub(super) node_id: String,
     pub(super) tree: TreeHandle,
-    /// Partition 0 of `log`, once there is a replica here.
+    /// Partition 0 of the topic `log`, set once this node has a replica of it.
     partition: OnceLock<PartitionHandle>,
     pub(super) partitions: Partitions,
     pub(super) hub: Arc<Hub>,
@@ -88,11 +88,11 @@ impl ControlThread {
     /// is still running after `patience`.
     pub(super) fn end(mut self, grace: Option<Duration>, patience: Duration) -> bool {
         if let (Some(end), Some(grace)) = (self.end.take(), grace) {
-            // This fails only if the thread has already exited.
+            // Sending fails only if the node's thread has already exited.
             end.send(grace).ok();
         }
         let is_over = eventually(patience, || self.thread.is_finished().then_some(())).is_some();
-        // A panic on that thread has already been printed, so let the test continue and inspect what is left.
+        // A panic on the node's thread has already been printed, so let the test continue and inspect what is left.
         is_over && self.thread.join().is_ok()
     }
 }

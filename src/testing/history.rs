@@ -48,7 +48,7 @@ impl What {
 pub struct Mark(usize);
 
 impl Mark {
-    /// Before the first event.
+    /// The point before the first event.
     pub const START: Self = Self(0);
 }
 
@@ -60,7 +60,8 @@ pub(super) struct SupervisionEventHistory {
 
 #[derive(Debug)]
 struct SupervisionEventBuffer {
-    /// Drained on every access, so that each access sees all events emitted before it.
+    /// The subscription to the tree's events. It is drained on every access, so that each access sees all events
+    /// emitted before it.
     news: broadcast::Receiver<Event>,
     events: Vec<Event>,
     missed: u64,

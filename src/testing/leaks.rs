@@ -75,7 +75,7 @@ impl fmt::Display for Leak {
     }
 }
 
-/// The data for checking a node after it has stopped.
+/// The references, paths and ports with which a stopped node is checked for leaks.
 #[derive(Debug)]
 pub(super) struct NodeLeakChecker {
     hub: Arc<Hub>,

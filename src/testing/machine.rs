@@ -1,5 +1,5 @@
-//! A disk that can be switched off for one node. Then nothing that the node
-//! still does reaches a file. Earlier writes stay, as when a process is killed.
+//! A disk that can be switched off for one node, so that no later write of the node reaches a file. Earlier writes are
+//! kept, as when a process is killed.
 
 use crate::log::disk::{Disk, DiskFile, Map};
 use std::fmt;

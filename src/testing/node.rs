@@ -41,7 +41,7 @@ pub(super) struct TestNodeIncarnation {
 /// A running node under test. Dropping it stops the node without further checks, and prints its messages if the test is
 /// panicking.
 pub struct TestNode {
-    /// `None` only while it is being stopped.
+    /// The running node, which is `None` only while it is being stopped.
     pub(super) live: Option<TestNodeIncarnation>,
     pub(super) kept: Option<TestNodeInstallation>,
 }
@@ -125,7 +125,7 @@ impl TestNode {
         &self.handles().partitions
     }
 
-    /// The connections to the other nodes of its cluster, which can be cut.
+    /// Returns the node's connections to the other nodes of its cluster, which a test can cut.
     pub fn peers(&self) -> &Peers {
         &self.handles().peers
     }
@@ -213,7 +213,7 @@ impl TestNode {
 
     // Inspection
 
-    /// The current point in the history of the node's supervision tree.
+    /// Returns the current point in the event history of the node's supervision tree.
     pub fn mark(&self) -> Mark {
         self.handles().history.mark()
     }

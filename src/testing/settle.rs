@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// The maximum time to wait for a node that fails to settle for a reason that the harness does not recognise.
 const SETTLE_MAX: Duration = Duration::from_secs(15);
-/// The timeout in duramen's own tests, which fail when it expires. It must be long enough for a heavily loaded machine.
+/// The timeout for a node to settle in duramen's own tests, which fail when it expires. It must be long enough for a
+/// heavily loaded machine.
 const STRICT_SETTLE_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until the given nodes are as settled as they can be without other nodes. Users' tests continue on timeout,
@@ -116,7 +117,7 @@ fn check_partition(
     }
     let number = group.partition().map_or(0, |(_, number)| number);
     let Some(replica) = node.partitions().get(name.as_str(), number) else {
-        // A replica whose files are gone is listed, and never started.
+        // A replica whose files are gone is listed but never started, so do not wait for it.
         let is_listed =
             node.partitions().list().iter().any(|one| one.0 == *name && one.1 == number);
         let is_gone = is_listed && node.partitions().get(name.as_str(), number).is_none();

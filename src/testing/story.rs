@@ -28,9 +28,9 @@ pub(super) struct NodeMessageLog {
 }
 
 impl NodeMessageLog {
-    /// Begins the record of a node that the calling thread is starting.
+    /// Creates the message log of a node that the calling thread is starting.
     pub(super) fn begin(seed: u64) -> Arc<Self> {
-        // A thread may run one test after another.
+        // Reset the flag that the messages were printed, because a thread may run one test after another.
         IS_TOLD.set(std::thread::panicking());
         STORIES.with_borrow_mut(|stories| {
             stories.retain(|story| story.strong_count() > 0);

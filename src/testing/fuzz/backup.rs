@@ -1,4 +1,5 @@
-//! The manifest and the notes of a backup, and the pages of a listing. They come from a store that others can write to.
+//! Fuzzes a backup's manifest and progress notes, and the pages of a store listing. They come from a store that others
+//! can write to.
 
 use super::{choice, of_kind};
 use crate::backup::kafka::committed::extract_committed;

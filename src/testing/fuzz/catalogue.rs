@@ -110,7 +110,7 @@ pub(super) fn placement(bytes: &[u8]) {
                 continue;
             }
         };
-        // The command may be rejected.
+        // Ignore the result, because a random command may be rejected.
         let _ = catalogue.apply(&command);
         check_invariants(&catalogue);
     }

@@ -36,7 +36,7 @@ pub(super) fn run(bytes: &[u8]) {
     assert_eq!(described, describe(&certificate), "two looks at the same certificate");
 }
 
-/// The keys are random, so the seeds differ each time.
+/// Returns the seed certificates. Their keys are random, so the seeds differ on each call.
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let (authority, root) = Authority::new("fuzz", NOW, 30).expect("a key can be made");
     let wanted = [

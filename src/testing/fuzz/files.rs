@@ -1,5 +1,5 @@
-//! Small files of a node: votes, the producers' checkpoint, the marks of its data directory, the
-//! audit log's lines.
+//! Fuzzes the small files of a node: votes, the producers' checkpoint, the metadata files of its data directory, and
+//! the audit log's lines.
 
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::producers::{self, ProducerTable};

@@ -29,7 +29,7 @@ fn write_list(disk: &SimDisk, content: &[u8]) {
 pub(super) fn run(bytes: &[u8]) {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data/journal")).expect(SIMULATED);
-    // Salt and position are 0.
+    // The first 16 bytes of the header hold the salt and the position, which are both 0.
     let mut header = vec![0; 16];
     header.extend([bytes.len() as u32, crc32c(bytes)].map(u32::to_be_bytes).concat());
     header.extend(crc32c(&header).to_be_bytes());

@@ -1,4 +1,5 @@
-//! Opens logs with arbitrary changes: to all files, to index files only, or with arbitrary bytes as the one store.
+//! Fuzzes opening a log after arbitrary changes: to all files, to index files only, or with arbitrary bytes as its only
+//! store file.
 
 use super::disk::{
     CHECKPOINTED, EditedLogFiles, FilesByName, apply_edits, directory, disk_of, entry, files_of,
@@ -120,7 +121,7 @@ fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
 fn check_append_after_open(disk: &SimDisk, mut log: Log) {
     let next = log.last_index().next();
     let term = log.last_term().0.max(1);
-    // This is refused only if the index or the term has reached its maximum.
+    // The append is rejected only if the index or the term has reached its maximum.
     let Ok(appended) = log.append(&[entry(next.0, term, &[(Timestamp(1), b"more".to_vec())])])
     else {
         return;

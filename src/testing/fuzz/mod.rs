@@ -69,8 +69,8 @@ pub const TARGETS: &[Target] = &[
         name: "batch",
         run: batch::run,
         seeds: batch::seeds,
-        // This follows from the target's own limits: the decompressed batch, doubled while its buffer grows, plus its
-        // records.
+        // The memory limit follows from the target's batch limits: the decompressed batch, doubled while its buffer
+        // grows, plus its records.
         memory_bytes: 8 * MIB,
         memory_per_byte: 0,
     },
@@ -163,8 +163,8 @@ pub const TARGETS: &[Target] = &[
         name: "kafka",
         run: kafka::run,
         seeds: kafka::seeds,
-        // This covers the buffer that is reserved for a large request, and the metrics. A list item takes a few bytes
-        // in a request, but many times that in memory.
+        // The memory limits cover the buffer that is reserved for a large request, and the metrics. A list item takes a
+        // few bytes in a request, but many times that in memory.
         memory_bytes: 512 * KIB,
         memory_per_byte: 2 * KIB,
     },
@@ -172,7 +172,7 @@ pub const TARGETS: &[Target] = &[
         name: "settings",
         run: settings::run,
         seeds: settings::seeds,
-        // For YAML aliases: the library resolves at most a hundred thousand nodes.
+        // The memory limit allows for YAML aliases, of which the parser resolves at most a hundred thousand nodes.
         memory_bytes: 64 * MIB,
         memory_per_byte: 4 * KIB,
     },
@@ -229,7 +229,7 @@ pub const TARGETS: &[Target] = &[
         name: "pattern",
         run: pattern::run,
         seeds: pattern::seeds,
-        // The limit of a compiled pattern, in each of its forms.
+        // The memory limit allows for a compiled pattern of the maximum size, in each of its forms.
         memory_bytes: 4 * MIB,
         memory_per_byte: 4 * KIB,
     },

@@ -66,7 +66,7 @@ fn frame(bytes: &[u8], first: bool) {
     }
 }
 
-/// The state that a snapshot carries.
+/// Decodes the bytes as the state that a Raft snapshot carries, and checks that the state round-trips.
 fn snapshot(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Ok((offset, table)) = read_snapshot_state(bytes.clone()) {
@@ -142,7 +142,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// A table of format 2: an aborted transaction, and an open one.
+/// Returns an encoded producer table of format 2, with one aborted and one open transaction.
 fn with_transactions() -> Bytes {
     let mut table = ProducerTable::new(100);
     let kinds = [BatchKind::Transactional, BatchKind::Marker { number: 1, is_commit: false }];

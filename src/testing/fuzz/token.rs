@@ -17,7 +17,7 @@ const LIFE: Duration = Duration::from_secs(3600);
 const SECRET: [u8; 32] = *b"a secret that only this file has";
 const SIGNED_FOR: &str = "alice";
 
-/// An HS256 and an Ed25519 key, the same each time.
+/// Returns an HS256 and an Ed25519 signing key, which are the same on each call.
 fn secret() -> &'static SigningKeys {
     static KEYS: OnceLock<SigningKeys> = OnceLock::new();
     KEYS.get_or_init(|| SigningKeys::read(&keys_text()).expect("a set of keys"))
@@ -70,7 +70,7 @@ fn check_forged_token(bytes: &[u8]) {
     }
 }
 
-/// A node skips other claims without decoding them, so they may hold invalid text.
+/// The claims that a node checks. A node skips other claims without decoding them, so those may hold invalid text.
 #[derive(serde::Deserialize)]
 struct Claims {
     sub: Value,

@@ -18,12 +18,14 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let one = [0, 0, 0, 1];
     let topic = [0, 0, 0, 7];
     let partition = [0, 0, 0, 3];
-    // Epochs, a timeout and six empty texts; a name and its topic; a partition to read, and none to release.
+    // A group member's record: epochs, a timeout and six empty strings; a topic's name and id; one assigned partition,
+    // and none to release.
     let member =
         [&[1][..], &[0; 45], &one, &one, b"t", &one, &topic, &one, &topic, &partition, &[0; 4]]
             .concat();
     assert!(reencode_member(&member).is_some());
-    // A name and counts; nothing dropped; a member, and a run that it has locked.
+    // A share group's delivery state: a topic name and counts; no dropped records; one member, and a range of offsets
+    // that it has locked.
     let run = [&[0; 15][..], &[1, 0, 1], &one, &[0; 16]].concat();
     let deliveries =
         [&[1][..], &one, b"t", &[1; 32], &[0; 4], &one, &one, b"m", &one, &run].concat();

@@ -62,7 +62,7 @@ impl SharedLoadState {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an error of a consumer.
+    /// Counts a consumer's error of the given kind.
     fn count_consumer_error(&self, kind: String) {
         *self.ledger().consumer_errors.entry(kind).or_default() += 1;
         self.errors.fetch_add(1, Ordering::AcqRel);
@@ -211,7 +211,8 @@ async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
     }
 }
 
-/// Follows the log until the goal is known and reached. Returns how far it read, and the digest.
+/// Tails the log until the final end offset is known and reached. Returns how far the consumer read, and the digest of
+/// the records.
 async fn consume(
     shared: Arc<SharedLoadState>,
     begin: u64,
@@ -234,7 +235,7 @@ async fn consume(
     }
 }
 
-/// Waits until the goal is known, and `next` has reached it.
+/// Waits until the offset up to which consumers must read is known, and `next` has reached it.
 async fn wait_until_goal_reached(goals: &mut watch::Receiver<Option<u64>>, next: u64) {
     // An error means that the load was abandoned: stop as well.
     drop(goals.wait_for(|goal| goal.is_some_and(|goal| next >= goal)).await.map(drop));
@@ -369,7 +370,7 @@ fn name_of(value: &[u8], run: u64) -> Option<LoadRecordId> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Whether it is certain that nothing was stored.
+/// Returns whether the error guarantees that nothing was stored.
 fn is_definite(error: &ClientError) -> bool {
     error.is_definite()
 }

@@ -9,7 +9,7 @@ pub(super) type LoadRecordId = (u32, u64);
 /// The maximum number of violations that a failure message lists.
 const SHOWN_MAX: usize = 20;
 
-/// A broken guarantee.
+/// A delivery guarantee that the cluster broke under a load.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
     /// An acknowledged record is not at the offset of its acknowledgement.
@@ -145,7 +145,7 @@ impl Ledger {
         &self.consumer_errors
     }
 
-    /// All broken guarantees.
+    /// Returns all delivery guarantees that were broken.
     pub fn violations(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         let mut places: HashMap<LoadRecordId, u64> = HashMap::with_capacity(self.found.len());
