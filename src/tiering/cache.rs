@@ -1,4 +1,5 @@
-//! The node-wide cache of object parts, and the queue of the parts that readers wait for.
+//! The node-wide cache of byte ranges (parts) of tiered objects, and the queue of the parts that readers are waiting
+//! for.
 
 use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
 use crate::partition::published::Published;
@@ -14,9 +15,9 @@ use tokio::time::Instant;
 
 /// The number of bytes of an object that are fetched at a time. The last block of a part may extend further.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
-/// The maximum total size of all parts, including those being fetched.
+/// The maximum total size of all cached object ranges, including those being fetched.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
-/// The minimum size that a part is accounted with, which bounds the number of parts.
+/// The minimum size that a cached object range is accounted with, which bounds the number of ranges.
 const PART_BYTES_MIN: u64 = 256 << 10;
 /// The maximum number of queued loads. A reader that finds the queue full retries later.
 const WAITING_MAX: usize = 256;
@@ -25,10 +26,10 @@ const WAITING_MAX: usize = 256;
 const GRACE: Duration = Duration::from_secs(1);
 /// The time for which readers get the error of a failed load, before the load is retried.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
-/// An unused part is dropped after this time.
+/// The time after which an unused object range is dropped from the cache.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
-/// A part of an object, in memory.
+/// A range of a tiered object, held in memory.
 #[derive(Debug)]
 pub(crate) struct CachedObjectRange {
     pub index: Arc<ColdIndex>,
@@ -36,7 +37,7 @@ pub(crate) struct CachedObjectRange {
     pub reader: ColdReader,
 }
 
-/// A part that a reader wants.
+/// A reader's request to load a range of a tiered object.
 #[derive(Debug, Clone)]
 pub(crate) struct ObjectRangeLoad {
     pub group: GroupId,
@@ -99,7 +100,7 @@ pub(crate) struct TieredObjectCache {
 }
 
 impl TieredObjectCache {
-    /// Returns the part and the offset at which to read in it, or `None` while it is being fetched.
+    /// Returns the cached range and the offset at which to read in it, or `None` while the range is being fetched.
     pub fn get(
         &self,
         wanted: ObjectRangeLoad,
@@ -128,14 +129,14 @@ impl TieredObjectCache {
         Ok(None)
     }
 
-    /// Notes that a reader has reached the end of a part.
+    /// Records that a reader has reached the end of a cached range, which may now be evicted.
     pub fn mark_consumed(&self, piece: &Arc<CachedObjectRange>) {
         let mut content = self.content.lock();
         let entry = content.entries.iter_mut().find(|entry| Arc::ptr_eq(&entry.piece, piece));
         entry.into_iter().for_each(|entry| entry.is_spent = true);
     }
 
-    /// Drops a damaged part, so that a repaired object is fetched again.
+    /// Drops the cached ranges of a damaged object, so that a repaired object is fetched again.
     pub fn reject(&self, group: GroupId, object: TieredObject, error: &ReadError) {
         let mut content = self.content.lock();
         content.entries.retain(|entry| entry.key != (group, object));
@@ -188,7 +189,7 @@ impl TieredObjectCache {
         }
     }
 
-    /// Whether a load waits for its turn or for room.
+    /// Returns whether any load is queued and has not started yet.
     pub fn has_waiting(&self) -> bool {
         !self.content.lock().waiting.is_empty()
     }

@@ -10,7 +10,8 @@ const NAME: &str = "tiered";
 const MAGIC: [u8; 4] = *b"DTIR";
 const VERSION: u32 = 1;
 
-/// The floor of the replica in `directory`; `None` if none was saved. Blocks.
+/// Reads the offset at which the replica in `directory` started when its topic became tiered, or returns `None` if none
+/// was saved. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails in the same cases as [`stable::read`].
@@ -21,7 +22,7 @@ pub fn read_floor(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>, L
     })
 }
 
-/// Saves the floor, durably. Blocks.
+/// Durably saves the offset at which a replica started when its topic became tiered. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails in the same cases as [`stable::write`].

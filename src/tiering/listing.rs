@@ -43,7 +43,8 @@ impl PartitionObjectListing {
             starts.extend(parse_start(name));
             conflict = conflict.or(parse_conflict(name));
         }
-        // A start beyond the conflict would hide the nodes' own records.
+        // Clamp the start offsets to the offset from which the store conflicts with the nodes, because a higher start
+        // would hide the nodes' own records.
         starts.iter_mut().for_each(|start| *start = conflict.unwrap_or(*start).min(*start));
         Self { conflict, ..Self::of(all, starts) }
     }
@@ -116,7 +117,7 @@ impl PartitionObjectListing {
         self.starts.last().copied().unwrap_or_default()
     }
 
-    /// The offset after the newest record that the store has or had.
+    /// Returns the offset after the newest record that the store has or had.
     pub fn end(&self) -> Offset {
         self.needed.last().map_or(self.start(), |newest| newest.end)
     }
@@ -137,7 +138,7 @@ impl PartitionObjectListing {
         self.bytes
     }
 
-    /// The object that covers an offset.
+    /// Returns the object that covers an offset, if any.
     pub fn object_containing(&self, offset: Offset) -> Option<TieredObject> {
         let at = self.needed.partition_point(|object| object.end <= offset);
         self.needed.get(at).copied().filter(|object| object.base <= offset)

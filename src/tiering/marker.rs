@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use duramen_store::{Store, StoreError};
 
-/// A store's marker. The object is empty, and its name carries all the information.
+/// The marker object that identifies a cluster's store. The object is empty, and its name carries all the information.
 #[derive(Debug)]
 pub(crate) struct StoreIdentityMarker {
     key: String,

@@ -1,4 +1,4 @@
-//! The metrics of tiering. Partitions without it have no such series.
+//! The metrics of tiering. Partitions that are not tiered have no such series.
 
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;

@@ -9,11 +9,11 @@ const CONFLICT: &str = "conflict-";
 /// A cold file in the store, as described by a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TieredObject {
-    /// The first offset that it covers; it need not hold a record there.
+    /// The first offset that the object covers. The object need not hold a record at this offset.
     pub base: Offset,
-    /// The offset after the last that it covers.
+    /// The offset after the last offset that the object covers.
     pub end: Offset,
-    /// Its newest timestamp.
+    /// The newest record timestamp in the object.
     pub newest: Timestamp,
     /// The size in bytes.
     pub bytes: u64,
@@ -37,7 +37,7 @@ impl TieredObject {
         Self::parse(&file.name(), file.bytes)
     }
 
-    /// Its name below the partition's prefix.
+    /// Returns the object's name below the partition's prefix.
     pub fn name(&self) -> String {
         format!("{:020}-{:020}-{}-{:08x}.cold", self.base.0, self.end.0, self.newest.0, self.crc)
     }
@@ -58,7 +58,8 @@ pub(super) fn parse_start(name: &str) -> Option<Offset> {
     offset(name.strip_prefix(START)?).filter(|start| start_name(*start) == name)
 }
 
-/// The name of the empty object which says that the store had records from `end` on when the partition ended there.
+/// Returns the name of the empty object that records a conflict: the store had records from `end` on, although the
+/// partition ended at `end`.
 pub fn conflict_name(end: Offset) -> String {
     format!("{CONFLICT}{:020}", end.0)
 }

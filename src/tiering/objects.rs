@@ -31,7 +31,7 @@ pub async fn list_again(
 ) -> Result<PartitionObjectListing, StoreError> {
     let prefix = partition_prefix(cluster_id, group);
     if let Some(from) = from {
-        // Starts and conflicts sort after all cold files.
+        // The objects that record start offsets and conflicts sort after all cold files, so this listing includes them.
         let newer = store.list_after(&prefix, &format!("{prefix}/{:020}", from.0)).await?;
         let listing = listing_of(&prefix, &newer).merged_with_earlier(known, from);
         if listing.find_missing_object(known).is_none() {

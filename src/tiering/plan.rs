@@ -16,7 +16,8 @@ const PAGE_OBJECTS: usize = 1000;
 /// The interval at which an idle replica checks for work.
 const LOOK_AT_REST: Duration = Duration::from_secs(5);
 
-/// The work that is due. A listing comes first, and may change the rest. Only a leader changes the store.
+/// The tiering work that is due for a replica. A listing comes first, and may change the remaining work. Only a leader
+/// changes the store.
 #[derive(Debug, Default)]
 pub(super) struct DueTieringWork {
     pub lists: bool,
@@ -24,7 +25,7 @@ pub(super) struct DueTieringWork {
     pub begins_at: Option<Offset>,
     /// The start offset that retention or a client requires.
     pub starts_at: Option<Offset>,
-    /// Whether objects lie before the start.
+    /// Whether objects below the start offset must be deleted.
     pub deletes: bool,
     /// The closed, stable records that the store lacks.
     pub uploads: Option<Range<Offset>>,
@@ -33,7 +34,7 @@ pub(super) struct DueTieringWork {
 }
 
 impl DueTieringWork {
-    /// Whether there is more to do than an upload.
+    /// Returns whether any work other than an upload is due.
     pub fn has_upkeep(&self) -> bool {
         self.lists || self.deletes || self.begins_at.or(self.starts_at).is_some()
     }
@@ -44,7 +45,7 @@ impl TierState {
     /// imminent.
     pub const LOOK_SOON: Duration = Duration::from_millis(500);
 
-    /// Requests the turns that the replica needs, and schedules the next check.
+    /// Requests the sync cycles with the store that the replica needs, and schedules the next check.
     pub(crate) fn check_for_work(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         if !self.has_store || !self.is_open {
             return;
@@ -101,7 +102,8 @@ impl TierState {
         let covered = listing.contiguous_end(first);
         let from = listing.contiguous_end(first.max(local.start()));
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
-        // An object that one listing lacks may exist, and be younger than those after it.
+        // Stop retention at the first gap unless the gap is confirmed: an object that one listing lacks may exist, and
+        // be younger than the objects after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
         let retained =
             listing.retention_start(self.retention, pending, facts.wall).min(seen).max(deleted);

@@ -23,14 +23,16 @@ const WAIT_MAX: Duration = Duration::from_secs(4);
 const STEP_BYTES: usize = 256 << 10;
 
 impl PartitionHandle {
-    /// The first offset on this replica's disk.
+    /// Returns the first offset on this replica's disk.
     pub(crate) fn local_start(&self, view: &LogView) -> Offset {
-        // Read in this order, because the log is released only after the list of cold files was replaced.
+        // Read the log's start before the list of cold files, because the log is released only after that list was
+        // replaced.
         let log_start = view.start();
         self.inner.published.history().start_with(log_start)
     }
 
-    /// Returns the replica's tiering if this offset can only be in the store.
+    /// Returns the replica's tiering state if `offset` is below the local records, and so can only be in the object
+    /// store.
     pub(crate) fn tier_for(&self, offset: Offset) -> Option<&TieredReplica> {
         let tier = self.inner.published.tier()?;
         (offset < self.local_start(&*self.inner.published.view()?)).then_some(tier)
@@ -40,13 +42,13 @@ impl PartitionHandle {
         let start = self.start_in(&*self.view()?);
         match self.tier_for(start) {
             Some(tier) if tier.start().is_none() => Err(self.inner.published.not_listed()),
-            // A listing may have completed meanwhile.
+            // Read the start offset again, because a listing may have completed meanwhile.
             Some(_) => Ok(self.start_offset()),
             None => Ok(start),
         }
     }
 
-    /// Whether a read at this offset would wait for the store. If so, the load has begun.
+    /// Returns whether a read at this offset would wait for the object store. If so, this call has queued the load.
     pub(crate) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
         match self.tier_for(from).filter(|_| from >= self.start_offset()) {
             Some(tier) => {
@@ -78,7 +80,8 @@ impl PartitionHandle {
                 Chunk { batches: Bytes::new(), base: next, next, records: 0 }
             }
             Err(error) => {
-                // All replicas read the same object, so no other one can take over.
+                // Report corruption, because all replicas read the same object and so no other replica can serve the
+                // read.
                 let error = ReadError::Corrupt { message: with_causes(&error) };
                 cache_of(tier)?.reject(tier.group, object, &error);
                 self.inner
@@ -148,7 +151,7 @@ fn cache_of(tier: &TieredReplica) -> Result<&TieredObjectCache, ReadError> {
     Ok(&access.cache)
 }
 
-/// Waits until the cache has a part.
+/// Waits until the cache has the wanted range of an object.
 async fn wait_for_cached_range(
     tier: &TieredReplica,
     wanted: ObjectRangeLoad,

@@ -31,7 +31,7 @@ pub(crate) struct TierConfig {
     pub settings: TopicSettings,
     pub retention: TieredRetentionLimits,
     pub segment_bytes_max: u64,
-    /// `None` on a node without a store.
+    /// The node's access to the object store, or `None` if it has no store.
     pub access: Option<Arc<StoreAccess>>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct TieredReplica {
     pub name: String,
     /// The version of the configuration that the log actor has adopted.
     pub config: ArcSwap<TierConfig>,
-    /// `None` on a node without a store.
+    /// The node's access to the object store, or `None` if it has no store.
     pub access: Option<Arc<StoreAccess>>,
     pub(crate) uploaded_bytes: AtomicU64,
     pub(crate) downloaded_bytes: AtomicU64,
@@ -86,7 +86,7 @@ impl TieredReplica {
 }
 
 impl Published {
-    /// `None` if the topic is not tiered.
+    /// Returns the replica's tiering status, or `None` if the topic is not tiered.
     pub(crate) fn tiering(&self) -> Option<TieringStatus> {
         let tier = self.tier()?;
         let state = self.history().state();

@@ -52,7 +52,7 @@ pub struct TierState {
     pub(super) listed_whole: Option<Instant>,
     /// A follower's interval between listings, which grows while they show nothing new.
     pub(super) poll: Duration,
-    /// A reader found the listing outdated.
+    /// Whether a reader has found the listing outdated.
     pub(super) is_doubted: bool,
     /// The offset below which local retention wants to remove records.
     pub(super) wanted: Offset,
@@ -66,12 +66,12 @@ pub struct TierState {
     pub(super) gap: Option<Range<Offset>>,
     /// The local start before the last listing. If there is a gap, later gaps up to this offset count as damage too.
     pub(super) judged_end: Offset,
-    /// Whether the replica waits for a turn without an upload, and for a turn with one, respectively.
+    /// Whether the replica has requested a sync cycle without an upload (index 0), and one with an upload (index 1).
     pub(super) awaited: [bool; 2],
     pub(super) turn: Option<TieringSyncCycle>,
-    /// The error of the last turn, if it failed.
+    /// The error of the last sync cycle, if it failed.
     pub(super) failure: Option<String>,
-    /// The number of consecutive failed turns.
+    /// The number of consecutive failed sync cycles.
     pub(super) failures: u32,
     pub(super) retry_at: Option<Instant>,
     /// The time and error of the last load, if it failed.

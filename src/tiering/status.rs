@@ -29,7 +29,8 @@ impl TierState {
 
     /// Returns the error message for an offset without an object, if the object is certainly lost.
     pub fn lost_object_message(&self, offset: Offset) -> Option<String> {
-        // The last listings before a failure may have been incomplete.
+        // Do not report a loss after a failed request, because the last listings before the failure may have been
+        // incomplete.
         let is_sure = self.gap.is_some() && self.failure.is_none();
         self.listing.gap(offset..self.judged_end).filter(|_| is_sure).map(|gap| describe_gap(&gap))
     }
@@ -43,7 +44,7 @@ impl TierState {
         }
     }
 
-    /// Whether a reader's report would change anything.
+    /// Returns whether a reader's report would change the tiering state.
     pub fn would_change_state(&self, report: &Event) -> bool {
         let damaged_at = self.damage.as_ref().map(|(at, _)| *at);
         match report {

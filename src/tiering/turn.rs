@@ -1,4 +1,5 @@
-//! One turn of a replica: it lists its objects, and if it leads, moves the start, deletes, and uploads one object.
+//! One sync cycle of a replica with the object store. The replica lists its objects and, if it leads, advances the
+//! start offset, deletes expired objects, and uploads one object.
 
 use super::TierState;
 use super::state::{PAUSE_MIN, TieringLogEvent};
@@ -11,16 +12,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of objects that one turn deletes.
+/// The maximum number of objects that one sync cycle deletes.
 const DELETIONS_MAX: usize = 64;
 const RETRIES: RetryPolicy = RetryPolicy::doubling(PAUSE_MIN, Duration::from_secs(16));
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TieringSyncCycle {
     may_upload: bool,
-    /// The local start when its listing began, and the term in which the replica led.
+    /// The replica's local start offset when the cycle's listing began, and the term in which the replica led then.
     before: (Offset, Option<Term>),
-    /// The settings changed during the turn, so the controller may have confirmed other ones than now apply.
+    /// Whether the topic's settings changed during the cycle, in which case the controller may have confirmed outdated
+    /// settings.
     pub has_new_settings: bool,
 }
 
@@ -159,7 +161,8 @@ impl TierState {
             Err(why) => Some(why),
         };
         self.end_cycle(failure, facts, out);
-        // Without a pause, upkeep that stays due would call the store in a tight loop.
+        // Pause unless the cycle ended with an upload, because other work that stays due would call the store in a
+        // tight loop.
         if has_uploaded {
             self.check_for_work(facts, out)
         } else {
@@ -167,7 +170,7 @@ impl TierState {
         }
     }
 
-    /// Applies a response, and returns the next request, or `None` to end the turn.
+    /// Applies a response from the store, and returns the next request, or `None` to end the sync cycle.
     fn next_request(
         &mut self,
         answer: ObjectStoreResponse,
@@ -263,7 +266,7 @@ impl TierState {
         self.due_work(facts).uploads.map(StoreRequest::Upload)
     }
 
-    /// Ends a turn that has neither failed nor succeeded.
+    /// Ends a sync cycle that has neither failed nor succeeded.
     fn abort_cycle(&mut self, out: &mut Vec<Command>) {
         self.turn = None;
         out.extend([Command::EndTurn, Command::LookIn(Self::LOOK_SOON)]);
