@@ -50,7 +50,8 @@ pub(super) struct Inner {
     pub(super) hosts: Arc<ServiceHosts<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) wanted: Notify,
-    /// Held shared while a commit is decided, and exclusively during a backup's cut.
+    /// The lock that pauses commits. It is held shared while a commit is decided, and exclusively while a backup
+    /// collects its end offsets.
     pub(super) commits: Arc<RwLock<()>>,
     pub(super) metrics: Arc<TransactionMetrics>,
     pub(super) clock: Arc<dyn Clock>,
@@ -184,7 +185,7 @@ impl NodeTransactionCoordinators {
         by: TransactionCaller,
     ) -> Result<TransactionGrant, TransactionError> {
         let shard = self.coordinator_partition_of(id)?;
-        // The first iteration may only finish the previous transaction.
+        // Allow two iterations, because the first may only finish the id's previous transaction.
         for _ in 0..2 {
             let asked =
                 TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());

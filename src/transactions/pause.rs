@@ -1,5 +1,5 @@
-//! Pauses commits for a backup's cut. During the pause, every committed transaction has its marker in all participants,
-//! and no other transaction has a commit marker in any.
+//! Pauses commits while a backup collects the partitions' end offsets. During the pause, every committed transaction
+//! has its marker in all participants, and no other transaction has a commit marker in any.
 
 use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
 use crate::diagnosis::explain::StuckTransactionMarker;

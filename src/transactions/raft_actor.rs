@@ -55,7 +55,8 @@ impl RaftActor {
         self.sequences.forget_old(view.start(), self.env.clock().wall());
         self.publish_transactions();
         let published = &self.plan.published;
-        // Either the table was not saved, or entries were committed since. An outdated saved table blocks retention.
+        // The saved producer table is behind, because saving failed or entries were committed since. Save it again,
+        // because an outdated table blocks retention.
         if published.transactions().saved_end() < published.high_watermark() {
             self.sequences.mark_unsaved();
         }

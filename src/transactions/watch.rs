@@ -37,11 +37,11 @@ const FINISHING_MAX: usize = 1_000;
 /// The time for which failures must last before they are reported. Shorter ones are normal, for example during a leader
 /// change.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
-/// How often a series of failures is logged.
+/// The minimum interval between log messages about a marker that keeps failing.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval between searches for transactions that block readers.
 const NAMING_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum number of transactions that block readers for which one search looks up the transactional id.
+/// The maximum number of long-open transactions whose transactional ids are looked up at a time.
 const NAMED_MAX: usize = 100;
 
 impl NodeTransactionCoordinators {

@@ -41,7 +41,7 @@ struct UncommittedEntry {
     facts: Vec<ProducerBatch>,
 }
 
-/// The information that a front end supplies with a batch.
+/// The transaction information that a front end supplies with a batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BatchTransactionContext {
     /// The number of the transaction in which the coordinator has enlisted the partition.
