@@ -59,7 +59,7 @@ pub(crate) fn until_stopped(
     Box::pin(async move {
         tokio::select! {
             ended = work => ended,
-            // An error means that the actor is gone, and this future with it.
+            // An error means that the actor is gone, in which case this future is dropped too.
             _ = draining.wait_for(|wanted| *wanted) => Ok(()),
         }
     })
