@@ -24,7 +24,8 @@ impl IncrementalBase {
     pub async fn find(
         store: &Store,
         complete: &[String],
-        (cluster_id, is_full): (&str, bool),
+        cluster_id: &str,
+        is_full: bool,
         meter: &ProgressReporter,
     ) -> Result<Self, BackupError> {
         let mut base = Self { earlier: None, failed: None };

@@ -52,7 +52,7 @@ pub async fn create(
             meter.add_warning(format!("a node has not learnt of the backup: {error}"));
         }
     };
-    Box::pin(run_with_lease(store, (&cluster_id, source.is_full), meter, copy, published)).await
+    Box::pin(run_with_lease(store, &cluster_id, source.is_full, meter, copy, published)).await
 }
 
 struct BackupAttempts<'m> {

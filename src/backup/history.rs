@@ -36,7 +36,7 @@ pub(super) async fn matching_files(
         // Include the offset gap before the file, where the partition must not have any records either.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
         is_same =
-            is_same && has_same_records(to, admin, at, (&earlier, &files[number]), from).await?;
+            is_same && has_same_records(to, admin, at, &earlier, &files[number], from).await?;
     }
     if !is_same {
         to.meter.add_warning(format!(
@@ -63,7 +63,8 @@ async fn has_same_records(
     to: BackupDestination<'_>,
     admin: &Admin,
     at: &PartitionAtCut,
-    (earlier, file): (&Partition, &StoredFile),
+    earlier: &Partition,
+    file: &StoredFile,
     from: Offset,
 ) -> Result<bool, BackupError> {
     let stored = match load(to.store, earlier, file).await {

@@ -34,10 +34,12 @@ pub(super) async fn update(
     names.extend(present.iter().cloned());
     gone.iter().for_each(|name| _ = names.remove(name));
     let lines: String = names.iter().flat_map(|name| [name.as_str(), "\n"]).collect();
-    let written = match names == before {
-        true => Ok(()),
-        false if names.is_empty() => store.delete(KEY).await,
-        false => store.put(KEY, lines.into()).await,
+    let written = if names == before {
+        Ok(())
+    } else if names.is_empty() {
+        store.delete(KEY).await
+    } else {
+        store.put(KEY, lines.into()).await
     };
     match written {
         // Some buckets do not allow objects to be overwritten.

@@ -58,7 +58,10 @@ pub(super) fn manifest_key(name: &str) -> String {
 /// Returns the name of the backup that wrote this object, if the object is a backup's cold file.
 pub(super) fn writer_of(key: &str) -> Option<&str> {
     let (name, file) = key.strip_prefix(DATA)?.strip_prefix('/')?.split_once('/')?;
-    let file = file.splitn(3, '-').nth(2).filter(|_| !file.contains('/'))?;
+    if file.contains('/') {
+        return None;
+    }
+    let file = file.splitn(3, '-').nth(2)?;
     let mut offsets = file.split('-').map(str::parse);
     let is_file = is_file_name(file, offsets.next()?.ok()?, offsets.next()?.ok()?);
     (is_name(name) && is_file).then_some(name)

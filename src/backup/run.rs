@@ -52,7 +52,8 @@ impl BackupDestination<'_> {
 /// soon as the manifest is stored.
 pub(super) async fn run_with_lease<T>(
     store: &Store,
-    (cluster_id, is_full): (&str, bool),
+    cluster_id: &str,
+    is_full: bool,
     meter: &ProgressReporter,
     copy: impl AsyncFnOnce(
         BackupDestination<'_>,
@@ -64,7 +65,7 @@ pub(super) async fn run_with_lease<T>(
     let mut known = names(store).await?;
     let name = new_name(now_ms(), known.last().map(String::as_str));
     let mut base =
-        Box::pin(IncrementalBase::find(store, &known, (cluster_id, is_full), meter)).await?;
+        Box::pin(IncrementalBase::find(store, &known, cluster_id, is_full, meter)).await?;
     let lease = BackupLease::acquire(store, &name, base.writers()).await?;
     let notes = Arc::new(ProgressNoteWriter::new(store, &name, cluster_id, is_full));
     let to = BackupDestination { store, name: &name, meter, notes: &notes, is_full };

@@ -54,7 +54,7 @@ impl ProgressNote {
     /// Decodes a progress note, or returns `None` if it is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let json = &bytes[bytes.iter().position(|byte| *byte == b'\n')? + 1..];
-        serde_json::from_slice(json).ok().filter(|_| Self::with_header(json) == bytes)
+        if Self::with_header(json) == bytes { serde_json::from_slice(json).ok() } else { None }
     }
 
     /// Returns the partitions that result from applying these changes. The names in the result are safe to use as path

@@ -140,7 +140,8 @@ impl<'t> RestoreConnections<'t> {
                     };
                 }
                 Err(error @ BackupError::Interrupted { .. }) => {
-                    (failure, self.has_answered) = (error, true)
+                    failure = error;
+                    self.has_answered = true;
                 }
                 Err(error) => return Err(error),
             }

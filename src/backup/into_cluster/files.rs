@@ -16,7 +16,8 @@ const PART_BYTES: usize = 1 << 20;
 pub(super) async fn upload_partition(
     run: &ClusterRestoreRun<'_>,
     node: &RestoreConnection,
-    (old, topic_id): (&Topic, u32),
+    old: &Topic,
+    topic_id: u32,
     partition: &Partition,
 ) -> Result<(), BackupError> {
     let deleted = old.partitions[partition.partition as usize].start;

@@ -356,7 +356,7 @@ impl ClusterRestoreRun<'_> {
             let node = nodes.get(choice % nodes.len().max(1));
             async move {
                 let node = node.ok_or_else(|| interrupted("no node answers"))?;
-                files::upload_partition(self, node, (wanted.old, id), partition)
+                files::upload_partition(self, node, wanted.old, id, partition)
                     .await
                     .map_err(make_retriable)
             }

@@ -41,7 +41,9 @@ pub(crate) fn extract_committed(
         last: None,
     };
     let mut aborting = BTreeSet::new();
-    while let Some(&magic) = records.get(MAGIC_AT).filter(|_| found.next < wanted.end) {
+    while found.next < wanted.end
+        && let Some(&magic) = records.get(MAGIC_AT)
+    {
         let header = match BatchHeader::parse(&records) {
             _ if magic != MAGIC => {
                 return Err((

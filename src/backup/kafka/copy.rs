@@ -189,7 +189,8 @@ impl<'c> Copier<'c> {
         while !offsets.is_empty() {
             match self.reader.read(offsets.clone(), FetchAmount::Bulk).await? {
                 FetchOutcome::Batches(found, _) => {
-                    (offsets.start, records) = (found.next, records + found.records)
+                    offsets.start = found.next;
+                    records += found.records;
                 }
                 FetchOutcome::Removed(start) => return Ok(Err(start)),
             }

@@ -86,7 +86,7 @@ pub async fn create(
         Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
     };
     let run =
-        run_with_lease(store, (&brokers.cluster_id, source.is_full), meter, copy, async |_, ()| {});
+        run_with_lease(store, &brokers.cluster_id, source.is_full, meter, copy, async |_, ()| {});
     let manifest = Box::pin(run).await?;
     Ok((manifest, not_copied))
 }

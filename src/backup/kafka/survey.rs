@@ -168,9 +168,9 @@ async fn fetch_offset_bounds(
     }
     let mut found = BTreeMap::new();
     for (address, partitions) in led {
-        let starts = list_offsets(brokers, address, &partitions, (EARLIEST, false)).await?;
-        let stables = list_offsets(brokers, address, &partitions, (LATEST, true)).await?;
-        let ends = list_offsets(brokers, address, &partitions, (LATEST, false)).await?;
+        let starts = list_offsets(brokers, address, &partitions, EARLIEST, false).await?;
+        let stables = list_offsets(brokers, address, &partitions, LATEST, true).await?;
+        let ends = list_offsets(brokers, address, &partitions, LATEST, false).await?;
         for (at, partition) in partitions.into_iter().enumerate() {
             found.insert(
                 partition,
@@ -195,7 +195,7 @@ pub(super) async fn start_of(
     leader: &str,
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
-    Ok(list_offsets(brokers, leader, &[partition], (EARLIEST, false)).await?[0])
+    Ok(list_offsets(brokers, leader, &[partition], EARLIEST, false).await?[0])
 }
 
 /// Returns the current last stable offset of a partition.
@@ -204,7 +204,7 @@ pub(super) async fn stable_end_of(
     leader: &str,
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
-    Ok(list_offsets(brokers, leader, &[partition], (LATEST, true)).await?[0])
+    Ok(list_offsets(brokers, leader, &[partition], LATEST, true).await?[0])
 }
 
 /// Returns one offset for each of the partitions, which must be sorted by topic.
@@ -212,7 +212,8 @@ async fn list_offsets(
     brokers: &SourceBrokers<'_>,
     address: &str,
     partitions: &[(&TopicName, usize)],
-    (timestamp, is_committed): (i64, bool),
+    timestamp: i64,
+    is_committed: bool,
 ) -> Result<Vec<Offset>, KafkaError> {
     let asked = |(_, number): &(_, usize)| {
         ListOffsetsPartition::default()

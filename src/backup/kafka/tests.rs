@@ -9,7 +9,7 @@ const TRANSACTIONAL: u8 = 0x10;
 const DELETE_HORIZON: u8 = 0x40;
 
 /// Builds a batch that covers `span` offsets and has `count` records, whose values and timestamps equal their offsets.
-fn batch_at(base: u64, (count, span): (u64, u64), producer: i64, flags: u8) -> Vec<u8> {
+fn batch_at(base: u64, count: u64, span: u64, producer: i64, flags: u8) -> Vec<u8> {
     let mut builder = BatchBuilder::new();
     for offset in base..base + count.max(1) {
         builder
@@ -71,7 +71,7 @@ impl Log {
                     let flags = horizon | if offsets.is_some() { TRANSACTIONAL } else { 0 };
                     offsets.unwrap_or(&mut log.committed).extend(base..base + count);
                     log.end = base + count.max(1) + chance.below(2);
-                    batch_at(base, (count, log.end - base), producer as i64, flags)
+                    batch_at(base, count, log.end - base, producer as i64, flags)
                 }
             };
             log.batches.push((log.end, bytes));
@@ -135,9 +135,9 @@ fn exactly_the_committed_records_are_kept_wherever_fetches_begin_and_end() {
 #[test]
 fn old_formats_damage_and_large_batches_are_rejected_with_their_offset() {
     let error = |change: fn(&mut Vec<u8>), batch_bytes_max| {
-        let mut second = batch_at(7, (9, 9), -1, 0);
+        let mut second = batch_at(7, 9, 9, -1, 0);
         change(&mut second);
-        let bytes = [batch_at(5, (2, 2), -1, 0), second].concat();
+        let bytes = [batch_at(5, 2, 2, -1, 0), second].concat();
         let limits = BatchLimits { batch_bytes_max, ..BatchLimits::default() };
         let (offset, error) =
             extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits)

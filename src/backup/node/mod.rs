@@ -135,7 +135,8 @@ impl NodeBackups {
         let mut cutting = FuturesUnordered::new();
         for (_, partition, local) in self.0.topics.partitions.all() {
             if let Some((topic, _)) = local.plan.group.partition()
-                && let Some(replica) = local.started().filter(|_| topics.contains(&topic.0))
+                && topics.contains(&topic.0)
+                && let Some(replica) = local.started()
             {
                 cutting.push(cut_of(topic, partition, replica.handle.with_deleted()));
             }

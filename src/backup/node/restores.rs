@@ -22,7 +22,8 @@ impl NodeRestores {
     /// already filled the partition. This function blocks.
     fn unless_filled<T: Default>(
         &self,
-        (topic, partition): (u32, u32),
+        topic: u32,
+        partition: u32,
         work: impl FnOnce(&PartitionUploads<'_>, &TopicName, Term) -> Result<T, UploadError>,
     ) -> Result<T, Refusal> {
         let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
@@ -30,7 +31,10 @@ impl NodeRestores {
         let uploads = self.uploads.lock_partition(group.ok_or_else(unknown)?);
         let catalogue = self.control.catalogue_with_restoring();
         let found = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
-        let (name, topic, _) = found.filter(|_| self.control.is_current()).ok_or_else(unknown)?;
+        let (name, topic, _) = found.ok_or_else(unknown)?;
+        if !self.control.is_current() {
+            return Err(unknown());
+        }
         let placement = topic.partitions.get(partition as usize).ok_or_else(unknown)?;
         if placement.is_filled() {
             return Ok(T::default());
@@ -46,7 +50,7 @@ impl RestoreApi for NodeRestores {
     fn upload(&self, asked: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>> {
         let node = self.clone();
         Box::pin(blocking(move || {
-            node.unless_filled((asked.topic_id, asked.partition), |uploads, _, _| {
+            node.unless_filled(asked.topic_id, asked.partition, |uploads, _, _| {
                 uploads.write(&asked.file, asked.position, &asked.part)?;
                 if asked.is_last { uploads.complete(&asked.file) } else { Ok(()) }
             })
@@ -56,7 +60,7 @@ impl RestoreApi for NodeRestores {
     fn seal(&self, asked: pb::FillPartitionRequest) -> BoxFuture<'_, Result<Vec<String>, Refusal>> {
         let node = self.clone();
         Box::pin(blocking(move || {
-            node.unless_filled((asked.topic_id, asked.partition), |uploads, topic, term| {
+            node.unless_filled(asked.topic_id, asked.partition, |uploads, topic, term| {
                 uploads.seal(topic, &asked.files, Offset(asked.start)..Offset(asked.end), term)
             })
         }))

@@ -36,7 +36,8 @@ pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
 pub(super) fn build_new_catalogue(
     old: &Catalogue,
     chosen: &[TopicName],
-    (cluster_id, node_uuid): (&str, &str),
+    cluster_id: &str,
+    node_uuid: &str,
     term: Term,
 ) -> Result<Catalogue, RestoreError> {
     let mut new = old.clone();

@@ -45,13 +45,15 @@ pub fn restore(
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
     check_target(path)?;
-    build((store, runtime, None), manifest, chosen, path, on_progress)
+    build(store, runtime, None, manifest, chosen, path, on_progress)
 }
 
 /// Builds a node like [`restore`]. If the store belongs to a standby, `standby` is the store's directory, and its files
 /// are hard-linked instead of copied.
 pub(super) fn build(
-    (store, runtime, standby): (&Store, &Handle, Option<&Path>),
+    store: &Store,
+    runtime: &Handle,
+    standby: Option<&Path>,
     mut manifest: Manifest,
     chosen: &[TopicName],
     path: &Path,
@@ -87,7 +89,7 @@ pub(super) fn build(
         bytes,
         settings_access,
     };
-    let node = DataDirBuilder::begin((path, standby.is_some()), origin, on_progress)?;
+    let node = DataDirBuilder::begin(path, standby.is_some(), origin, on_progress)?;
     let mut files = Vec::new();
     for partition in &manifest.partitions {
         let replica = node.replica(GroupId::partition_of(partition.topic, partition.partition));

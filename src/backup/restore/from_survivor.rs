@@ -159,7 +159,10 @@ impl<'s> Survivor<'s> {
     /// would lack all tiered records.
     fn check_store(&self) -> Result<(), RestoreError> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
-        let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
+        if !is_needed {
+            return Ok(());
+        }
+        let marked = self.tier.zip(self.catalogue.store_marker());
         let Some(((store, runtime), id)) = marked else { return Ok(()) };
         let marker = tiering::StoreIdentityMarker::new(&self.catalogue.cluster_id, id);
         if runtime.block_on(marker.is_in(store))? {
@@ -197,7 +200,7 @@ impl<'s> Survivor<'s> {
         let settings_access = Some(self.settings_access()?);
         let origin =
             OldClusterState { catalogue, users, chosen: &[], term, bytes, settings_access };
-        let node = DataDirBuilder::begin((path, false), origin, progress)?;
+        let node = DataDirBuilder::begin(path, false, origin, progress)?;
         in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
         node.finish()
     }
@@ -286,7 +289,7 @@ impl<'s> Survivor<'s> {
         let deleted = self.catalogue.topics[topic].partitions[partition as usize].start;
         let directory = self.path.join(PARTITIONS).join(&name);
         let key = LogKey::new(group, *replica);
-        let log = SurvivorLog::open(&directory, (&self.journal, key), deleted);
+        let log = SurvivorLog::open(&directory, &self.journal, key, deleted);
         let log = log.map_err(|source| unreadable(&name, source))?;
         let mut highest = self.highest_term.lock();
         *highest = log.last_term.max(*highest);
@@ -296,7 +299,9 @@ impl<'s> Survivor<'s> {
     fn copy(&self, found: &FoundPartition, node: &DataDirBuilder<'_>) -> Result<(), RestoreError> {
         let replica = node.replica(found.group);
         let mut tiered_end = Offset(0);
-        if let Some((store, runtime)) = self.tier.filter(|_| found.tiered_end.is_some()) {
+        if found.tiered_end.is_some()
+            && let Some((store, runtime)) = self.tier
+        {
             let old = &self.catalogue.cluster_id;
             let new = &node.catalogue.cluster_id;
             tiered_end = runtime.block_on(tiering::copy_partition(store, old, new, found.group))?;
@@ -354,9 +359,9 @@ fn read_catalogue(
     let key = LogKey::new(GroupId::CONTROLLER, ReplicaId::new(node, 1));
     let failed = |source| unreadable("the catalogue", source);
     let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
-    let log =
-        SurvivorLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
-    let (mut from, mut replay) = (log.offsets.start, CatalogueReplay::from(log.offsets.start));
+    let log = SurvivorLog::open(&path.join(CONTROLLER), journal, key, Offset(0)).map_err(failed)?;
+    let mut from = log.offsets.start;
+    let mut replay = CatalogueReplay::from(log.offsets.start);
     let most = usize::MAX;
     let limits =
         BatchLimits { batch_bytes_max: most, record_bytes_max: most, ..BatchLimits::default() };

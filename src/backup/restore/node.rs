@@ -56,7 +56,8 @@ impl<'n> DataDirBuilder<'n> {
     /// Claims the directory, and creates an empty replica of each partition. A standby's directory already contains the
     /// records, so it needs no space for them.
     pub fn begin(
-        (path, is_standby): (&Path, bool),
+        path: &Path,
+        is_standby: bool,
         origin: OldClusterState<'n>,
         on_progress: OnProgress<'n>,
     ) -> Result<Self, RestoreError> {
@@ -65,8 +66,9 @@ impl<'n> DataDirBuilder<'n> {
         let data_dir = DataDir::open(&target.staging())?;
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let term = first_term(origin.catalogue, origin.term);
-        let ids = (&*cluster_id, data_dir.node_id());
-        let mut catalogue = build_new_catalogue(origin.catalogue, origin.chosen, ids, term)?;
+        let node_uuid = data_dir.node_id();
+        let mut catalogue =
+            build_new_catalogue(origin.catalogue, origin.chosen, &cluster_id, node_uuid, term)?;
         let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
         catalogue.access.is_on |= access == RestoredAccess::TurnedOn;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
@@ -84,7 +86,7 @@ impl<'n> DataDirBuilder<'n> {
             let directory = data_dir.path().join(PARTITIONS).join(topic.as_str());
             let directory = directory.join(hosted.partition.to_string());
             let replica =
-                ReplicaBuilder::create((Arc::new(RealDisk), directory), record, placement.start)?;
+                ReplicaBuilder::create(Arc::new(RealDisk), directory, record, placement.start)?;
             replicas.lock().insert(*group, replica);
             Ok(())
         })?;
@@ -169,12 +171,7 @@ impl<'n> DataDirBuilder<'n> {
         let directory = self.data_dir.path().join(CONTROLLER);
         let me = ReplicaId::new(NODE, 1);
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        Ok(write_log(
-            (new_log(&disk, &directory)?, &*disk, &directory),
-            me,
-            self.term,
-            CATALOGUE_AT,
-            &[record],
-        )?)
+        let log = new_log(&disk, &directory)?;
+        Ok(write_log(log, &*disk, &directory, me, self.term, CATALOGUE_AT, &[record])?)
     }
 }

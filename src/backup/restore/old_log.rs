@@ -32,7 +32,8 @@ impl SurvivorLog {
     /// Recovers the log in memory. Records before `deleted` are ignored.
     pub fn open(
         directory: &Path,
-        (journal, key): (&JournalFiles, LogKey),
+        journal: &JournalFiles,
+        key: LogKey,
         deleted: Offset,
     ) -> Result<Self, LogError> {
         let disk = Arc::new(OverlayDisk::default());

@@ -76,9 +76,10 @@ impl Disk for OverlayDisk {
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let mut listed: BTreeSet<String> = RealDisk.list(directory)?.into_iter().collect();
         for (path, name) in self.names.lock().iter() {
-            let Some(own) = path.file_name().filter(|_| path.parent() == Some(directory)) else {
+            if path.parent() != Some(directory) {
                 continue;
-            };
+            }
+            let Some(own) = path.file_name() else { continue };
             match name {
                 OverlayEntry::Removed => listed.remove(&*own.to_string_lossy()),
                 OverlayEntry::Present { .. } => listed.insert(own.to_string_lossy().into_owned()),

@@ -41,7 +41,8 @@ pub(super) struct ReplicaBuilder {
 impl ReplicaBuilder {
     /// Creates the replica's directory and writes its marker file. Records before `start` count as deleted.
     pub fn create(
-        (disk, directory): (Arc<dyn Disk>, PathBuf),
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
         record: ReplicaRecord,
         start: Offset,
     ) -> Result<Self, RestoreError> {
@@ -149,7 +150,7 @@ impl ReplicaBuilder {
         // `save_ahead`.
         let log = new_log(&self.disk, &self.directory)?;
         self.store.save_ahead(&list.unwrap_or_default())?;
-        write_log((log, &*self.disk, &self.directory), self.record.replica, term, end, records)?;
+        write_log(log, &*self.disk, &self.directory, self.record.replica, term, end, records)?;
         // Reloading removes the old version of a cold file that `fill_last_offset` has rewritten.
         Ok(self.store.reload()?)
     }
@@ -202,7 +203,9 @@ pub(super) fn new_log(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Log, Log
 
 /// Writes the log and the hard state of a Raft group's only voter. The log starts at `offset` and contains `records`.
 pub(super) fn write_log(
-    (mut log, disk, directory): (Log, &dyn Disk, &Path),
+    mut log: Log,
+    disk: &dyn Disk,
+    directory: &Path,
     me: ReplicaId,
     term: Term,
     offset: Offset,
@@ -220,12 +223,13 @@ pub(super) fn write_log(
     }
     let commit = log.last_index();
     log.close()?;
-    write_vote((disk, directory), me, term, commit)
+    write_vote(disk, directory, me, term, commit)
 }
 
 /// Writes the hard state of a Raft group's only voter.
 pub(super) fn write_vote(
-    (disk, directory): (&dyn Disk, &Path),
+    disk: &dyn Disk,
+    directory: &Path,
     me: ReplicaId,
     term: Term,
     commit: RaftIndex,

@@ -134,8 +134,8 @@ impl Standby {
         on_progress: OnProgress<'_>,
     ) -> Result<Restored, RestoreError> {
         let own = self.path.join(STANDBY);
-        let source = (&self.store, runtime, Some(&*own));
-        let restored = build(source, manifest, chosen, &self.path, on_progress)?;
+        let restored =
+            build(&self.store, runtime, Some(&*own), manifest, chosen, &self.path, on_progress)?;
         fs::remove_dir_all(&own).map_err(io_error_at(&own))?;
         Ok(restored)
     }

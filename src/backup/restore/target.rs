@@ -131,7 +131,9 @@ impl Drop for TargetDirectory {
 /// Creates the directory if it is missing, and returns its absolute path.
 pub(super) fn create_target(path: &Path) -> Result<PathBuf, RestoreError> {
     let path = std::path::absolute(path).map_err(io_error_at(path))?;
-    if let Some(parent) = path.parent().filter(|_| !path.exists()) {
+    if let Some(parent) = path.parent()
+        && !path.exists()
+    {
         RealDisk.create_dir_all(parent).map_err(io_error_at(parent))?;
         create_own(&path).map_err(io_error_at(&path))?;
     }

@@ -203,7 +203,7 @@ impl PartitionUploads<'_> {
         if self.is_sealed()? {
             // The partition may have lost another node's replica in the meantime, which raised its term.
             if let Some(vote) = self.read_hard_state()?.filter(|vote| vote.term < term) {
-                write_vote((self.disk(), &self.directory), ReplicaId::FIRST, term, vote.commit)
+                write_vote(self.disk(), &self.directory, ReplicaId::FIRST, term, vote.commit)
                     .map_err(RestoreError::from)?;
             }
             // The node may have been killed before it synced the directory.
@@ -268,8 +268,8 @@ impl PartitionUploads<'_> {
             founders: Vec::new(),
             settings: Default::default(),
         };
-        let place = (Arc::clone(&self.uploads.disk), self.directory.clone());
-        let replica = ReplicaBuilder::create(place, record, offsets.start)?;
+        let disk = Arc::clone(&self.uploads.disk);
+        let replica = ReplicaBuilder::create(disk, self.directory.clone(), record, offsets.start)?;
         replica.extend_offsets(offsets);
         for file in cold {
             let from = self.path(&file.name(), UPLOAD);
@@ -290,7 +290,7 @@ impl PartitionUploads<'_> {
             files::wipe(disk, target)?;
             remove_empty(target);
             let Some(vote) = self.read_hard_state()? else { return Ok(()) };
-            write_vote((disk, &self.directory), me, vote.term, vote.commit)
+            write_vote(disk, &self.directory, me, vote.term, vote.commit)
                 .map_err(io::Error::other)?;
             mark.write(disk, &self.directory)?;
             disk.create_dir_all(parent)?;
