@@ -48,11 +48,12 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
             Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
         let found = &survivor.findings;
         let can_ask = std::io::stdin().is_terminal();
-        match args.json {
-            false => stdout::write_text(&findings_text(found))?,
-            true if args.yes => {}
-            true if can_ask => eprint!("{}", duramen_model::escape::lines(&findings_text(found))),
-            true => print_json(&json!({"found": found, "restored": null}))?,
+        if !args.json {
+            stdout::write_text(&findings_text(found))?;
+        } else if !args.yes && can_ask {
+            eprint!("{}", duramen_model::escape::lines(&findings_text(found)));
+        } else if !args.yes {
+            print_json(&json!({"found": found, "restored": null}))?;
         }
         if !args.yes && !can_ask {
             let error = "nothing was done: standard input is no terminal, so nobody can be asked";

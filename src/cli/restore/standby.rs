@@ -104,7 +104,7 @@ pub(super) async fn follow(
         _ = wait_for_stop_signal() => Ok(()),
         () = asked_to_end => Ok(()),
         failure = metrics => Err(failure),
-        failed = Box::pin(keep_current(args, store, (&standby, &mut follower), &figures)) => failed,
+        failed = Box::pin(keep_current(args, store, &standby, &mut follower, &figures)) => failed,
     }
 }
 
@@ -112,7 +112,8 @@ pub(super) async fn follow(
 async fn keep_current(
     args: &RestoreArgs,
     store: &Store,
-    (standby, follower): (&Standby, &mut BackupFollower),
+    standby: &Standby,
+    follower: &mut BackupFollower,
     figures: &StandbyMetrics,
 ) -> Result<(), Failure> {
     match (

@@ -170,7 +170,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     log_startup(&logger, &loaded);
     raise_open_files(&logger);
     let reloader = Reloader::new(sources.flags, args.config, loaded);
-    let served = serve(reloader, mirror, (startup, input), &logger, &handle);
+    let served = serve(reloader, mirror, startup, input, &logger, &handle);
     let outcome = actix_rt::System::new().block_on(served);
     if let Err(failure) = &outcome {
         error!(logger, "duramen ends"; "error" => &failure.error, "cause" => &failure.cause);

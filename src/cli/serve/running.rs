@@ -22,7 +22,8 @@ const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) async fn serve(
     reloader: Reloader,
     mirror: Option<MirrorPlan>,
-    (startup, mut input): (Option<Startup>, StdinWatcher),
+    startup: Option<Startup>,
+    mut input: StdinWatcher,
     logger: &Logger,
     handle: &LoggerHandle,
 ) -> Result<(), Failure> {

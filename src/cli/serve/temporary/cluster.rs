@@ -110,7 +110,7 @@ fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure
     else {
         return Ok(vec![None; count.into()]);
     };
-    let dir = tls.dir.filter(|_| tls.cert_file.is_none() && tls.peer_cert_file.is_none());
+    let dir = if tls.cert_file.is_none() && tls.peer_cert_file.is_none() { tls.dir } else { None };
     let of_node = |number| match dir.as_ref().map(|dir| dir.join(format!("nodes/n{number}"))) {
         Some(own) if own.is_dir() => Ok(Some(own)),
         Some(_) if number == 1 => Ok(None),

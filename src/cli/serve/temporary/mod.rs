@@ -102,7 +102,7 @@ impl NewTopic {
 impl TemporaryArgs {
     /// Returns the number of nodes that this process runs as children, or `None` if it is a node itself.
     pub fn children(&self) -> Option<u8> {
-        self.nodes.filter(|_| self.member.is_none())
+        if self.member.is_none() { self.nodes } else { None }
     }
 }
 

@@ -103,7 +103,10 @@ async fn poll_until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failu
     loop {
         match check() {
             Ok(found) => return Ok(found),
-            Err(missing) if missing != last => (last, since) = (missing, Instant::now()),
+            Err(missing) if missing != last => {
+                last = missing;
+                since = Instant::now();
+            }
             Err(missing) if since.elapsed() > STANDSTILL_MAX => {
                 let error = format!("the node was not ready within {STANDSTILL_MAX:?}");
                 let advice = "the lines of its log may show why";
