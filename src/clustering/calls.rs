@@ -54,11 +54,12 @@ impl ControllerPeerClient {
     fn connection_with_room(&self, addr: &str) -> Arc<Connection> {
         let mut newest = self.newest.lock();
         let has_room = newest.0 == addr && newest.1.strong_count() < CALLS_PER_CONNECTION_MAX;
-        newest.1.upgrade().filter(|_| has_room).unwrap_or_else(|| {
-            let connection = Arc::default();
-            *newest = (addr.to_owned(), Arc::downgrade(&connection));
-            connection
-        })
+        if has_room && let Some(connection) = newest.1.upgrade() {
+            return connection;
+        }
+        let connection = Arc::default();
+        *newest = (addr.to_owned(), Arc::downgrade(&connection));
+        connection
     }
 }
 
