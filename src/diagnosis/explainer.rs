@@ -123,7 +123,7 @@ impl NodeExplainer {
         let catalogue = view.control.catalogue();
         let me = view.control.node();
         let state = me.and_then(|me| Some(catalogue.nodes.get(&me)?.state));
-        let leaves = me.filter(|_| state == Some(NodeState::Leaving));
+        let leaves = if state == Some(NodeState::Leaving) { me } else { None };
         let elsewhere = catalogue.partitions().filter_map(|(group, name, _, placement)| {
             let (_, number) = group.partition()?;
             let is_here = self.partitions.local(name.as_str(), number).is_some();

@@ -46,8 +46,8 @@ impl Reaction for HandOverLeadership {
         let catalogue = self.control.catalogue();
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
         let Some(me) = me.filter(|me| me.state != NodeState::Removed) else { return };
-        let alert =
-            active.get_mut(&Cause::SlowDisk).filter(|_| self.is_on && catalogue.nodes.len() > 1);
+        let may_react = self.is_on && catalogue.nodes.len() > 1;
+        let alert = if may_react { active.get_mut(&Cause::SlowDisk) } else { None };
         let mut labels = me.labels.clone();
         labels.remove(SLOW_DISK_LABEL);
         if let Some(alert) = alert {

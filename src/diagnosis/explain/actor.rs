@@ -21,7 +21,9 @@ pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
     if let Some(found) = joining(facts).filter(|found| found.subject == path) {
         return found;
     }
-    if let Some(found) = long_handler(path, facts).filter(|_| place.is_some()) {
+    if place.is_some()
+        && let Some(found) = long_handler(path, facts)
+    {
         return found;
     }
     let partition_of = |known: &&PartitionFacts| path.starts_with(&format!("{}/", known.path()));

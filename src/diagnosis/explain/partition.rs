@@ -50,7 +50,7 @@ pub(super) fn partition_at(
     let group = group.map(|trouble| explain_group_problem(known, trouble, facts));
     let trouble = [
         // While this replica is down, report its own state instead of the Raft group's problem.
-        group.filter(|_| down.is_none()),
+        if down.is_none() { group } else { None },
         place.and_then(|place| handlers(place, facts)),
         disk(known, facts),
         slow_replica(known, facts),

@@ -28,7 +28,7 @@ pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanatio
 /// Extends the explanation of a slow disk with the background work that was using the disk at the time.
 fn with_background(finding: &mut Explanation, facts: &NodeObservations) {
     let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
-    if let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush.filter(|_| is_slow) {
+    if is_slow && let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush {
         finding.sentence += &format!(
             "; background work during the node's slowest flush of the last minute ({}): {}",
             format_duration(took),
@@ -84,7 +84,9 @@ pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> 
         found.append(&mut whole.also);
         found.push(whole);
         partitions.insert(known.path());
-        above.extend(path_and_ancestors(known.path()).filter(|_| !known.is_controller()));
+        if !known.is_controller() {
+            above.extend(path_and_ancestors(known.path()));
+        }
     }
     visit_tree(&facts.tree, &mut |place| {
         let path = place.path.as_str();
