@@ -60,13 +60,14 @@ impl NodeSchemaRegistry {
     /// Returns the local host of the registry, or an error if another node leads.
     fn host(
         &self,
-        (name, id): &(TopicName, TopicId),
+        name: &TopicName,
+        id: TopicId,
     ) -> Result<ServiceHandle<SchemaStoreService>, SchemasError> {
         let leader = self.topics.leader(name.as_str(), PARTITION);
         let me = self.topics.control().node();
         match leader.filter(|leader| Some(leader.node) != me) {
             Some(leader) => Err(SchemasError::Elsewhere(leader)),
-            None => self.hosts.get(*id, PARTITION).ok_or(SchemasError::NoLeader),
+            None => self.hosts.get(id, PARTITION).ok_or(SchemasError::NoLeader),
         }
     }
 
@@ -75,8 +76,8 @@ impl NodeSchemaRegistry {
             // This node's catalogue may not include the topic yet.
             self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
         }
-        let Some(topic) = self.topic() else { return Ok(Arc::default()) };
-        match self.host(&topic)?.request(SchemaStoreRequest::Read).await {
+        let Some((name, id)) = self.topic() else { return Ok(Arc::default()) };
+        match self.host(&name, id)?.request(SchemaStoreRequest::Read).await {
             Ok(SchemaStoreResponse::Snapshot(registry)) => Ok(registry),
             _ => Err(SchemasError::NoLeader),
         }
@@ -87,8 +88,8 @@ impl NodeSchemaRegistry {
         seen: Arc<Registry>,
         edits: Vec<RegistryEdit>,
     ) -> Result<bool, SchemasError> {
-        let Some(topic) = self.topic() else { return self.create().await.map(|()| false) };
-        match self.host(&topic)?.request(SchemaStoreRequest::Write(seen, edits)).await {
+        let Some((name, id)) = self.topic() else { return self.create().await.map(|()| false) };
+        match self.host(&name, id)?.request(SchemaStoreRequest::Write(seen, edits)).await {
             Ok(answer) => Ok(matches!(answer, SchemaStoreResponse::Written)),
             Err(ServiceUnavailable::Busy) => Err(SchemasError::NoLeader),
             Err(ServiceUnavailable::NotLeader) => Err(SchemasError::Unknown),
