@@ -237,12 +237,13 @@ impl PartitionCopier {
         let ContiguousBatchPrefix { bytes, next, has_transactions } =
             ContiguousBatchPrefix::of(&chunk);
         if bytes > 0 {
-            self.append(here, (chunk.batches.slice(..bytes), next), has_transactions, open).await?;
+            self.append(here, chunk.batches.slice(..bytes), next, has_transactions, open).await?;
         }
         while open.next < chunk.next {
             let part = fill_gaps(&chunk, open.next, self.chunk_bytes_max());
             let may_fill = self.source_is_tiered().await?;
-            let Some(part) = part.filter(|_| may_fill) else {
+            let part = if may_fill { part } else { None };
+            let Some((batches, next)) = part else {
                 return Err(MirrorError::Stop(format!(
                     "the source has removed records at or after offset {}, by compaction or because \
                      they were aborted, and a mirror cannot keep its offsets over such a hole; to \
@@ -257,7 +258,7 @@ impl PartitionCopier {
                 open.bytes -= stored.bytes;
                 self.note_stored(here, stored)?;
             }
-            self.append(here, part, true, open).await?;
+            self.append(here, batches, next, true, open).await?;
         }
         Ok(())
     }
@@ -282,7 +283,8 @@ impl PartitionCopier {
     async fn append(
         &mut self,
         here: &PartitionHandle,
-        (batches, next): (Bytes, Offset),
+        batches: Bytes,
+        next: Offset,
         has_transactions: bool,
         open: &mut InFlightChunks,
     ) -> Result<(), MirrorError> {
