@@ -27,6 +27,12 @@ use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
+/// The APIs that compact and check the files of replicas.
+pub(super) struct ReplicaFileApis {
+    pub compaction: Arc<dyn CompactionApi>,
+    pub integrity: Arc<dyn IntegrityApi>,
+}
+
 impl NodeStartContext {
     /// Returns the router through which the node appends its own records to partitions.
     pub(super) fn route(&self, topics: &NodeTopics) -> PartitionRouter {
@@ -64,16 +70,14 @@ impl NodeStartContext {
         &self,
         topics: &NodeTopics,
         metrics: &NodeMetrics,
-    ) -> (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>) {
+    ) -> ReplicaFileApis {
         let compaction = Arc::new(NodeCompactionService::new(topics.clone(), self.links.clone()));
         let history = Arc::clone(&self.partition_context.history);
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
         let checker = Arc::clone(&metrics.checker);
-        (
-            compaction,
-            Arc::new(NodeIntegrityService::new(checker, topics.clone(), self.links.clone())),
-        )
+        let integrity = NodeIntegrityService::new(checker, topics.clone(), self.links.clone());
+        ReplicaFileApis { compaction, integrity: Arc::new(integrity) }
     }
 
     pub(super) fn peer_service(
@@ -103,7 +107,7 @@ impl NodeStartContext {
     pub(super) fn admin_service(
         &self,
         cluster: &ClusterComponents,
-        (compaction, integrity): (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>),
+        files: ReplicaFileApis,
         transactions: NodeTransactionCoordinators,
         health: &Arc<HealthCheck>,
         topics: &NodeTopics,
@@ -124,8 +128,8 @@ impl NodeStartContext {
             schemas: self.start_schema_registry(topics),
             backups: self.backups(topics, &transactions, metrics),
             transactions: Some(Arc::new(transactions)),
-            compaction: Some(compaction),
-            integrity: Some(integrity),
+            compaction: Some(files.compaction),
+            integrity: Some(files.integrity),
         }
     }
 

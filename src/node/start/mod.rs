@@ -140,7 +140,13 @@ impl Node {
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
-            peer: base.peer_service(&cluster, &files.0, &groups, &transactions, &files.1),
+            peer: base.peer_service(
+                &cluster,
+                &files.compaction,
+                &groups,
+                &transactions,
+                &files.integrity,
+            ),
             groups,
             queue: base.start_queue(&topics, &metrics),
             admin: base.admin_service(&cluster, files, transactions, &health, &topics, &metrics),
