@@ -73,11 +73,11 @@ impl NodeReadiness {
         if !reason.is_empty() {
             return (condition, format!("{}: {reason}", state.name()));
         }
-        match self.groups.problem_of(local).filter(|_| condition == Condition::Ready) {
-            Some(trouble) => {
+        match self.groups.problem_of(local) {
+            Some(trouble) if condition == Condition::Ready => {
                 (Condition::Degraded, format!("{}: {}", trouble.reason.code(), trouble.sentence))
             }
-            None => (condition, String::new()),
+            _ => (condition, String::new()),
         }
     }
 
