@@ -46,7 +46,8 @@ impl NodeCompactionService {
     async fn query_node(
         &self,
         node: NodeId,
-        (name, id): (&TopicName, TopicId),
+        name: &TopicName,
+        id: TopicId,
         start: bool,
     ) -> Result<Vec<pb::ReplicaCompaction>, String> {
         if self.topics.control().node() == Some(node) {
@@ -106,7 +107,7 @@ impl CompactionApi for NodeCompactionService {
             }
             let nodes: BTreeSet<NodeId> = places.iter().map(|(_, node)| *node).collect();
             let answers =
-                join_all(nodes.iter().map(|node| self.query_node(*node, (name, topic.id), start)))
+                join_all(nodes.iter().map(|node| self.query_node(*node, name, topic.id, start)))
                     .await;
             let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
             let replicas = places.into_iter().map(|(partition, node)| {

@@ -72,7 +72,9 @@ impl NodeShardThreads {
     pub fn thread(&self, number: usize) -> ActorThread {
         let (shard, has_actor) = &self.all[number];
         let thread = ActorThread::Shard(Arc::clone(shard));
-        if let Some(parent) = self.parent.as_ref().filter(|_| number > 0) {
+        if number > 0
+            && let Some(parent) = self.parent.as_ref()
+        {
             has_actor.call_once(|| self.add_actor(parent, number, thread.clone()));
         }
         thread
@@ -128,7 +130,7 @@ fn thread_name(number: usize) -> String {
 fn shard_of(plan: &PartitionPlan, count: usize) -> usize {
     let is_audit = plan.place.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
     let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);
-    let place = plan.group.partition().filter(|_| !is_own);
+    let place = if is_own { None } else { plan.group.partition() };
     place.map_or(0, |(topic, partition)| {
         (topic.0.saturating_sub(1) as usize + partition as usize) % count
     })

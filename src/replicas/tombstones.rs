@@ -53,8 +53,8 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
         let catalogue = catalogues.borrow().clone();
         let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
         futures_util::stream::iter(compacted.filter(|_| is_current))
-            .for_each_concurrent(TOPICS_MAX, |topic| {
-                send_expiry_limits(&topics, &*compaction, &catalogue, topic)
+            .for_each_concurrent(TOPICS_MAX, |(name, topic)| {
+                send_expiry_limits(&topics, &*compaction, &catalogue, name, topic)
             })
             .await;
         tokio::select! {
@@ -70,7 +70,8 @@ async fn send_expiry_limits(
     topics: &NodeTopics,
     compaction: &dyn CompactionApi,
     catalogue: &Catalogue,
-    (name, topic): (&TopicName, &Topic),
+    name: &TopicName,
+    topic: &Topic,
 ) {
     let mut asking = Vec::new();
     for (number, local) in topics.partitions.of_topic(name.as_str()) {

@@ -15,7 +15,10 @@ const WITHOUT_LIMITS: [&str; 4] =
     ["retention_age", "retention_bytes", "segment_age_max", "segment_bytes_max"];
 
 fn declaration(name: &str) -> Option<&'static Field> {
-    fields::find(&format!("log.{name}")).filter(|_| topic_setting_names().contains(&name))
+    if !topic_setting_names().contains(&name) {
+        return None;
+    }
+    fields::find(&format!("log.{name}"))
 }
 
 /// Converts a client's value to the form that the catalogue stores: unchanged if possible, and otherwise in the node's
@@ -26,7 +29,8 @@ fn declaration(name: &str) -> Option<&'static Field> {
 pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, String> {
     let local = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours);
     let local = local.or((name == REMOTE_STORAGE).then_some(LOCAL_RETENTION));
-    if let Some(ours) = native_setting_name(name).or(local.filter(|_| !value.is_empty())) {
+    let local = if value.is_empty() { None } else { local };
+    if let Some(ours) = native_setting_name(name).or(local) {
         return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
     }
     // The local limits have the same syntax as the overall limits.
@@ -37,7 +41,10 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
             return to_catalogue_value(all, value).map_err(|why| why.replacen(all, local, 1));
         }
     }
-    let Some(field) = declaration(name).filter(|_| !value.is_empty()) else {
+    if value.is_empty() {
+        return Ok(value.into());
+    }
+    let Some(field) = declaration(name) else {
         return Ok(value.into());
     };
     let mut settings = Settings::default();
