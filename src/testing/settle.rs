@@ -84,7 +84,7 @@ fn check(node: &TestNode, running: &BTreeSet<NodeId>) -> Result<(), String> {
     }
     for (group, name, topic, placement) in catalogue.partitions() {
         if has_majority(placement, running) {
-            check_partition(node, me, group, (name, topic, placement))
+            check_partition(node, me, group, name, topic, placement)
                 .map_err(|pending| format!("node {me}, topic {name}: {pending}"))?;
         }
     }
@@ -109,7 +109,9 @@ fn check_partition(
     node: &TestNode,
     me: NodeId,
     group: GroupId,
-    (name, topic, placement): (&TopicName, &Topic, &Placement),
+    name: &TopicName,
+    topic: &Topic,
+    placement: &Placement,
 ) -> Result<(), &'static str> {
     let leader = node.cluster().leader(group).0.ok_or("no leader is known");
     if placement.replicas.iter().all(|replica| replica.id.node() != me) {

@@ -54,9 +54,10 @@ pub(super) fn reseal(frame: &mut [u8]) {
     while is_data && frame.len() - at > PREFIX_BYTES {
         let length = u32::from_be_bytes(frame[at + 8..at + 12].try_into().expect("4 bytes"));
         let whole = (length as usize).saturating_add(12);
-        let Some(batch) = frame[at..].get_mut(..whole).filter(|_| whole > PREFIX_BYTES) else {
+        if whole <= PREFIX_BYTES {
             break;
-        };
+        }
+        let Some(batch) = frame[at..].get_mut(..whole) else { break };
         let crc = crc32c(&batch[PREFIX_BYTES..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
         at += whole;

@@ -45,7 +45,7 @@ fn decoded<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8], first: bool) 
         let again = M::decode(message.encode_to_vec().as_slice());
         assert_eq!(again.as_ref(), Ok(message), "written and read again");
     }
-    decoded.ok().filter(|_| look.is_ok())
+    if look.is_ok() { decoded.ok() } else { None }
 }
 
 fn frame(bytes: &[u8], first: bool) {
