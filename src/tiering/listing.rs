@@ -86,7 +86,9 @@ impl PartitionObjectListing {
     /// Returns the name of an object that an earlier listing had and this one lacks, although nothing has made it
     /// obsolete.
     pub fn find_missing_object(&self, earlier: &Self) -> Option<String> {
-        if let Some(end) = earlier.conflict.filter(|_| self.conflict.is_none()) {
+        if self.conflict.is_none()
+            && let Some(end) = earlier.conflict
+        {
             return Some(conflict_name(end));
         } else if self.start() < earlier.start() {
             return Some(start_name(earlier.start()));

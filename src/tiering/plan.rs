@@ -52,10 +52,12 @@ impl TierState {
         }
         let due = self.due_work(facts);
         let needs = [due.has_upkeep(), due.uploads.is_some()];
-        for may_upload in [false, true].into_iter().filter(|_| self.turn.is_none()) {
-            let kind = usize::from(may_upload);
-            if needs[kind] && !std::mem::replace(&mut self.awaited[kind], true) {
-                out.push(Command::AwaitTurn { may_upload });
+        if self.turn.is_none() {
+            for may_upload in [false, true] {
+                let kind = usize::from(may_upload);
+                if needs[kind] && !std::mem::replace(&mut self.awaited[kind], true) {
+                    out.push(Command::AwaitTurn { may_upload });
+                }
             }
         }
         let is_at_rest = due.is_at_rest && needs == [false; 2];
@@ -86,7 +88,10 @@ impl TierState {
     pub(super) fn due_work(&self, facts: &HistoryInputs<'_>) -> DueTieringWork {
         let HistoryInputs { instant: now, deleted, led, .. } = *facts;
         let listing = &self.listing;
-        let Some(local) = facts.local.filter(|_| self.retry_at.is_none_or(|at| at <= now)) else {
+        if self.retry_at.is_some_and(|at| at > now) {
+            return DueTieringWork::default();
+        }
+        let Some(local) = facts.local else {
             return DueTieringWork::default();
         };
         let (Some((listed_at, listed_as)), Some(start)) = (self.listed, self.start) else {

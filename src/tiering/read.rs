@@ -50,13 +50,13 @@ impl PartitionHandle {
 
     /// Returns whether a read at this offset would wait for the object store. If so, this call has queued the load.
     pub(crate) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
-        match self.tier_for(from).filter(|_| from >= self.start_offset()) {
-            Some(tier) => {
+        match self.tier_for(from) {
+            Some(tier) if from >= self.start_offset() => {
                 let wanted =
                     self.load(tier, self.inner.published.object_holding(from)?, from, None);
                 Ok(cache_of(tier)?.get(wanted)?.is_none())
             }
-            None => Ok(false),
+            _ => Ok(false),
         }
     }
 

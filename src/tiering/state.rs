@@ -143,7 +143,8 @@ impl TierState {
     pub(super) fn take_listing(
         &mut self,
         listing: PartitionObjectListing,
-        (local_start, led): (Offset, Option<Term>),
+        local_start: Offset,
+        led: Option<Term>,
         facts: &HistoryInputs<'_>,
     ) -> bool {
         let is_same = self.listed.is_some() && *self.listing == listing;
@@ -187,8 +188,11 @@ impl TierState {
         facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
-        let news = failure.clone().filter(|_| self.load_failure.is_none());
-        out.extend(news.map(|why| Command::Note(TieringLogEvent::LoadFailed(why))));
+        if self.load_failure.is_none()
+            && let Some(why) = &failure
+        {
+            out.push(Command::Note(TieringLogEvent::LoadFailed(why.clone())));
+        }
         self.is_doubted |= failure.is_some();
         self.load_failure = failure.map(|failure| (facts.instant, failure));
         self.check_for_work(facts, out);

@@ -32,7 +32,10 @@ impl TierState {
         // Do not report a loss after a failed request, because the last listings before the failure may have been
         // incomplete.
         let is_sure = self.gap.is_some() && self.failure.is_none();
-        self.listing.gap(offset..self.judged_end).filter(|_| is_sure).map(|gap| describe_gap(&gap))
+        if !is_sure {
+            return None;
+        }
+        self.listing.gap(offset..self.judged_end).map(|gap| describe_gap(&gap))
     }
 
     /// Returns the reason why the objects of old records are not listed.

@@ -210,7 +210,11 @@ impl TierState {
     }
 
     fn list(&mut self, turn: TieringSyncCycle, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        let local_start = facts.local.filter(|_| self.due_work(facts).lists)?.start();
+        let local = facts.local?;
+        if !self.due_work(facts).lists {
+            return None;
+        }
+        let local_start = local.start();
         self.turn = Some(TieringSyncCycle { before: (local_start, facts.led), ..turn });
         let known = Arc::clone(&self.listing);
         let from = self.begin_listing(local_start, facts);
@@ -233,9 +237,13 @@ impl TierState {
             return Err(why.into());
         }
         let was_whole = self.damage_in_store(facts.deleted).is_none();
-        out.extend(self.take_listing(listing, turn.before, facts).then_some(Command::Housekeep));
-        let damage = self.damage_in_store(facts.deleted).filter(|_| was_whole);
-        out.extend(damage.map(|why| Command::Note(TieringLogEvent::Damaged(why))));
+        let (local_start, led) = turn.before;
+        out.extend(
+            self.take_listing(listing, local_start, led, facts).then_some(Command::Housekeep),
+        );
+        if was_whole && let Some(why) = self.damage_in_store(facts.deleted) {
+            out.push(Command::Note(TieringLogEvent::Damaged(why)));
+        }
         out.push(Command::WakeReaders);
         Ok(())
     }
@@ -250,7 +258,7 @@ impl TierState {
 
     fn move_start(&self, may_remove: bool, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
         let due = self.due_work(facts);
-        let start = due.starts_at.filter(|_| may_remove).or(due.begins_at);
+        let start = if may_remove { due.starts_at.or(due.begins_at) } else { due.begins_at };
         start.map(StoreRequest::StartAt).or_else(|| self.delete(facts))
     }
 
