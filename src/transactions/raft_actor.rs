@@ -11,8 +11,8 @@ use duramen_model::{Disposition, RaftIndex};
 impl RaftActor {
     /// Applies committed entries to the producer table. Call this before the high watermark passes them.
     pub(crate) fn apply_producers(&mut self, index: RaftIndex) {
-        let ended = self.sequences.commit(index);
-        self.plan.published.transactions().count_markers(ended);
+        let (commits, aborts) = self.sequences.commit(index);
+        self.plan.published.transactions().count_markers(commits, aborts);
         self.publish_transactions();
     }
 

@@ -73,7 +73,7 @@ impl PublishedTransactions {
         (self.commits.load(Ordering::Relaxed), self.aborts.load(Ordering::Relaxed))
     }
 
-    pub(super) fn count_markers(&self, (commits, aborts): (u64, u64)) {
+    pub(super) fn count_markers(&self, commits: u64, aborts: u64) {
         if commits + aborts > 0 {
             self.commits.fetch_add(commits, Ordering::Relaxed);
             self.aborts.fetch_add(aborts, Ordering::Relaxed);

@@ -141,7 +141,8 @@ impl NodeTransactionCoordinators {
         let mut logged = LogThrottle::default();
         let mut failed = |unmarked: &UndeliveredMarkers| {
             let lasts = clock.monotonic().saturating_sub(since);
-            if let Some((participant, error)) = unmarked.first().filter(|_| lasts >= REPORTED_AFTER)
+            if lasts >= REPORTED_AFTER
+                && let Some((participant, error)) = unmarked.first()
             {
                 let participant = self.participant_name(participant);
                 let error = error.clone();
