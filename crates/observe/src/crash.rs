@@ -167,7 +167,7 @@ impl RecorderDump {
 impl Serialize for RecorderDump {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
-        struct Shown<'a> {
+        struct SerializedRecorderDump<'a> {
             path: &'a str,
             #[serde(skip_serializing_if = "Option::is_none")]
             wait: Option<SerializedWait>,
@@ -179,7 +179,7 @@ impl Serialize for RecorderDump {
         });
         let message = |entry| SerializedRecorderEntry::of(entry, self.origin);
         let messages = self.entries.iter().map(message).collect();
-        Shown { path: &self.path, wait, messages }.serialize(serializer)
+        SerializedRecorderDump { path: &self.path, wait, messages }.serialize(serializer)
     }
 }
 

@@ -115,7 +115,7 @@ pub fn read_all(
 
 /// One entry as the model remembers it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remembered {
+pub struct ExpectedEntry {
     pub term: u64,
     pub base: u64,
     /// The values of the entry's records, or `None` for an internal entry.
@@ -126,7 +126,7 @@ pub struct Remembered {
 #[derive(Debug, Clone, Default)]
 pub struct Model {
     /// All entries that were appended or tried, in order. Entry 1 is at position 0.
-    pub entries: Vec<Remembered>,
+    pub entries: Vec<ExpectedEntry>,
     /// The last entry that was acknowledged as durable.
     pub durable: u64,
     /// The lowest and the highest valid start of the log.
@@ -161,14 +161,14 @@ impl Model {
             .collect();
         let entry = data(self.last() + 1, self.term, &values);
         let base = self.next_offset();
-        self.entries.push(Remembered { term: self.term, base, values: Some(values) });
+        self.entries.push(ExpectedEntry { term: self.term, base, values: Some(values) });
         entry
     }
 
     pub fn propose_internal(&mut self) -> Entry {
         let entry = internal(self.last() + 1, self.term, b"no-op of an election");
         let base = self.next_offset();
-        self.entries.push(Remembered { term: self.term, base, values: None });
+        self.entries.push(ExpectedEntry { term: self.term, base, values: None });
         entry
     }
 
@@ -179,7 +179,7 @@ impl Model {
 
     /// Resets the model like a log: earlier entries count as entries without records.
     pub fn reset(&mut self, start: ResetTo) {
-        let before = Remembered { term: start.term.0, base: start.offset.0, values: None };
+        let before = ExpectedEntry { term: start.term.0, base: start.offset.0, values: None };
         self.entries = vec![before; start.index.0 as usize];
         self.durable = start.index.0;
         self.start = (start.offset.0, start.offset.0);

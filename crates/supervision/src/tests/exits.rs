@@ -114,16 +114,17 @@ fn a_panic_in_a_destructor_is_contained() {
             panic!("panic in drop");
         }
     }
-    struct Armed {
+    struct ActorWithPanickingDrop {
         _bomb: PanicsOnDrop,
     }
-    impl Actor for Armed {
+    impl Actor for ActorWithPanickingDrop {
         type Context = Context<Self>;
     }
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
-        let armed =
-            root.child(spec("a"), ActorThread::Control, |_, _| Armed { _bomb: PanicsOnDrop });
+        let armed = root.child(spec("a"), ActorThread::Control, |_, _| ActorWithPanickingDrop {
+            _bomb: PanicsOnDrop,
+        });
         let mut watched = WatchedTree::start(&root).await;
         watched.tree.inject(armed.path(), Fault::Exit).await.unwrap();
         let reason = watched.exit_of(armed.path()).await;
