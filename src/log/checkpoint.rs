@@ -125,7 +125,7 @@ impl Checkpoint {
     /// Reads the checkpoint file; `None` when there is none.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(directory);
-        stable::read_optional(disk, &path, (MAGIC, VERSION), |_, content| {
+        stable::read_optional(disk, &path, MAGIC, VERSION, |_, content| {
             Self::decode(content).ok_or_else(|| "its fields do not fit together".into())
         })
     }

@@ -118,7 +118,8 @@ pub fn write(
 pub(crate) fn read_optional<T>(
     disk: &dyn Disk,
     path: &Path,
-    (magic, version_max): ([u8; 4], u32),
+    magic: [u8; 4],
+    version_max: u32,
     decode: impl FnOnce(u32, &[u8]) -> Result<T, String>,
 ) -> Result<Option<T>, LogError> {
     let (version, content) = match read(disk, path, magic, version_max) {

@@ -51,8 +51,9 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
         // Read `is_current` before the catalogue, which may become current at any moment.
         let is_current = topics.is_current();
         let catalogue = catalogues.borrow().clone();
-        let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
-        futures_util::stream::iter(compacted.filter(|_| is_current))
+        let compacted =
+            catalogue.topics.iter().filter(|(_, it)| is_current && it.settings.asks_compaction());
+        futures_util::stream::iter(compacted)
             .for_each_concurrent(TOPICS_MAX, |(name, topic)| {
                 send_expiry_limits(&topics, &*compaction, &catalogue, name, topic)
             })

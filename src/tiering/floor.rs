@@ -16,7 +16,7 @@ const VERSION: u32 = 1;
 /// # Errors
 /// Fails in the same cases as [`stable::read`].
 pub fn read_floor(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>, LogError> {
-    stable::read_optional(disk, &directory.join(NAME), (MAGIC, VERSION), |_, content| {
+    stable::read_optional(disk, &directory.join(NAME), MAGIC, VERSION, |_, content| {
         let bytes = content.try_into().map_err(|_| "it holds no offset")?;
         Ok(Offset(u64::from_be_bytes(bytes)))
     })

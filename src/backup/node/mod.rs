@@ -188,7 +188,7 @@ impl NodeBackups {
         let open = cut.open.iter().map(|open| (open.producer_id, Offset(open.first_offset)));
         let open: Vec<_> = open.collect();
         let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
-        let chunk = replica.read_at_cut((from, end), &open, max_bytes).await?;
+        let chunk = replica.read_at_cut(from, end, &open, max_bytes).await?;
         // Check for compaction beyond the cut only after the read. Such compaction can happen if the retention hold was
         // released, for example for lack of space, or if a snapshot from another replica was installed.
         if replica.compacted_offset().0 > cut.compacted.max(cut.stable) {

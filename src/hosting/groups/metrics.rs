@@ -270,7 +270,7 @@ impl GroupMetricsSnapshot {
     ) {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
         history.observe(group, partitions, now.0);
-        let mut findings = lag::diagnose_group(group, partitions, &history, now);
+        let mut findings = lag::diagnose_group(group, partitions, &history, now.0, now.1);
         // Caches and broadcast listeners read without ever committing, and the coordinator sees only commits.
         let commits = partitions.iter().any(|one| one.committed().is_some());
         findings.retain(|one| {

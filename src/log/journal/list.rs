@@ -72,7 +72,7 @@ impl JournalFileList {
     /// Reads the list. Returns `None` if the file does not exist.
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(data_dir);
-        stable::read_optional(disk, &path, (MAGIC, VERSION), |_, content| {
+        stable::read_optional(disk, &path, MAGIC, VERSION, |_, content| {
             Self::decode(content).ok_or_else(|| "its fields do not fit together".into())
         })
     }

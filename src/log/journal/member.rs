@@ -163,7 +163,8 @@ impl Log {
         let cuts = stable::read_optional(
             self.disk.as_ref(),
             &path,
-            (CUTS_MAGIC, CUTS_VERSION),
+            CUTS_MAGIC,
+            CUTS_VERSION,
             |_, content| {
                 content.try_into().map(u64::from_be_bytes).map_err(|_| "it holds no number".into())
             },

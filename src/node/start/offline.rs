@@ -55,6 +55,5 @@ pub fn check_vote(log: &Path) -> Result<(), LogError> {
     let decode = |version, bytes: &[u8]| {
         HardState::decode(version, ReplicaId::FIRST, bytes).map_err(|error| error.to_string())
     };
-    stable::read_optional(&RealDisk, &path, (HARD_STATE_MAGIC, HARD_STATE_VERSION), decode)
-        .map(drop)
+    stable::read_optional(&RealDisk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, decode).map(drop)
 }

@@ -26,7 +26,8 @@ impl PartitionHandle {
     /// were `open` at `end`, given by producer id and first offset, regardless of their later outcome.
     pub(crate) async fn read_at_cut(
         &self,
-        (from, end): (Offset, Offset),
+        from: Offset,
+        end: Offset,
         open: &[(i64, Offset)],
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {

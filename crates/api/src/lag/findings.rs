@@ -181,7 +181,8 @@ pub fn diagnose_group(
     group: &DescribedGroup,
     partitions: &[GroupPartitionProgress],
     history: &GroupLagHistory,
-    (now, wall): (Duration, Timestamp),
+    now: Duration,
+    wall: Timestamp,
 ) -> Vec<GroupDiagnosis> {
     let case = GroupDiagnosisInput { group, partitions, history, now, wall };
     let mut found = case.diagnose_members();

@@ -89,7 +89,7 @@ impl SimulatedGroup {
         let mut history = self.history.clone();
         let now = Duration::from_secs(self.second);
         history.observe(&self.group, &self.partitions, now);
-        diagnose_group(&self.group, &self.partitions, &history, (now, Timestamp(600_000)))
+        diagnose_group(&self.group, &self.partitions, &history, now, Timestamp(600_000))
     }
 
     fn sentence(&self) -> String {

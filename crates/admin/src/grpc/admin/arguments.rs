@@ -118,7 +118,7 @@ pub(super) fn test_resource_access(
     named: Named,
     name: &str,
 ) -> Result<pb::TestAccessResponse, Refusal> {
-    let judged = match auth.would_named(subject, action, (named, name)) {
+    let judged = match auth.would_named(subject, action, named, name) {
         Err(denied @ Denied::NotKnownYet { .. }) => return Err(denied.into()),
         judged => judged,
     };

@@ -26,7 +26,7 @@ impl GroupLagReport {
         let mut history = histories.history(name);
         let (now, wall) = histories.now();
         history.observe(group, partitions, now);
-        let findings = lag::diagnose_group(group, partitions, &history, (now, wall));
+        let findings = lag::diagnose_group(group, partitions, &history, now, wall);
         Self {
             lag: partitions
                 .iter()

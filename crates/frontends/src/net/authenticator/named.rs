@@ -42,7 +42,8 @@ impl AuthContext {
         &self,
         subject: &str,
         action: Action,
-        (named, name): (Named, &str),
+        named: Named,
+        name: &str,
     ) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
         let caller = Caller { subject: Some(subject.into()), ..Caller::nobody() };
