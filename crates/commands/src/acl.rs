@@ -29,21 +29,21 @@ pub struct AclArgs {
 
 #[derive(Debug, Subcommand)]
 enum AclCommand {
-    /// Show the policy, and whether it is in force.
+    /// Show the ACL policy, and whether it is enforced.
     List(AclCommonArgs),
-    /// Add a rule (SUBJECT OBJECT ACTIONS), or give a client a role (SUBJECT role:NAME).
+    /// Add an ACL rule (SUBJECT OBJECT ACTIONS), or assign a role to a client (SUBJECT role:NAME).
     Add(AclEntryArgs),
-    /// Remove a rule, or take a role from a client.
+    /// Remove an ACL rule, or revoke a role from a client.
     Remove(AclEntryArgs),
     /// Check whether the policy permits a request; exit code 77 if not.
     Test(AclTestArgs),
-    /// Show the rules that decide about a request.
+    /// Show the ACL rules that allow or deny a request.
     Explain(AclTestArgs),
-    /// Replace the policy with that of a file, in casbin's CSV format.
+    /// Replace the policy with the contents of a file in Casbin's CSV format.
     Load(AclLoadArgs),
-    /// Enforce the policy: deny every request that no rule permits. Names the nodes that do not confirm it.
+    /// Enforce the policy: deny every request that no ACL rule allows. Lists nodes that do not confirm the change.
     On(AclCommonArgs),
-    /// Stop enforcing the policy. Access settings of single nodes still apply.
+    /// Stop enforcing the policy. The access settings of individual nodes still apply.
     Off(AclCommonArgs),
 }
 
@@ -55,16 +55,16 @@ struct AclCommonArgs {
 
 #[derive(Debug, Args)]
 struct AclEntryArgs {
-    /// The name of a client, role:NAME, or * for every authenticated client.
+    /// The principal: a client name, role:NAME, or * for every authenticated client.
     subject: String,
-    /// A topic, a prefix of topic names (orders-*), or * for everything; or a role (role:NAME).
-    /// In Kafka's terms: group:NAME, transaction:ID, topic:NAME (each also as a prefix), or cluster:*.
+    /// The resource: a topic, a topic prefix (orders-*), or * for everything; or a role (role:NAME). Kafka-style
+    /// resources are also accepted: group:NAME, transaction:ID, topic:NAME (each also as a prefix), or cluster:*.
     object: String,
-    /// One or more of produce, consume, create, alter, delete, describe, observe, admin and peer,
-    /// separated by commas; or *. In Kafka's terms its operations, such as Read and Write.
+    /// One or more of produce, consume, create, alter, delete, describe, observe, admin and peer, separated by commas;
+    /// or *. Kafka's operation names, such as Read and Write, are also accepted.
     #[arg(value_delimiter = ',')]
     actions: Vec<String>,
-    /// The rule denies the actions, even if other rules allow them.
+    /// Deny the actions, even if other rules allow them.
     #[arg(long)]
     deny: bool,
     #[command(flatten)]
@@ -86,7 +86,7 @@ struct AclTestArgs {
 
 #[derive(Debug, Args)]
 struct AclLoadArgs {
-    /// The file.
+    /// The policy file.
     #[arg(value_parser = crate::support::path::path())]
     file: PathBuf,
     #[command(flatten)]

@@ -26,9 +26,9 @@ enum ActorCommand {
 
 #[derive(Debug, Args)]
 struct ActorTargetArgs {
-    /// The actor's path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
+    /// The actor's path, or an unambiguous suffix of it; `duramen ps` lists all paths.
     path: String,
-    /// The reason, for the node's log and for `duramen explain`.
+    /// The reason to record in the node's log and show in `duramen explain`.
     #[arg(long, value_name = "TEXT", default_value = "an operator asked for it")]
     reason: String,
     #[command(flatten)]

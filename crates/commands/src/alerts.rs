@@ -13,7 +13,7 @@ use serde::Serialize;
 /// Arguments of `duramen alerts`.
 #[derive(Debug, Args)]
 pub struct AlertsArgs {
-    /// Also show the latest alerts that have ended.
+    /// Also show the most recently resolved alerts.
     #[arg(long)]
     all: bool,
     #[command(flatten)]

@@ -23,7 +23,7 @@ pub struct ConfigArgs {
 enum ConfigCommand {
     /// Print all settings as TOML, with the values that a node started here would use.
     Show {
-        /// The configuration file [default: the one that DURAMEN_CONFIG names].
+        /// The configuration file [default: the path in DURAMEN_CONFIG].
         #[arg(long, value_name = "FILE", value_parser = path())]
         config: Option<PathBuf>,
         /// Show where each value comes from.
@@ -32,11 +32,11 @@ enum ConfigCommand {
     },
     /// Check a configuration file and the environment, and list all errors.
     Check {
-        /// The configuration file [default: the one that DURAMEN_CONFIG names].
+        /// The configuration file [default: the path in DURAMEN_CONFIG].
         #[arg(value_name = "FILE", value_parser = path())]
         config: Option<PathBuf>,
     },
-    /// Print a configuration file with all settings, their defaults and what they mean.
+    /// Print a sample configuration file with all settings, their defaults and descriptions.
     Sample,
 }
 

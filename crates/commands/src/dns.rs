@@ -17,21 +17,21 @@ pub struct DnsArgs {
 
 #[derive(Debug, Subcommand)]
 enum DnsCommand {
-    /// Delay, drop, truncate or fail a share of the answers, to test the clients.
+    /// Delay, drop, truncate or fail a fraction of DNS responses, to test clients.
     #[command(subcommand)]
     Fault(DnsFaultCommand),
 }
 
 #[derive(Debug, Subcommand)]
 enum DnsFaultCommand {
-    /// Add a rule, until the node stops. The first rule that applies decides.
+    /// Add a fault rule, which lasts until the node stops. The first matching rule applies.
     Add(DnsFaultAddArgs),
-    /// List the rules.
+    /// List the fault rules.
     List {
         #[command(flatten)]
         common: NodeCommonArgs,
     },
-    /// Delete all rules.
+    /// Delete all fault rules.
     Clear {
         #[command(flatten)]
         common: NodeCommonArgs,
@@ -40,11 +40,11 @@ enum DnsFaultCommand {
 
 #[derive(Debug, Args)]
 struct DnsFaultAddArgs {
-    /// The name; the rule applies to the names below it too. A dot means all names.
+    /// The domain name to match, including its subdomains. A dot matches all names.
     name: String,
     #[command(flatten)]
     kind: DnsFaultKindArgs,
-    /// The share of the answers, from 0 to 1.
+    /// Fraction of responses to affect, from 0 to 1.
     #[arg(long, default_value_t = 1.0)]
     share: f64,
     #[command(flatten)]
@@ -54,16 +54,16 @@ struct DnsFaultAddArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct DnsFaultKindArgs {
-    /// Answer this much later, for example 200ms.
+    /// Delay the response by this long, for example 200ms.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     delay: Option<Duration>,
-    /// Do not answer.
+    /// Send no response.
     #[arg(long)]
     drop: bool,
-    /// Answer without records by UDP, so that the client asks again by TCP.
+    /// Send a truncated UDP response without records, so that the client retries over TCP.
     #[arg(long)]
     truncate: bool,
-    /// Answer that the server failed (SERVFAIL).
+    /// Respond with a server failure (SERVFAIL).
     #[arg(long)]
     fail: bool,
 }

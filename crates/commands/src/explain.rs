@@ -20,12 +20,12 @@ pub struct ExplainArgs {
 
 #[derive(Debug, Subcommand)]
 enum ExplainCommand {
-    /// Explain the whole node, the most serious problem first.
+    /// Diagnose the whole node, listing the most serious problem first.
     Node {
         #[command(flatten)]
         common: NodeCommonArgs,
     },
-    /// Explain a partition.
+    /// Diagnose a partition.
     Partition {
         /// The partition: TOPIC/NUMBER.
         #[arg(default_value = "log/0")]
@@ -33,21 +33,21 @@ enum ExplainCommand {
         #[command(flatten)]
         common: NodeCommonArgs,
     },
-    /// Explain a supervisor, an actor or a worker thread.
+    /// Diagnose a supervisor, an actor or a worker thread.
     Actor {
-        /// Its path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
+        /// The actor's path, or an unambiguous suffix of it; `duramen ps` lists all paths.
         path: String,
         #[command(flatten)]
         common: NodeCommonArgs,
     },
-    /// Explain whether a consumer group is stuck, too slow, catching up or fine.
+    /// Diagnose whether a consumer group is stuck, too slow, catching up or healthy.
     Group {
         /// The group.
         name: String,
         #[command(flatten)]
         about: ClusterCommonArgs,
     },
-    /// Explain why workers get no messages from a queue.
+    /// Diagnose why workers receive no messages from a queue.
     Queue {
         /// The queue, as NAMESPACE/QUEUE.
         name: String,

@@ -17,10 +17,10 @@ pub struct FaultArgs {
 
 #[derive(Debug, Subcommand)]
 enum FaultCommand {
-    /// Let the next requests of a kind fail, at a node that was started with --temporary or
-    /// --allow-faults. The oldest fault that applies is used.
+    /// Inject a fault into the next requests of a given type. The node must have been started with --temporary or
+    /// --allow-faults. If several faults match, the oldest applies.
     Add(FaultAddArgs),
-    /// List the faults, and how many requests have met each.
+    /// List the faults, and how many requests each has affected.
     List {
         #[command(flatten)]
         common: NodeCommonArgs,
@@ -34,17 +34,17 @@ enum FaultCommand {
 
 #[derive(Debug, Args)]
 struct FaultAddArgs {
-    /// produce, fetch, offset-commit, heartbeat or end-txn.
+    /// The request type: produce, fetch, offset-commit, heartbeat or end-txn.
     request: String,
     #[command(flatten)]
     effect: FaultEffectArgs,
-    /// For how many requests.
+    /// Number of requests to affect.
     #[arg(long, value_name = "N", default_value_t = 1)]
     times: u32,
-    /// Only requests for this topic. An error spares the other topics of such a request.
+    /// Affect only requests for this topic. An injected error does not apply to other topics in the same request.
     #[arg(long)]
     topic: Option<String>,
-    /// Only requests of clients with this client.id.
+    /// Affect only requests from clients with this client.id.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     #[command(flatten)]
@@ -54,16 +54,16 @@ struct FaultAddArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct FaultEffectArgs {
-    /// Answer with this error of Kafka, by name or number, and store nothing.
+    /// Respond with this Kafka error, given by name or code, and store nothing.
     #[arg(long, value_name = "NAME", allow_negative_numbers = true)]
     error: Option<String>,
-    /// Begin the work this much later, for example 2s.
+    /// Wait this long before processing the request, for example 2s.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     delay: Option<Duration>,
-    /// Do the work, and close the connection instead of answering.
+    /// Process the request, then close the connection without sending the response.
     #[arg(long)]
     lose_answer: bool,
-    /// Close the connection before the work.
+    /// Close the connection before processing the request.
     #[arg(long)]
     disconnect: bool,
 }

@@ -7,7 +7,7 @@ use clap::Args;
 /// Arguments of `duramen health`.
 #[derive(Debug, Args)]
 pub struct HealthArgs {
-    /// Succeed if the node answers at all, even if it is not ready: for liveness probes.
+    /// Succeed if the node responds at all, even if it is not ready. Intended for liveness probes.
     #[arg(long)]
     live: bool,
     #[command(flatten)]

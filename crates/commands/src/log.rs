@@ -22,7 +22,7 @@ enum LogLevelCommand {
     },
     /// Change the log levels, until the node stops or reloads its settings (SIGHUP).
     Set {
-        /// The default level, then levels of actors and messages, for example
+        /// The default level, followed by overrides for actors and messages, for example
         /// info,partitions/**/log:trace,*/Append:debug.
         spec: LevelSpec,
         #[command(flatten)]

@@ -30,11 +30,12 @@ enum NodeCommand {
     List(NodeListArgs),
     /// Move leaders and replicas to other nodes, then remove the node.
     Leave(NodeLeaveArgs),
-    /// Let all nodes leave except those that are named, and wait until they are removed.
+    /// Decommission all nodes except the named ones, and wait until they are removed.
     ///
-    /// For tools that shrink a cluster: it can be repeated, and does nothing if there is no other node.
+    /// Intended for tools that scale a cluster down: it is safe to repeat, and does nothing if there are no other
+    /// nodes.
     Keep(NodeKeepArgs),
-    /// Give the replicas of a dead node to another node.
+    /// Reassign the replicas of a dead node to another node.
     Replace(NodeReplaceArgs),
     /// Remove a dead node at once, before its replicas are copied elsewhere.
     Remove(NodeRemoveArgs),
@@ -59,7 +60,7 @@ struct NodeLeaveArgs {
 
 #[derive(Debug, Args)]
 struct NodeKeepArgs {
-    /// The names of all nodes that stay.
+    /// The names of all nodes to keep.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Do not ask for confirmation.
@@ -73,7 +74,7 @@ struct NodeKeepArgs {
 struct NodeReplaceArgs {
     /// The dead node's name, number or UUID.
     dead: String,
-    /// The node that gets its replicas [default: chosen by the cluster].
+    /// The node that takes over the replicas [default: chosen by the cluster].
     #[arg(long = "by", value_name = "NODE")]
     replacement: Option<String>,
     /// Do not ask for confirmation.
@@ -87,8 +88,8 @@ struct NodeReplaceArgs {
 struct NodeRemoveArgs {
     /// The dead node's name, number or UUID.
     node: String,
-    /// Remove it even if a partition loses the majority of its replicas. Records that only the lost
-    /// replicas had are gone.
+    /// Remove the node even if a partition loses the majority of its replicas. Records stored only on the lost replicas
+    /// are lost too.
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation.

@@ -18,13 +18,13 @@ pub struct PluginArgs {
 
 #[derive(Debug, Subcommand)]
 enum PluginCommand {
-    /// List the plugins of a node, and what they did with produce requests.
+    /// List a node's plugins, and how they have handled produce requests.
     List(NodeCommonArgs),
-    /// Call a plugin, and print its answer.
+    /// Call a plugin, and print its response.
     Call {
         /// The plugin.
         name: String,
-        /// Its arguments; after `--` they may begin with a hyphen.
+        /// Arguments for the plugin; after `--` they may begin with a hyphen.
         arguments: Vec<String>,
         #[command(flatten)]
         node: NodeAddress,

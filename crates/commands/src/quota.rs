@@ -18,15 +18,15 @@ pub struct QuotaArgs {
 
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
-    /// Limit the bytes that a user writes and reads in a second, at each node. A rate that is left out stays.
+    /// Set a user's write and read quotas, in bytes per second on each node. An omitted rate is left unchanged.
     #[command(group(ArgGroup::new("rates").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
         whose: QuotaUserArgs,
-        /// Bytes of records to write in a second, such as 1MiB; `none` removes the rate.
+        /// Maximum record bytes written per second, such as 1MiB; `none` removes the limit.
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         write_bytes: Option<u64>,
-        /// Bytes of records to read in a second, such as 4MiB; `none` removes the rate.
+        /// Maximum record bytes read per second, such as 4MiB; `none` removes the limit.
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         read_bytes: Option<u64>,
         #[command(flatten)]
@@ -34,7 +34,7 @@ enum QuotaCommand {
     },
     /// List the quotas.
     List(ClusterCommonArgs),
-    /// Delete the quota of a user, so that the default applies to it; or delete the default.
+    /// Delete a user's quota, so that the default quota applies; or delete the default quota.
     Delete {
         #[command(flatten)]
         whose: QuotaUserArgs,
@@ -46,10 +46,10 @@ enum QuotaCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct QuotaUserArgs {
-    /// The name that the client proves with a password, token or certificate.
+    /// The user name that the client authenticates as, with a password, token or certificate.
     #[arg(value_name = "USER")]
     name: Option<String>,
-    /// In place of USER: the quota of each client that has none of its own.
+    /// Select the default quota instead of USER. It applies to each client without a quota of its own.
     #[arg(long)]
     default: bool,
 }

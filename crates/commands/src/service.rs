@@ -31,34 +31,34 @@ pub struct ServiceArgs {
 
 #[derive(Debug, Subcommand)]
 enum ServiceCommand {
-    /// Register an address of a service for a limited time, or extend its registration.
+    /// Register a service address for a limited time, or renew its registration.
     Register {
         /// The name of the service.
         name: String,
-        /// Its address, IP:PORT.
+        /// The address to register, as IP:PORT.
         address: String,
-        /// For how long: register it again before this time has passed.
+        /// Lifetime of the registration. Register the address again before it expires.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
         ttl: Duration,
-        /// Keep running, and extend the registration whenever this check passes, three times in each
-        /// --ttl; Ctrl-C ends it.
+        /// Keep running, run this health check three times per --ttl, and renew the registration whenever it passes;
+        /// press Ctrl-C to exit.
         #[arg(long)]
         check: Option<ServiceCheckKind>,
         #[command(flatten)]
         about: ClusterCommonArgs,
     },
-    /// List the registered addresses, and when each registration ends.
+    /// List the registered addresses, and when each registration expires.
     List {
-        /// Only those of this service.
+        /// List only the addresses of this service.
         name: Option<String>,
         #[command(flatten)]
         about: ClusterCommonArgs,
     },
-    /// End the registration of an address now. It is no error if there is none.
+    /// Deregister an address immediately. Succeeds even if it is not registered.
     Deregister {
         /// The name of the service.
         name: String,
-        /// Its address, IP:PORT; without it, all its addresses.
+        /// The address, as IP:PORT. If omitted, all addresses of the service are deregistered.
         address: Option<String>,
         #[command(flatten)]
         about: ClusterCommonArgs,

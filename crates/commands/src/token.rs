@@ -24,7 +24,7 @@ pub struct TokenCommands {
 enum TokenSubcommand {
     /// Print a new access token for a client.
     New(TokenNewArgs),
-    /// Create a key for tokens, or print the part of it that nodes need.
+    /// Create a token signing key, or print the verification keys that nodes need.
     Keys(TokenKeysArgs),
 }
 
@@ -33,16 +33,16 @@ struct TokenNewArgs {
     /// The client's name.
     #[arg(long, value_name = "NAME")]
     subject: String,
-    /// How long the token is valid.
+    /// Lifetime of the token.
     #[arg(long, value_name = "TIME", default_value = "1h")]
     ttl: String,
-    /// The file of the key that signs the token. Of several keys in it, the last one is used.
+    /// The signing key file. If it contains several keys, the last one is used.
     #[arg(long, value_name = "FILE", value_parser = path())]
     key: PathBuf,
-    /// The issuer; must be the nodes' access.token_issuer.
+    /// The issuer; must match the nodes' access.token_issuer setting.
     #[arg(long, default_value = "duramen")]
     issuer: String,
-    /// The audience; must be the nodes' access.token_audience.
+    /// The audience; must match the nodes' access.token_audience setting.
     #[arg(long, default_value = "duramen")]
     audience: String,
 }
@@ -52,13 +52,13 @@ struct TokenKeysArgs {
     /// Create a key in a new file that only its owner can read.
     #[arg(long, value_name = "FILE", conflicts_with = "public", value_parser = path())]
     new: Option<PathBuf>,
-    /// The new key's name (kid), which no other key in use may have [default: a random one].
+    /// The new key's id (kid), which must be unique among the keys in use [default: a random id].
     #[arg(long, value_name = "NAME", requires = "new")]
     kid: Option<String>,
     /// The type of the new key.
     #[arg(long, value_enum, default_value_t = KeyAlgorithmArg::Eddsa)]
     kind: KeyAlgorithmArg,
-    /// Print the keys in these files as nodes need them for --token-keys-file.
+    /// Print the verification keys for these key files, in the format of --token-keys-file.
     #[arg(long, value_name = "FILE", num_args = 1.., value_parser = path())]
     public: Vec<PathBuf>,
 }
@@ -67,7 +67,7 @@ struct TokenKeysArgs {
 enum KeyAlgorithmArg {
     /// Ed25519: nodes only have the public key, and cannot create tokens.
     Eddsa,
-    /// A secret that the nodes have too: anyone with it can create tokens.
+    /// A secret shared with the nodes: anyone who has it can create tokens.
     Hs256,
 }
 

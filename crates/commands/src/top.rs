@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 #[command(after_help = "With --json, each update is one object, as `duramen ps --json` prints it.")]
 pub struct TopArgs {
-    /// Show only paths that match, for example partitions/**/log; the end of a path is enough.
+    /// Show only actors whose path matches, for example partitions/**/log; matching a suffix of the path is enough.
     #[arg(value_name = "PATH-GLOB")]
     pattern: Option<String>,
     /// Time between two updates.

@@ -24,9 +24,9 @@ pub struct TransactionArgs {
 
 #[derive(Debug, Subcommand)]
 enum TransactionCommand {
-    /// List the unfinished transactions, which hold readers back.
+    /// List the unfinished transactions, which block read_committed consumers.
     List {
-        /// Also the transactional ids that have none.
+        /// Also list transactional ids that have no unfinished transaction.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -39,7 +39,7 @@ enum TransactionCommand {
         #[command(flatten)]
         about: ClusterCommonArgs,
     },
-    /// Abort the open transaction of an id now, as its timeout would. Its producer cannot commit it.
+    /// Abort a transactional id's open transaction now, as if it had timed out. Its producer can no longer commit it.
     Abort {
         /// The transactional id.
         id: String,

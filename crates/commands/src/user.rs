@@ -18,17 +18,17 @@ pub struct UserArgs {
 
 #[derive(Debug, Subcommand)]
 enum UserCommand {
-    /// Create a user, or change its password. Asks for the password, or reads it from standard input.
+    /// Create a user, or change a user's password. Prompts for the password, or reads it from standard input.
     Add(UserNameArgs),
     /// List the users.
     List(ClusterCommonArgs),
-    /// Delete a user and end its connections. Rules that name it stay.
+    /// Delete a user and close its connections. ACL rules that refer to the user are kept.
     Delete(UserNameArgs),
 }
 
 #[derive(Debug, Args)]
 struct UserNameArgs {
-    /// The user's name, as rules name it.
+    /// The user name, as used in ACL rules.
     name: String,
     #[command(flatten)]
     about: ClusterCommonArgs,

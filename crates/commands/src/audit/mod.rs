@@ -32,7 +32,7 @@ pub struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 enum AuditCommand {
-    /// Print the last lines.
+    /// Print the last lines of the audit log.
     Tail {
         /// Number of lines to print.
         #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
@@ -50,10 +50,10 @@ enum AuditCommand {
     },
     /// Check that no line was changed, inserted or removed.
     ///
-    /// Lines that were removed at the end are only detected if they had been copied to the topic
-    /// _audit: by this command until the node restarts, and by --cluster after that. Someone who
-    /// can write to the data directory could also rewrite all lines; --cluster with --data-dir
-    /// detects that, as far as the lines had been copied.
+    /// Lines removed from the end of the log are only detected if they had already been copied to the topic _audit.
+    /// This command detects them until the node restarts; after that, use --cluster. Someone who can write to the data
+    /// directory could also rewrite the whole log. --cluster with --data-dir detects that for the lines that had been
+    /// copied.
     Verify {
         /// Check the copies of all nodes in the topic _audit. With --data-dir, also check that the
         /// node's own lines match its copies, and that none is missing at the end.

@@ -39,19 +39,19 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     /// Write certificates and settings for the nodes of a new cluster, with TLS and access control.
     ///
-    /// Each node gets a directory to copy to its machine, and the administrator one with the CA.
-    /// No machine is contacted, and nothing is overwritten.
+    /// Creates one directory per node, to copy to that node's machine, and one for the administrator, which holds the
+    /// CA. No machine is contacted, and nothing is overwritten.
     Init(init::ClusterInitArgs),
     /// Show the nodes, topics and problems of a cluster, as one node sees them.
     Status(ClusterStatusArgs),
     /// Check whether the cluster is healthy; exit code 75 if not.
     ///
-    /// All members are asked. It also prints how many more nodes the cluster can lose.
+    /// Queries all members, and also prints how many more node failures the cluster can tolerate.
     Health(ClusterHealthArgs),
-    /// Finish an upgrade: use the new version's protocol, once all nodes run that version.
+    /// Finish an upgrade: switch to the new version's protocol, once all nodes run that version.
     ///
-    /// Until then, each node can go back to its previous version. One day after the last node was
-    /// upgraded, this happens automatically.
+    /// Until then, each node can be rolled back to its previous version. The upgrade finishes automatically one day
+    /// after the last node was upgraded.
     FinishUpgrade(ClusterStatusArgs),
 }
 

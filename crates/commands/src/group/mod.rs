@@ -36,14 +36,14 @@ pub struct GroupArgs {
 
 #[derive(Debug, Subcommand)]
 enum GroupCommand {
-    /// List all groups, with how many records they have yet to read, how old these are, and a verdict.
+    /// List all groups with their lag, the age of their unread records, and a diagnosis.
     List(GroupListArgs),
-    /// Show a group's members, how it does, and what it has yet to read in each partition; of a share group also
-    /// what is in flight, was delivered again, or was dropped.
+    /// Show a group's members, its diagnosis and its lag per partition. For a share group, also show in-flight,
+    /// redelivered and dropped records.
     Describe(GroupDescribeArgs),
-    /// Set the positions of a group without members.
+    /// Reset the committed offsets (positions) of a group that has no members.
     Reset(GroupResetArgs),
-    /// Delete a group without members, with its positions.
+    /// Delete a group that has no members, along with its committed offsets.
     Delete(GroupDeleteArgs),
 }
 
@@ -64,14 +64,14 @@ struct GroupDescribeArgs {
 #[derive(Debug, Args)]
 #[group(skip)]
 struct GroupResetArgs {
-    /// The group; it is created if there is none.
+    /// The group; it is created if it does not exist.
     name: String,
-    /// The topic, or one partition as TOPIC:N; can be repeated [default: all in which the group has
-    /// a position].
+    /// The topic, or one partition as TOPIC:N; can be repeated [default: all for which the group has a committed
+    /// offset].
     #[arg(long = "topic", value_name = "TOPIC[:N]", value_parser = parse_topic_partition)]
     places: Vec<(String, Option<u32>)>,
-    /// The new position: start, end, an offset, @TIME as in `duramen consume`, or -N or +N for so
-    /// many records back or on. It is kept within the log.
+    /// The new committed offset: start, end, an offset, @TIME as in `duramen consume`, or -N or +N to move back or
+    /// forward by N records. The result is clamped to the log's offset range.
     #[arg(long, value_name = "POSITION", value_parser = reset_target, allow_hyphen_values = true)]
     to: ResetTarget,
     /// Only show what would change.

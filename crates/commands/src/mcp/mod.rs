@@ -28,8 +28,8 @@ use std::io::{ErrorKind, IsTerminal};
 /// Arguments of `duramen mcp`.
 #[derive(Debug, Args)]
 pub struct McpArgs {
-    /// Also offer the tools that change something: produce, create a topic, reset a group, send
-    /// dead letters back, restart an actor, move a leader. No tool deletes.
+    /// Also expose the tools that make changes: produce, create a topic, reset a group, requeue dead letters, restart
+    /// an actor, transfer leadership. No tool deletes anything.
     #[arg(long)]
     allow_changes: bool,
     /// gRPC addresses of one or more nodes of the cluster; the others are found automatically

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Args)]
 pub(super) struct PartitionCheckArgs {
-    /// A topic, one of its partitions, or `controller`; without it, everything.
+    /// A topic, one of its partitions, or `controller`. If omitted, everything is checked.
     #[arg(value_name = "TOPIC[/N]", value_parser = place)]
     place: Option<(String, Option<u32>)>,
-    /// Only the replicas on this node: its name or number.
+    /// Check only the replicas on this node, given by name or number.
     #[arg(long)]
     node: Option<String>,
-    /// Read no files; show the damage that is known already.
+    /// Show only damage that was already detected, without reading any files.
     #[arg(long)]
     known: bool,
     #[command(flatten)]

@@ -25,9 +25,9 @@ pub struct PartitionArgs {
 
 #[derive(Debug, Subcommand)]
 enum PartitionCommand {
-    /// Read the files of replicas now, and compare all checksums; exit code 74 if one is damaged.
+    /// Read the replicas' files now and verify all checksums; exit code 74 if a replica is damaged.
     Check(check::PartitionCheckArgs),
-    /// Replace damaged replicas by copies of the others, and wait until that is done.
+    /// Rebuild damaged replicas from the other replicas, and wait for the repair to finish.
     Repair(repair::PartitionRepairArgs),
 }
 

@@ -25,13 +25,14 @@ pub(super) struct PartitionRepairArgs {
     /// A topic, or one of its partitions.
     #[arg(value_name = "TOPIC[/N]", value_parser = place, required_unless_present = "all")]
     place: Option<(String, Option<u32>)>,
-    /// Repair all damage that is reported, in all topics.
+    /// Repair all reported damage, in all topics.
     #[arg(long, conflicts_with = "place")]
     all: bool,
-    /// Only replicas on this node: its name or number. With TOPIC/N, it is replaced even without known damage.
+    /// Repair only replicas on this node, given by name or number. With TOPIC/N, the replica is replaced even if no
+    /// damage is known.
     #[arg(long)]
     node: Option<String>,
-    /// Stop waiting when no repair has made progress for this long. The cluster goes on with them.
+    /// Timeout: stop waiting when no repair has made progress for this long. The repairs continue in the cluster.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     patience: Duration,
     #[command(flatten)]

@@ -19,7 +19,7 @@ const ENDED_IN_ORDER: &str = "ended normally";
 /// Arguments of `duramen ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Show only paths that match, for example partitions/**/log; the end of a path is enough.
+    /// Show only actors whose path matches, for example partitions/**/log; matching a suffix of the path is enough.
     #[arg(value_name = "PATH-GLOB")]
     pattern: Option<String>,
     #[command(flatten)]

@@ -17,11 +17,11 @@ pub struct NamespaceArgs {
 
 #[derive(Debug, Subcommand)]
 enum NamespaceCommand {
-    /// Create a namespace; does nothing if there is one of this name.
+    /// Create a namespace; does nothing if it already exists.
     Create {
-        /// Its name.
+        /// The name of the namespace.
         name: String,
-        /// How many shards it begins with; it never has fewer.
+        /// Initial number of shards, which is also the minimum.
         #[arg(long, value_name = "NUMBER", default_value_t = 1)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         shards: u32,
@@ -30,9 +30,9 @@ enum NamespaceCommand {
     },
     /// Add shards, or drain the last ones: they accept no more messages, and are retired when empty.
     Resize {
-        /// Its name.
+        /// The name of the namespace.
         name: String,
-        /// How many shards accept messages from now on.
+        /// New number of shards that accept messages.
         #[arg(long, value_name = "NUMBER")]
         shards: u32,
         #[command(flatten)]
@@ -45,7 +45,7 @@ enum NamespaceCommand {
     },
     /// Delete a namespace with all its messages.
     Delete {
-        /// Its name.
+        /// The name of the namespace.
         name: String,
         /// Do not ask for confirmation.
         #[arg(short, long)]

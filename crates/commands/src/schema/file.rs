@@ -19,14 +19,14 @@ enum SchemaFormatArg {
 
 #[derive(Debug, Args)]
 pub struct SchemaFile {
-    /// The file with the schema; - is standard input.
+    /// The schema file, or - for standard input.
     #[arg(value_parser = path_text())]
     file: String,
-    /// Its format [default: found from its name and content].
+    /// The schema format [default: detected from the file's name and content].
     #[arg(long = "type", value_name = "FORMAT", ignore_case = true)]
     kind: Option<SchemaFormatArg>,
-    /// A schema that it uses. NAME is the imported file, the type's full name, or the target of $ref. Without
-    /// a version it is the subject's latest. Can be repeated.
+    /// A referenced schema; can be repeated. NAME is the imported file, the type's full name, or the target of $ref.
+    /// VERSION defaults to the subject's latest version.
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     references: Vec<SchemaReference>,
 }

@@ -45,13 +45,13 @@ struct SchemaCommonArgs {
 enum SchemaCommand {
     /// List the subjects, each with its latest version.
     List {
-        /// Also those that are deleted, but not permanently.
+        /// Include soft-deleted subjects.
         #[arg(long)]
         deleted: bool,
         #[command(flatten)]
         about: SchemaCommonArgs,
     },
-    /// Show a version of a subject, or the schema with an id.
+    /// Show a version of a subject, or look up a schema by id.
     Show(SchemaShowArgs),
     /// Register a schema as the next version of a subject, unless the subject has it already.
     Add {
@@ -63,7 +63,7 @@ enum SchemaCommand {
         #[command(flatten)]
         about: SchemaCommonArgs,
     },
-    /// Check that a schema could be added. If it is not compatible, name the fields and exit with 1.
+    /// Check whether a schema could be registered. If it is incompatible, list the offending fields and exit with 1.
     Check {
         /// The subject.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -73,12 +73,12 @@ enum SchemaCommand {
         #[command(flatten)]
         about: SchemaCommonArgs,
     },
-    /// Show or set how a new version must fit the earlier ones.
+    /// Show or set the compatibility level for new schema versions.
     Level {
-        /// The subject; without it, all that have no level of their own.
+        /// The subject. If omitted, the global level, which applies to subjects without a level of their own.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: Option<String>,
-        /// NONE, BACKWARD, FORWARD or FULL; the last three also with _TRANSITIVE.
+        /// The new level: NONE, BACKWARD, FORWARD or FULL. The last three also take the suffix _TRANSITIVE.
         #[arg(long, value_name = "LEVEL")]
         set: Option<String>,
         #[command(flatten)]
@@ -86,12 +86,13 @@ enum SchemaCommand {
     },
     /// Delete a subject, or one version. Its records can still be decoded, unless --permanent is given.
     Delete(SchemaDeleteArgs),
-    /// Copy all subjects of another registry, with their ids and levels. Repeat it to copy what is new.
+    /// Import all subjects from another registry, with their ids and compatibility levels. Run it again to import later
+    /// additions.
     Import {
-        /// The other registry. Its USER:PASSWORD is in DURAMEN_REGISTRY_AUTH, or in the URL.
+        /// The source registry. Pass USER:PASSWORD in DURAMEN_REGISTRY_AUTH, or in the URL.
         #[arg(long, value_name = "URL")]
         from: String,
-        /// The CA that signed its certificate [default: those of this machine].
+        /// The CA that signed the source registry's certificate [default: the system's CAs].
         #[arg(long, value_name = "FILE", value_parser = path())]
         from_ca: Option<PathBuf>,
         #[command(flatten)]
@@ -105,13 +106,13 @@ struct SchemaShowArgs {
     #[arg(required_unless_present = "id")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
-    /// Its version [default: the latest].
+    /// The version to show [default: the latest].
     #[arg(long, value_name = "N")]
     version: Option<u32>,
-    /// The id that records name, in place of a subject.
+    /// Look up the schema by the id that records carry, instead of by subject.
     #[arg(long, value_name = "N", conflicts_with_all = ["subject", "version"])]
     id: Option<u32>,
-    /// Print only the schema, as for a file.
+    /// Print only the schema text, suitable for saving to a file.
     #[arg(long, conflicts_with_all = ["json", "table"])]
     raw: bool,
     #[command(flatten)]
@@ -123,13 +124,13 @@ struct SchemaDeleteArgs {
     /// The subject.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: String,
-    /// Only this version.
+    /// Delete only this version.
     #[arg(long, value_name = "N")]
     version: Option<u32>,
-    /// Also forget the schemas that no other version has. Their records can then no longer be decoded.
+    /// Also permanently delete the schemas that no other version uses. Their records can then no longer be decoded.
     #[arg(long)]
     permanent: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -35,14 +35,13 @@ const JSON: &str = "application/vnd.schemaregistry.v1+json";
 /// to other users of the machine.
 const AUTH_VARIABLE: &str = "DURAMEN_REGISTRY_AUTH";
 
-/// Which registry has the schemas of records.
+/// Options that select the schema registry.
 #[derive(Debug, Clone, Args)]
 pub struct RegistryArgs {
-    /// Take schemas from this registry, and not from the cluster's. Its USER:PASSWORD is in
-    /// DURAMEN_REGISTRY_AUTH, or in the URL.
+    /// Use this schema registry instead of the cluster's. Pass USER:PASSWORD in DURAMEN_REGISTRY_AUTH, or in the URL.
     #[arg(long, value_name = "URL")]
     registry: Option<String>,
-    /// The CA that signed that registry's certificate [default: those of this machine].
+    /// The CA that signed that registry's certificate [default: the system's CAs].
     #[arg(long, value_name = "FILE", requires = "registry", value_parser = path())]
     registry_ca: Option<PathBuf>,
 }

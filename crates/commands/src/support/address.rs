@@ -53,14 +53,14 @@ fn address(text: &str) -> String {
     }
 }
 
-/// The node that a client command speaks to.
+/// Options that select the node to connect to.
 #[derive(Debug, Clone, Args)]
 pub struct NodeAddress {
-    /// Address of the node's gRPC port. Of several addresses, the first that answers is used
-    /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    /// Address of the node's gRPC port. If several are given, the first that responds is used [env: DURAMEN_ADDR]
+    /// [default: 127.0.0.1:8400].
     #[arg(long, visible_alias = "rpc-addr", value_name = "HOST:PORT", value_delimiter = ',')]
     addr: Vec<String>,
-    /// The one that was reached.
+    /// The address that responded.
     #[arg(skip)]
     reached: OnceLock<String>,
     #[command(flatten)]
@@ -150,7 +150,7 @@ async fn is_unresponsive(client: &Client) -> bool {
     tokio::time::timeout(PROBE_MAX, client.is_ready()).await.is_err()
 }
 
-/// Where a node keeps what it stores; the node need not run.
+/// The location of a node's data. The node does not have to be running.
 #[derive(Debug, Args)]
 pub struct NodeDirectory {
     /// The node's data directory [default: the one that `duramen serve` would use].
@@ -168,12 +168,11 @@ impl NodeDirectory {
     }
 }
 
-/// The cluster that a client command speaks to.
+/// Options that select the cluster to connect to.
 #[derive(Debug, Clone, Args)]
 pub struct ClusterAddress {
-    /// gRPC addresses of one or more nodes of the cluster; the others are found automatically. Of several,
-    /// the first whose node can serve is used
-    /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    /// gRPC addresses of one or more cluster nodes; the others are discovered automatically. If several are given, the
+    /// first node that can serve requests is used [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
         long,
         visible_alias = "rpc-addr",

@@ -16,7 +16,7 @@ use tonic::Code;
 /// this time.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
-/// What these commands take beside what they are about.
+/// Output and connection options shared by commands that address a cluster.
 #[derive(Debug, Args)]
 pub struct ClusterCommonArgs {
     #[command(flatten)]

@@ -15,7 +15,7 @@ use tonic::Code;
 /// The timeout of a request. These requests do not wait for any actor, so a node that takes longer is hanging.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// What a command on one thing takes beside it.
+/// Output and connection options shared by commands that address a single node.
 #[derive(Debug, Args)]
 pub struct NodeCommonArgs {
     #[command(flatten)]

@@ -11,7 +11,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-/// How a client command connects.
+/// TLS and authentication options of a client command.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClientArgs {
     #[command(flatten)]
@@ -111,14 +111,14 @@ struct TlsArgs {
     /// client`) [env: DURAMEN_TLS_DIR].
     #[arg(long, value_name = "DIR", value_parser = path())]
     tls_dir: Option<PathBuf>,
-    /// The CA that signed the nodes' certificates. Given alone, it means TLS without a client
-    /// certificate [default: ca.pem of --tls-dir].
+    /// The CA that signed the nodes' certificates. On its own, it enables TLS without a client certificate
+    /// [default: ca.pem in --tls-dir].
     #[arg(long, value_name = "FILE", value_parser = path())]
     ca: Option<PathBuf>,
-    /// The client's certificate [default: client.pem of --tls-dir].
+    /// The client certificate [default: client.pem in --tls-dir].
     #[arg(long, value_name = "FILE", requires = "key", value_parser = path())]
     cert: Option<PathBuf>,
-    /// The key of the certificate [default: client-key.pem of --tls-dir].
+    /// The client certificate's private key [default: client-key.pem in --tls-dir].
     #[arg(long, value_name = "FILE", requires = "cert", value_parser = path())]
     key: Option<PathBuf>,
 }
@@ -162,21 +162,20 @@ impl TlsArgs {
     }
 }
 
-/// How a client shows who it is, beside its certificate or without one.
+/// Token and password credentials, used with or without a client certificate.
 #[derive(Debug, Clone, Default, Args)]
 pub struct TokenArgs {
-    /// A file with an access token [default: the token in DURAMEN_TOKEN, else the file that
-    /// DURAMEN_TOKEN_FILE names].
+    /// A file containing an access token [default: the token in DURAMEN_TOKEN, else the path in DURAMEN_TOKEN_FILE].
     #[arg(long, value_name = "FILE", value_parser = path())]
     token_file: Option<PathBuf>,
     /// The access token itself. Other users of this machine can see it: prefer --token-file.
     #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
     token: Option<String>,
-    /// Sign in as this user (see `duramen user`) [env: DURAMEN_USER].
+    /// Authenticate as this user (see `duramen user`) [env: DURAMEN_USER].
     #[arg(long, value_name = "NAME", conflicts_with_all = ["token", "token_file"])]
     user: Option<String>,
-    /// A file with the user's password [default: DURAMEN_PASSWORD, else the file that
-    /// DURAMEN_PASSWORD_FILE names, else it is asked for].
+    /// A file containing the user's password [default: DURAMEN_PASSWORD, else the path in DURAMEN_PASSWORD_FILE, else
+    /// an interactive prompt].
     #[arg(long, value_name = "FILE", conflicts_with_all = ["token", "token_file"], value_parser = path())]
     password_file: Option<PathBuf>,
 }

@@ -7,13 +7,13 @@ use duramen_model::escape;
 use serde::Serialize;
 use std::io::IsTerminal;
 
-/// What the output looks like.
+/// Options that select the output format.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct OutputFormatArgs {
     /// Print JSON, even on a terminal.
     #[arg(long, conflicts_with = "table")]
     json: bool,
-    /// Print text for people, even if standard output is not a terminal.
+    /// Print human-readable text, even if standard output is not a terminal.
     #[arg(long)]
     table: bool,
 }

@@ -33,17 +33,17 @@ const SEQUENCE_QUEUE: u32 = 32_768;
 /// Arguments of `duramen tap`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A message is printed when its handler has returned, and a request again when it is answered. Messages
+A message is printed when its handler has returned, and a request again with its response. Messages
 that are not read in time are dropped and counted: a tap never slows the node.")]
 pub struct TapArgs {
-    /// The actors to watch, for example 'partitions/**/log'. The end of a path is enough, actors
-    /// below it are included, and '**' means all.
+    /// The actors to watch, for example 'partitions/**/log'. Matching a suffix of the path is enough, descendants are
+    /// included, and '**' matches all actors.
     #[arg(value_name = "PATH-GLOB")]
     pattern: String,
     /// Print only messages of this type, for example Append; can be repeated.
     #[arg(short, long = "message", value_name = "TYPE")]
     messages: Vec<String>,
-    /// Print only messages that took longer to be handled or answered, for example 5ms.
+    /// Print only messages whose handling or response took longer than this, for example 5ms.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     slower_than: Option<Duration>,
     /// Print only one of every N messages.
@@ -52,15 +52,15 @@ pub struct TapArgs {
     /// Stop after this many messages.
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
-    /// Print one request of a client as a Mermaid sequence diagram, from its arrival to its answer,
-    /// and stop; with --slower-than, the first request that takes longer. With several nodes, print
-    /// the messages between replicas instead, as they arrive.
+    /// Print one client request as a Mermaid sequence diagram, from its arrival to its response, and exit. With
+    /// --slower-than, print the first request that takes longer. With several nodes, print the messages between
+    /// replicas instead, as they arrive.
     #[arg(long, conflicts_with_all = ["messages", "sample", "json", "table"])]
     sequence: bool,
     #[command(flatten)]
     shape: OutputFormatArgs,
-    /// gRPC addresses of the nodes. Messages of several nodes are merged by time, and a received message
-    /// waits up to 5 s to be shown after its sending [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    /// gRPC addresses of the nodes. Messages from several nodes are merged by time; a received message is held for up
+    /// to 5 s so that it appears after the matching send [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
         long,
         visible_alias = "rpc-addr",
@@ -70,7 +70,7 @@ pub struct TapArgs {
     addr: Vec<String>,
     #[command(flatten)]
     secure: ClientArgs,
-    /// Read the messages from log files instead, which nodes wrote as JSON at level trace.
+    /// Read the messages from log files instead. The nodes must have written them as JSON at trace level.
     #[arg(
         long,
         value_name = "FILE[,FILE...]",

@@ -37,13 +37,13 @@ pub struct TlsArgs {
 enum TlsCommand {
     /// Create a CA, and certificates for a node and a first client.
     Init(InitArgs),
-    /// Create the certificate of a client, in a directory to copy to the client.
+    /// Create a client certificate, in a directory to copy to the client.
     Client(ClientArgs),
-    /// Create the certificate of a node, in a directory for its --tls-dir.
+    /// Create a node certificate, in a directory to use as the node's --tls-dir.
     Node(NodeArgs),
-    /// Show certificates, or a list of revoked ones.
+    /// Show certificates, or a certificate revocation list (CRL).
     Show(ShowArgs),
-    /// Check that certificates, keys and revocation lists fit together and are valid now.
+    /// Check that certificates, keys and revocation lists match each other and are currently valid.
     Verify(VerifyArgs),
     /// Revoke certificates: nodes reject them and close their connections.
     Revoke(RevokeArgs),
@@ -51,7 +51,7 @@ enum TlsCommand {
 
 #[derive(Debug, Args)]
 struct IssueArgs {
-    /// The directory of the CA and of the files that it creates.
+    /// The directory that holds the CA and receives the new files.
     #[arg(
         long, value_name = "DIR", env = "DURAMEN_TLS_DIR",
         default_value = DIR_DEFAULT, value_parser = directory()
@@ -80,7 +80,7 @@ struct InitArgs {
 
 #[derive(Debug, Args)]
 struct ClientArgs {
-    /// The client's name, to which permissions are given.
+    /// The client's name, which is its principal in ACLs.
     name: String,
     #[command(flatten)]
     made: IssueArgs,
@@ -125,7 +125,7 @@ struct RevokeArgs {
     /// The certificates to revoke, as PEM files.
     #[arg(value_name = "FILE", required = true, value_parser = path())]
     files: Vec<PathBuf>,
-    /// The directory of the CA. Its crl.pem is updated, and that of each node below it.
+    /// The CA directory. Its crl.pem is updated, as is the crl.pem in each node directory below it.
     #[arg(
         long, value_name = "DIR", env = "DURAMEN_TLS_DIR",
         default_value = DIR_DEFAULT, value_parser = directory()

@@ -26,7 +26,7 @@ const REASONS_MAX: usize = 10;
 pub(super) struct TopicCompactArgs {
     /// The topic; it must have the setting cleanup=compact or record_bytes.
     name: String,
-    /// Start the passes, and do not wait for their end.
+    /// Start the compaction runs, and do not wait for them to finish.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]

@@ -56,8 +56,8 @@ struct TopicCreateArgs {
     #[arg(short, long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..))]
     partitions: u32,
-    /// Number of replicas of each partition. With fewer nodes, replicas are added when nodes join
-    /// [default: the node's setting cluster.replication_factor].
+    /// Number of replicas of each partition. If the cluster has fewer nodes, the missing replicas are added as nodes
+    /// join [default: the node's setting cluster.replication_factor].
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
     /// Override a setting of section [log] for this topic; can be repeated.
@@ -95,7 +95,7 @@ struct TopicAlterArgs {
     /// Number of replicas of each partition.
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
-    /// Override a setting of section [log] for this topic; KEY= returns to the nodes' own value.
+    /// Override a setting of section [log] for this topic; KEY= removes the override, so each node's own value applies.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     #[command(flatten)]

@@ -25,13 +25,13 @@ const VOTERS_ENOUGH: usize = 3;
 
 #[derive(Debug, Args)]
 pub(super) struct ClusterHealthArgs {
-    /// Keep running and print every change; Ctrl-C ends it.
+    /// Keep running and print every change; press Ctrl-C to exit.
     #[arg(long)]
     watch: bool,
     /// Wait until the cluster is healthy.
     #[arg(long)]
     exit_when_healthy: bool,
-    /// The cluster is healthy only with at least this many nodes.
+    /// Minimum number of nodes for the cluster to count as healthy.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     nodes: Option<u16>,
     #[command(flatten)]

@@ -39,8 +39,8 @@ pub(super) struct ClusterInitArgs {
     /// The directory to create. It must not exist.
     #[arg(long, value_name = "DIR", default_value = "duramen-cluster", value_parser = path::path())]
     dir: PathBuf,
-    /// Days until the administrator's certificate expires. Those of the nodes expire a little earlier, one after
-    /// another.
+    /// Days until the administrator's certificate expires. Node certificates expire slightly earlier, at staggered
+    /// times.
     #[arg(long, default_value_t = 365,
         value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
     days: u32,
