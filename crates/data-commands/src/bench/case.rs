@@ -4,27 +4,27 @@ use super::connects;
 use super::steady::{STAMP_BYTES, SteadyLoadOptions};
 use duramen_model::FIRST_TOPIC;
 
-/// What a user may name on the command line.
+/// A workload that can be selected on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mode {
-    /// One producer, one outstanding record
+    /// One producer with one record in flight
     P1Sync,
-    /// 64 producers on connections of their own, one outstanding record each
+    /// 64 producers, each with its own connection and one record in flight
     P64Sync,
-    /// One producer of batches with several outstanding
+    /// One producer with several batches in flight
     P1Pipe,
-    /// One consumer that reads everything, in large messages
+    /// One consumer that reads the whole log in large responses
     CatchUp,
-    /// Time from sending a record to its arrival at a consumer that follows the log
+    /// Latency from sending a record to its arrival at a consumer that follows the log
     Tail,
-    /// One producer of batches of 1, 10, 100 and 1000 records of 100 bytes, to measure what a
-    /// record costs the leader. Runs only if it is named
+    /// One producer sending batches of 1, 10, 100 and 1000 records of 100 bytes, to measure the leader's cost per
+    /// record. Runs only when selected explicitly
     LeaderCost,
-    /// Clients that connect, send one request and disconnect, and how they slow down another
-    /// client. Runs only if it is named
+    /// Clients that connect, send one request and disconnect, and their effect on another client. Runs only when
+    /// selected explicitly
     Connect,
-    /// Records at a steady --rate, timed from when each was due until a consumer has it. Runs only
-    /// if it is named
+    /// Records sent at a fixed --rate, with latency measured from the scheduled send time to arrival at a consumer.
+    /// Runs only when selected explicitly
     Steady,
 }
 

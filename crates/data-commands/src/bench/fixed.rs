@@ -31,10 +31,10 @@ pub struct FixedArgs {
     /// Size of a record, in bytes
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=4096))]
     size: u32,
-    /// Records in each batch of the producer
+    /// Number of records per produced batch
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=2048))]
     batch: u32,
-    /// Where to put the temporary data directories
+    /// Parent directory for the temporary data directories
     #[arg(long, default_value = ".", value_parser = duramen_commands::support::path::path())]
     dir: PathBuf,
     /// Print JSON instead of a table

@@ -27,7 +27,7 @@ const LEADER_MAX: Duration = Duration::from_secs(20);
 /// Arguments of `duramen bench keys`.
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {
-    /// Number of keys in the table; each number gives a column
+    /// Numbers of keys in the table; the output has one column per number
     #[arg(
         long,
         value_name = "COUNT,...",
@@ -36,7 +36,7 @@ pub struct KeysArgs {
     )]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=15_000_000))]
     keys: Vec<u64>,
-    /// Where to put the temporary data directories
+    /// Parent directory for the temporary data directories
     #[arg(long, default_value = ".", value_parser = duramen_commands::support::path::path())]
     dir: PathBuf,
     /// Print JSON instead of a table

@@ -52,85 +52,86 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum BenchCommand {
-    /// Time from an empty directory to the first durable acknowledgement; idle memory and disk
+    /// Measure the time from an empty directory to the first durable acknowledgement, and idle memory and disk usage
     Startup(startup::StartupArgs),
-    /// Time to the first read after a kill -9 of a node with much data
+    /// Measure the time to the first read after a kill -9 of a node with a large log
     Recovery(recovery::RecoveryArgs),
-    /// Time to create empty partitions, and to start a node with them; memory and disk of each
+    /// Measure the time to create empty partitions and to start a node with them, and memory and disk usage per
+    /// partition
     Partitions(partitions::PartitionsArgs),
-    /// A topic of fixed-length records beside an ordinary one: size, random and sequential reads
+    /// Compare a topic of fixed-length records with an ordinary topic: size, random reads and sequential reads
     Fixed(fixed::FixedArgs),
-    /// A table: reads among many keys, the memory and build of its index, conditional writes
+    /// Measure a table (a topic indexed by key): lookups, index memory and build time, and conditional writes
     Keys(keys::KeysArgs),
-    /// The work queue: messages through the full cycle, and what many waiting messages cost
+    /// Measure the work queue: the full enqueue, dequeue and acknowledge cycle, and the cost of a large backlog
     Queue(queue::QueueArgs),
-    /// A bare gRPC server with the same messages and no log: the floor of --baseline
+    /// Run a gRPC server with the same messages but no log, as the reference for --baseline
     #[command(hide = true)]
     EchoServer,
 }
 
 #[derive(Debug, clap::Args)]
 struct BenchLoadArgs {
-    /// The loads to run [default: all]
+    /// Workloads to run [default: all]
     #[arg(value_enum)]
     modes: Vec<Mode>,
-    /// Load the node at this address instead of starting one
+    /// Benchmark the running node at this address instead of starting one
     #[arg(long, value_name = "HOST:PORT")]
     rpc_addr: Option<String>,
-    /// The process to measure when --rpc-addr is given
+    /// ID of the process to measure when --rpc-addr is given
     #[arg(long, requires = "rpc_addr")]
     pid: Option<u32>,
-    /// How the node of --rpc-addr is reached
+    /// Connection options for the node at --rpc-addr
     #[command(flatten)]
     client: ClientArgs,
-    /// Where to create the temporary data directory; this file system is measured
+    /// Parent directory for the temporary data directory; its file system is the one measured
     #[arg(long, default_value = ".", value_parser = path())]
     dir: PathBuf,
-    /// Durability of the node that is started
+    /// Durability level of the node that the benchmark starts
     #[arg(long, default_value = "fsync")]
     durability: String,
-    /// Seconds to measure each row
+    /// Measurement time for each row of the results, in seconds
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     seconds: f64,
-    /// Seconds to run each row before measuring
+    /// Warm-up time before each row is measured, in seconds
     #[arg(long, default_value_t = 0.5, value_parser = seconds)]
     warmup: f64,
-    /// Connections of the p64 rows, and most of the steady rows
+    /// Number of connections for the p64 workload, and the maximum number for the steady workload
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=4096))]
     connections: u32,
-    /// Spread the records over this many partitions; each number gives its own rows. Not for
-    /// catch-up, tail and connect
+    /// Spread the records over this many partitions, with separate rows for each count. Does not apply to catch-up,
+    /// tail and connect
     #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=5000), conflicts_with = "guarded")]
     partitions: Vec<u32>,
-    /// Records a second of the steady rows
+    /// Records per second for the steady workload
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: u32,
-    /// Start the nodes from this program instead, to put the same load on another version
+    /// Start the nodes from this binary, to run the same workload against another version
     #[arg(long, value_name = "PATH", value_parser = path(), conflicts_with = "rpc_addr")]
     program: Option<PathBuf>,
     /// Measure only this record size, in bytes [default: 100 and 1024]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: Option<u32>,
-    /// Also measure one call per record, not only streams
+    /// Also measure unary calls (one per record), in addition to streams
     #[arg(long)]
     unary: bool,
-    /// MiB to read in a catch-up row
+    /// Amount of data to read in the catch-up workload, in MiB
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     catch_up_mib: u32,
-    /// Also run each load against a gRPC server without a log, and write the same bytes to the bare
-    /// disk; print the ratio to each
+    /// Also run each workload against a gRPC server without a log, and write the same bytes directly to disk; print the
+    /// ratio to each baseline
     #[arg(long)]
     baseline: bool,
-    /// Also run each load on a cluster of this many nodes, and print the ratio to the single node
+    /// Also run each workload on a cluster of this many nodes, and print the ratio to the single node
     #[arg(long, value_name = "NODES", conflicts_with = "rpc_addr")]
     #[arg(value_parser = clap::value_parser!(u32).range(2..=7))]
     cluster: Option<u32>,
-    /// Also run each load on nodes with a policy of 1,000 lines and a token, with certificates, and
-    /// with both; print the ratios to the plain node
+    /// Also run each workload on secured nodes: with a 1,000-line ACL policy and a token, with TLS certificates, and
+    /// with both. Print the ratios to the unsecured node
     #[arg(long, conflicts_with_all = ["rpc_addr", "cluster"])]
     guarded: bool,
-    /// Runs of every row, interleaved; the median counts
+    /// Number of interleaved runs of each row; the median is reported
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     runs: u32,
     /// Print JSON instead of a table

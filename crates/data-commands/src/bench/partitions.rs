@@ -26,7 +26,7 @@ pub struct PartitionsArgs {
     /// Seconds to wait before memory is measured
     #[arg(long, default_value_t = 10.0, value_parser = super::seconds)]
     idle: f64,
-    /// Where to put the temporary data directories
+    /// Parent directory for the temporary data directories
     #[arg(long, default_value = ".", value_parser = path())]
     dir: PathBuf,
     /// Print JSON instead of a table

@@ -28,31 +28,31 @@ const BATCHES_AHEAD: u32 = 10;
 /// Arguments of `duramen bench queue`.
 #[derive(Debug, clap::Args)]
 pub struct QueueArgs {
-    /// Messages to send through the full cycle in batches
+    /// Number of messages to enqueue, dequeue and acknowledge in batches
     #[arg(long, default_value_t = 500_000)]
     messages: u64,
-    /// Queues, with a producer and a consumer each
+    /// Number of queues, each with one producer and one consumer
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1000))]
     queues: u64,
-    /// Shards of the namespace
+    /// Number of shards in the namespace
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     shards: u32,
-    /// Messages in a batch
+    /// Number of messages per batch
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
-    /// Connections that each send one message after another through the cycle
+    /// Number of connections that each enqueue, dequeue and acknowledge one message at a time
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1000))]
     connections: u32,
-    /// Seconds to measure these connections
+    /// Measurement time for the --connections test, in seconds
     #[arg(long, default_value_t = 5.0, value_parser = seconds)]
     seconds: f64,
-    /// Payload of a message, in bytes
+    /// Payload size of a message, in bytes
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     size: u32,
-    /// Messages that wait while memory, dequeues and a restart are measured; 0 skips this
+    /// Number of messages in the backlog while memory, dequeues and a restart are measured; 0 skips this test
     #[arg(long, default_value_t = 1_000_000)]
     waiting: u64,
-    /// Where to put the temporary data directory
+    /// Parent directory for the temporary data directory
     #[arg(long, default_value = ".", value_parser = path())]
     dir: PathBuf,
     /// Print JSON instead of text

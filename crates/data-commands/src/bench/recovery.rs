@@ -17,10 +17,10 @@ pub struct RecoveryArgs {
     /// Number of 1 KiB records on the node that is killed
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
-    /// How often to kill and restart the node
+    /// Number of times to kill and restart the node
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     runs: u32,
-    /// Where to put the temporary data directory
+    /// Parent directory for the temporary data directory
     #[arg(long, default_value = ".", value_parser = duramen_commands::support::path::path())]
     dir: PathBuf,
     /// Print JSON instead of text

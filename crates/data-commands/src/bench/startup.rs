@@ -19,7 +19,7 @@ pub struct StartupArgs {
     /// Seconds to wait before memory is measured
     #[arg(long, default_value_t = 2.0, value_parser = super::seconds)]
     idle: f64,
-    /// Where to put the temporary data directories
+    /// Parent directory for the temporary data directories
     #[arg(long, default_value = ".", value_parser = duramen_commands::support::path::path())]
     dir: PathBuf,
     /// Print JSON instead of text

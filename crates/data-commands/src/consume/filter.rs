@@ -7,14 +7,15 @@ use regex::bytes::Regex;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-/// Which records are printed. The default is all.
+/// Selects the records to print. By default, all records are printed.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Filter {
     /// Print only records with exactly this key. Repeat it for several keys.
     #[arg(long = "where-key", value_name = "KEY", allow_negative_numbers = true)]
     keys: Vec<OsString>,
-    /// Print only records whose value contains a match of this regular expression; '(?i)error' ignores
-    /// case. Repeat it for alternatives. --count counts printed records; a group's positions pass the others too.
+    /// Print only records whose value matches this regular expression; '(?i)error' ignores case. Repeat it to match any
+    /// of several patterns. --count counts only printed records, but a group's committed offsets also advance past
+    /// skipped records.
     #[arg(long = "grep", value_name = "PATTERN", value_parser = Regex::new)]
     patterns: Vec<Regex>,
 }

@@ -42,16 +42,16 @@ const CHUNKS_WAITING_MAX: usize = 4;
 /// Arguments of `duramen consume`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Times, in the time zone of this machine unless they name one:
+Times (in the local time zone, unless one is given):
   @2026-12-18  '@2026-12-18 22:00'  @2026-12-18T22:00Z  @yesterday
   @22:00 (the most recent one)  @10min or @2h (ago)  @$(date +%s) (seconds or ms since 1970)
 
-Formats; on a terminal, all but raw escape a record's control characters:
+Formats (on a terminal, all except raw escape control characters):
   text   the value and a newline
   raw    the value and a newline, byte for byte
   json   one object per line: partition, offset, timestamp (ms since 1970), key, value, headers
          ({key, value}); bytes that are not UTF-8 are key_base64 or value_base64 instead
-  csv    a header, then partition,offset,timestamp,key,value,headers; for spreadsheets, not exact:
+  csv    a header, then partition,offset,timestamp,key,value,headers; for spreadsheets, and lossy:
          text that could be a formula (= + - @) gets a ' before it, and binary bytes become \\xNN.
          With --columns, the cells are fields of the JSON value instead
   a template, such as '%o %k: %v%n':
@@ -62,8 +62,7 @@ pub struct ConsumeArgs {
     /// The topic.
     #[arg(default_value = "log")]
     topic: String,
-    /// Where to start: start, end, an offset, -N for the last N records of each partition, or
-    /// @TIME; see below.
+    /// Offset to start from: start, end, an offset, -N for the last N records of each partition, or @TIME; see below.
     #[arg(
         short,
         long,
@@ -72,39 +71,38 @@ pub struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     offset: String,
-    /// Stop at the first record of this time or later, in each partition; see below.
+    /// Stop reading each partition at its first record with this timestamp or a later one; see below.
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     until: Option<String>,
     /// Stop after this many printed records.
     #[arg(short = 'n', long, value_name = "RECORDS")]
     count: Option<u64>,
-    /// At the end, wait for new records instead of stopping.
+    /// Wait for new records at the end of the log instead of exiting.
     #[arg(short = 'F', long)]
     follow: bool,
     #[command(flatten)]
     filter: Filter,
-    /// Print keys and values in Confluent's wire format (Avro, Protobuf, JSON Schema) as JSON. Filters and
-    /// columns then apply to that text. What cannot be decoded is printed as it is, with a note.
+    /// Decode keys and values in Confluent's wire format (Avro, Protobuf, JSON Schema) and print them as JSON. Filters
+    /// and columns apply to the decoded text. Data that cannot be decoded is printed unchanged, with a note.
     #[arg(long)]
     decode: bool,
     #[command(flatten)]
     registry: RegistryArgs,
-    /// How to print a record: text, raw, json, csv or a template; see below.
+    /// Output format: text, raw, json, csv or a template; see below.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: Format,
-    /// With --format csv: write these fields of each JSON value as the columns; paths such as user.id too.
+    /// Fields of each JSON value to write as the columns of --format csv. Paths such as user.id are allowed.
     #[arg(long, value_name = "A,B,…", value_parser = columns)]
     columns: Option<ColumnNames>,
-    /// Read as a member of this consumer group: it shares the partitions with the group's other members,
-    /// Kafka's clients too, and continues after the last record that the group has read. Only for a
-    /// partition that it has not read yet, --offset says where to begin.
+    /// Read as a member of this consumer group, sharing partitions with its other members (including Kafka clients) and
+    /// resuming from its committed offsets. --offset applies only to partitions without a committed offset.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["until", "partition"])]
     group: Option<String>,
-    /// The partition to read [default: all, each in its order; if --offset is a number: 0].
+    /// The partition to read [default: all, ordered within each partition; 0 if --offset is a number].
     #[arg(long, value_name = "N|all", value_parser = partition)]
     partition: Option<PartitionSelector>,
-    /// committed: read what the contacted node knows to be committed; a follower can lag a moment
-    /// behind. linearizable: read at least all records that were acknowledged before.
+    /// Read consistency. committed: read the records that the contacted node knows to be committed; a follower can lag
+    /// briefly. linearizable: read at least all records that were acknowledged before the read began.
     #[arg(long, value_name = "LEVEL", default_value = "committed")]
     consistency: ConsistencyArg,
     #[command(flatten)]
@@ -128,7 +126,7 @@ fn partition(text: &str) -> Result<PartitionSelector, String> {
     }
 }
 
-/// What a reader may count on to see.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum ConsistencyArg {
     Committed,

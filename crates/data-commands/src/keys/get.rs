@@ -22,17 +22,17 @@ const NAMED_MAX: usize = 5;
 
 /// Arguments of `duramen get`.
 #[derive(Debug, Args)]
-#[command(after_help = "Exit code 66: a key does not exist. The others are printed all the same.")]
+#[command(after_help = "Exit code 66: a key does not exist. The other keys are still printed.")]
 pub struct GetArgs {
-    /// The topic. A table answers from its index; any other topic is searched from its end.
+    /// The topic. A table (a topic indexed by key) is looked up in its index; any other topic is scanned from its end.
     topic: String,
-    /// The keys.
+    /// The keys to look up.
     #[arg(value_name = "KEY", required = true, allow_negative_numbers = true)]
     keys: Vec<OsString>,
-    /// How to print a record: text, raw, json, csv or a template, as for `duramen consume`.
+    /// Output format: text, raw, json, csv or a template, as for `duramen consume`.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: Format,
-    /// The same as --format json: a line for each key, with `found` and `version`.
+    /// Same as --format json: print one line per key, including `found` and `version`.
     #[arg(long, conflicts_with = "format")]
     json: bool,
     /// Print the version and a space before each record, for `duramen put --if-version`.
@@ -46,7 +46,7 @@ pub struct GetArgs {
     /// Look only in this partition.
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
-    /// Accept what one replica has, which may be older than an acknowledged write. That needs no leader.
+    /// Allow a stale read from a single replica, which may miss acknowledged writes. Works without a leader.
     #[arg(long)]
     stale: bool,
     #[command(flatten)]

@@ -23,7 +23,7 @@ pub struct PutArgs {
     /// The value [default: all of standard input, byte for byte].
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// Only if there is no such key. Needs a table.
+    /// Write only if the key does not exist. The topic must be a table (indexed by key).
     #[arg(long, conflicts_with = "if_version")]
     if_absent: bool,
 }
@@ -36,7 +36,7 @@ pub struct PutArgs {
 pub struct DeleteArgs {
     #[command(flatten)]
     target: KeyArgs,
-    /// Only if there is such a key. Needs a table.
+    /// Delete only if the key exists. The topic must be a table (indexed by key).
     #[arg(long, conflicts_with = "if_version")]
     if_present: bool,
 }
@@ -45,13 +45,14 @@ pub struct DeleteArgs {
 struct KeyArgs {
     /// The topic.
     topic: String,
-    /// The key. It chooses the partition, as in Kafka's Java client.
+    /// The key. It determines the partition, as in Kafka's Java client.
     #[arg(id = "record_key", value_name = "KEY", allow_negative_numbers = true)]
     key: OsString,
-    /// Only if the key has this version, from `duramen get --with-version`. Needs a table.
+    /// Apply the change only if the key has this version, as printed by `duramen get --with-version`. The topic must be
+    /// a table (indexed by key).
     #[arg(long, value_name = "VERSION")]
     if_version: Option<String>,
-    /// Print a JSON object, also after a conflict.
+    /// Print the result as a JSON object, even after a conflict.
     #[arg(long)]
     json: bool,
     #[command(flatten)]

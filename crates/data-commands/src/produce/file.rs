@@ -5,25 +5,25 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use duramen_commands::{Failure, FailureClass};
 
-/// What the input holds.
+/// The format of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum InputFileKind {
     /// Each line is a record, byte for byte
     Lines,
-    /// Each row becomes a JSON object of texts
+    /// Each row becomes a JSON object with string values
     Csv,
     /// Each line is a JSON value
     Jsonl,
-    /// What `consume --format json` writes: keys, values, headers, times and partitions
+    /// The output of `consume --format json`: keys, values, headers, timestamps and partitions
     Records,
 }
 
-/// Whose backslash escapes a file has.
+/// The convention for backslash escapes in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum EscapeStyle {
     /// Backslashes are ordinary characters
     None,
-    /// Within quotes, a backslash stands before a quote or a backslash
+    /// Within quotes, a backslash escapes a quote or a backslash
     Spark,
     /// A backslash escapes the next character in any cell, and \N is null; also for PostgreSQL's COPY
     Mysql,
@@ -33,37 +33,35 @@ enum EscapeStyle {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Files")]
 pub struct FileArgs {
-    /// What the input holds [default: lines].
+    /// Input format [default: lines].
     #[arg(long, value_name = "FORMAT", conflicts_with = "values")]
     input: Option<InputFileKind>,
-    /// csv, jsonl: take the key from this column, or JSON path such as user.id, and choose the
-    /// partition by it.
+    /// csv, jsonl: take the key from this column, or from a JSON path such as user.id, and partition by key.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     key_field: Option<String>,
-    /// csv: the names of the columns, for a file without a header.
+    /// csv: column names, for a file without a header.
     #[arg(long, value_name = "A,B,…", value_parser = columns, conflicts_with = "header_line")]
     columns: Option<ColumnNames>,
-    /// csv: the character between cells, or `tab` [default: found in the file].
+    /// csv: the field separator, or `tab` [default: detected from the file].
     #[arg(long, value_name = "CHARACTER", value_parser = separator)]
     separator: Option<u8>,
-    /// csv: the character that encloses cells, or `none` if quotes are ordinary characters, as in many
-    /// files with tabs [default: "].
+    /// csv: the quote character, or `none` to disable quoting, as in many tab-separated files [default: "].
     #[arg(long, value_name = "CHARACTER", value_parser = quote)]
     quote: Option<Quote>,
-    /// csv: read backslash escapes as this program writes them [default: none].
+    /// csv: the style of backslash escapes, named after the program that wrote the file [default: none].
     #[arg(long, value_name = "STYLE")]
     escapes: Option<EscapeStyle>,
-    /// csv: the line with the names of the columns; lines above it are left out.
+    /// csv: line number of the header; earlier lines are skipped.
     #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
     header_line: Option<u64>,
-    /// csv: take cells that are missing at the end of a row as empty.
+    /// csv: treat missing cells at the end of a row as empty.
     #[arg(long)]
     pad_rows: bool,
     /// csv, jsonl, records: the encoding of a file without a byte-order mark, such as windows-1252
     /// [default: utf-8].
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
-    /// csv, jsonl, records: leave out the records before this line, to continue after an error.
+    /// csv, jsonl, records: skip the records before this line, to resume after an error.
     #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
     from_line: Option<u64>,
 }

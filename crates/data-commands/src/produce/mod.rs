@@ -56,7 +56,7 @@ pub struct ProduceArgs {
     /// The topic.
     #[arg(default_value = "log")]
     topic: String,
-    /// The records to append, instead of lines.
+    /// Record values to append, instead of reading lines from a file or standard input.
     #[arg(value_name = "VALUE", conflicts_with = "file")]
     values: Vec<OsString>,
     /// The file to read; - is standard input.
@@ -71,45 +71,44 @@ pub struct ProduceArgs {
     /// Split each line at the first TEXT into key and value; a line without it has no key.
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
-    /// Take each line or VALUE as a key, and append a record without a value for it. In a compacted
-    /// topic that deletes the key, if it goes to the key's partition: see --partition.
+    /// Treat each line or VALUE as a key, and append a tombstone (a record without a value) for it. In a compacted
+    /// topic this deletes the key, provided that the tombstone goes to the key's partition; see --partition.
     #[arg(long, conflicts_with = "input")]
     tombstones: bool,
     /// Maximum number of records in a batch. If the input pauses, a smaller batch is sent.
     #[arg(long, value_name = "RECORDS", default_value = "4000")]
     batch: NonZeroUsize,
-    /// Size at which a batch is sent.
+    /// Send a batch once it reaches this size.
     #[arg(long, value_name = "SIZE", default_value = "512KiB")]
     batch_bytes: ByteSize,
-    /// Maximum number of unacknowledged batches of a partition; at most 5, unless --no-idempotence
-    /// is given.
+    /// Maximum number of in-flight batches per partition; capped at 5 unless --no-idempotence is given.
     #[arg(long, value_name = "BATCHES", default_value = "16")]
     outstanding: NonZeroU32,
-    /// Compression of the batches: none, gzip, snappy, lz4 or zstd.
+    /// Compression codec: none, gzip, snappy, lz4 or zstd.
     #[arg(long, value_name = "KIND", default_value = "none")]
     compression: Compression,
     /// Print a summary as JSON on standard output.
     #[arg(long)]
     json: bool,
-    /// The partition for the records: its number; `key`, to choose it by the record's key as
-    /// Kafka's Java client does; or `any`, to use all partitions in turn. Records without a key also use
-    /// them in turn. Records keep their order within a partition [default: 0; with --key-field
-    /// `key`; with --input records each record's own].
+    /// Target partition: a number; `key`, to partition by key as Kafka's Java client does; or `any`, for round-robin.
+    /// Records without a key are also distributed round-robin. Order is preserved within a partition [default: 0; `key`
+    /// with --key-field; each record's own partition with --input records].
     #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keyed"))]
     partition: Option<PartitionArg>,
-    /// How long to retry a batch, with new leaders if necessary. Waiting for a quota does not count.
+    /// Time limit for retrying a batch, including across leader changes. Time spent throttled by a quota does not
+    /// count.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
     deadline: Duration,
-    /// Do not number the batches, and do not resend a batch that was not answered. By default,
-    /// batches are numbered, so that each is stored once even if it is sent several times.
+    /// Disable idempotence: send no sequence numbers, and do not resend a batch that got no response. By default, each
+    /// batch is stored exactly once, even if it is sent several times.
     #[arg(long)]
     no_idempotence: bool,
-    /// false: send only to the first address, which rejects records for partitions that it does not
-    /// lead.
+    /// Allow records to reach leaders on other nodes. If false, send only to the first address, which rejects records
+    /// for partitions that it does not lead.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     forward: bool,
-    /// Ask the node for a line in its audit log for each batch, without the records. Nodes of
-    /// version 0.2 and earlier write none.
+    /// Request an entry in the node's audit log for each batch; the entry omits the records. Nodes of version 0.2 and
+    /// earlier write no entry.
     #[arg(long)]
     audit: bool,
     #[command(flatten)]

@@ -10,17 +10,17 @@ use duramen_schemas::Schema;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Schemas")]
 pub struct SchemaArgs {
-    /// Take each value as JSON, and write it with the latest schema of the subject TOPIC-value. Without
-    /// --input, each line is JSON, or a string without quotes as `consume --decode` prints it.
+    /// Parse each value as JSON and encode it with the latest schema of the subject TOPIC-value. Without --input, each
+    /// line is JSON, or an unquoted string as printed by `consume --decode`.
     #[arg(long, conflicts_with = "tombstones")]
     pub encode: bool,
     /// The subject for --encode, in place of TOPIC-value.
     #[arg(long, value_name = "NAME", requires = "encode")]
     subject: Option<String>,
-    /// Protobuf: the message for --encode [default: the schema's first].
+    /// The Protobuf message type for --encode [default: the first in the schema].
     #[arg(long, value_name = "NAME", requires = "encode")]
     message: Option<String>,
-    /// Write each key with the latest schema of the subject TOPIC-key. A key is JSON, or a string without quotes.
+    /// Encode each key with the latest schema of the subject TOPIC-key. A key is JSON or an unquoted string.
     #[arg(long, requires = "keyed")]
     encode_key: bool,
     #[command(flatten)]

@@ -22,13 +22,13 @@ pub(super) struct QueuePeekArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
     queue: QueuePath,
-    /// How many messages at most.
+    /// Maximum number of messages to print.
     #[arg(short = 'n', long, default_value_t = 10)]
     limit: u32,
-    /// Print the messages that wait for their time instead.
+    /// Print delayed messages, which are not yet due, instead of ready ones.
     #[arg(long, conflicts_with = "leased")]
     delayed: bool,
-    /// Print the messages that workers have leased instead.
+    /// Print messages that workers have leased, instead of ready ones.
     #[arg(long)]
     leased: bool,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(super) struct QueueRedriveArgs {
     /// The dead-letter queue, as NAMESPACE/QUEUE.dead.
     #[arg(value_parser = queue_path, required_unless_present = "id")]
     queue: Option<QueuePath>,
-    /// Send back only this message.
+    /// Redrive only the message with this id.
     #[arg(long)]
     id: Option<MessageId>,
     #[command(flatten)]

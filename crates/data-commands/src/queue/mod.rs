@@ -36,25 +36,25 @@ pub struct QueueArgs {
 enum QueueSubcommand {
     /// Create, list, resize and delete namespaces.
     Namespace(namespace::NamespaceArgs),
-    /// Add a message, or each line of standard input as one.
+    /// Add one message, or one message per line of standard input.
     Enqueue(EnqueueArgs),
     /// Lease messages and print them.
     Dequeue(DequeueArgs),
     /// Run a command for each message, until Ctrl-C.
     Work(work::WorkArgs),
-    /// Finish leased messages.
+    /// Acknowledge leased messages as processed.
     Ack(AckArgs),
     /// Return leased messages, so that they are delivered again.
     Nack(NackArgs),
-    /// Print the next messages of a queue, which stay there.
+    /// Print the next messages of a queue without leasing or removing them.
     Peek(inspect::QueuePeekArgs),
     /// Show one message: its queue, its state and its last error.
     Show(inspect::QueueShowArgs),
-    /// Show the queues of a namespace that are not empty.
+    /// Show statistics for the non-empty queues of a namespace.
     Stats(QueueStatsArgs),
     /// Remove the waiting messages of a queue.
     Purge(QueuePurgeArgs),
-    /// Send the messages of a dead-letter queue back to where they came from.
+    /// Move the messages of a dead-letter queue back to their original queue.
     Redrive(inspect::QueueRedriveArgs),
     /// Remove one message.
     Delete(inspect::QueueDeleteArgs),
@@ -67,22 +67,22 @@ struct EnqueueArgs {
     to: QueuePath,
     /// The message; without one, each line of standard input is a message.
     text: Option<String>,
-    /// Lower numbers are delivered first.
+    /// Message priority; lower numbers are delivered first.
     #[arg(short, long, default_value_t = 0, allow_hyphen_values = true)]
     priority: i32,
-    /// Deliver it only after this time.
+    /// Delay before the message can be delivered.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     delay: Option<Duration>,
-    /// Do not deliver it after this time.
+    /// Time to live; the message is not delivered after it expires.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
-    /// How often to deliver it at most, before it goes to the dead-letter queue [default: 25].
+    /// Maximum number of delivery attempts before the message moves to the dead-letter queue [default: 25].
     #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
     attempts: u16,
-    /// Add nothing while a message with this key is in the queue.
+    /// Deduplication key; nothing is added while a message with the same key is in the queue.
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     unique: String,
-    /// Messages of different keys take turns.
+    /// Fairness key; delivery alternates between messages with different keys.
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     fairness: String,
     #[command(flatten)]
@@ -94,16 +94,16 @@ struct DequeueArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
     from: QueuePath,
-    /// How many messages at most.
+    /// Maximum number of messages to lease.
     #[arg(short = 'n', long, default_value_t = 1)]
     limit: u32,
-    /// How long to wait for a message.
+    /// Maximum time to wait for a message.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     wait: Duration,
-    /// How long other workers do not get the messages.
+    /// Lease duration (visibility timeout), during which other workers do not receive the messages.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     lease: Duration,
-    /// Finish the messages at once, after they are printed.
+    /// Acknowledge the messages immediately after printing them.
     #[arg(long)]
     ack: bool,
     #[command(flatten)]
@@ -124,13 +124,13 @@ struct NackArgs {
     /// The ids of the messages.
     #[arg(required = true)]
     ids: Vec<String>,
-    /// Deliver them again only after this time.
+    /// Delay before the messages are redelivered.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     delay: Duration,
-    /// The attempt that dequeue printed: a message that was delivered again since is left to its new worker.
+    /// The attempt number that dequeue printed. A message that has since been redelivered stays with its new worker.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     attempt: Option<u32>,
-    /// Why the work failed. A dead letter shows the last error.
+    /// The reason for the failure. A message in the dead-letter queue shows its last error.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     error: Option<String>,
     #[command(flatten)]

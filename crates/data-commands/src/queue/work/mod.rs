@@ -34,25 +34,27 @@ const LAST_SETTLE_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The command gets the payload on standard input, and DURAMEN_MESSAGE_ID, DURAMEN_MESSAGE_ATTEMPT and
-DURAMEN_MESSAGE_METADATA in its environment. Exit code 0 finishes the message. After any other end it
-is delivered again later, and keeps the exit status and the end of standard error as its error.
+DURAMEN_MESSAGE_METADATA in its environment. Exit code 0 acknowledges the message. Otherwise it is
+redelivered later, and the exit status and the tail of standard error are stored as its error.
 
 The first SIGINT or SIGTERM lets running commands finish; the second kills them.")]
 pub struct WorkArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path, required = true)]
     queue: Option<QueuePath>,
-    /// The program and its arguments. No shell reads them; for one, write: -- sh -c 'SCRIPT'
+    /// The program and its arguments, run without a shell. To use a shell, write: -- sh -c 'SCRIPT'
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
-    /// How many commands run at the same time, at most 256.
+    /// Number of commands to run concurrently, at most 256.
     #[arg(short, long, value_name = "NUMBER", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=CONCURRENCY_MAX))]
     concurrency: u32,
-    /// How soon another worker gets a message if this one dies. The lease is extended while the command runs.
+    /// Lease duration: the time until a message is redelivered if this worker dies. The lease is extended while the
+    /// command runs.
     #[arg(long, value_name = "TIME", value_parser = lease, default_value = "30s")]
     lease: Duration,
-    /// A command that runs longer has failed: it gets SIGTERM, and SIGKILL 5 s later [default: no limit].
+    /// Time limit per command. A command that exceeds it fails, and gets SIGTERM, then SIGKILL 5 s later [default: no
+    /// limit].
     #[arg(long, value_name = "TIME", value_parser = time_limit)]
     timeout: Option<Duration>,
     /// Run as the guard process of a worker.
