@@ -35,7 +35,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen edge --origin http://127.0.0.1:3000           clients use http://127.0.0.1:8088
   duramen edge --origin https://www.example.com --listen 0.0.0.0:80 --capacity 2GiB
   duramen edge purge '/news?page=2'                     removes it from all edges
-  duramen edge ls                                       what the edge on this machine holds",
+  duramen edge ls                                       the contents of the local edge cache",
     ),
     (
         "plugin",
@@ -49,7 +49,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "alerts",
         "\
   duramen alerts
-  duramen alerts --all                                  also those that have ended",
+  duramen alerts --all                                  includes resolved alerts",
     ),
     (
         "produce",
@@ -90,7 +90,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "\
   duramen consume log                                   all records
   duramen consume log -o -10                            the last ten records
-  duramen consume log -o end --follow                   only new records; Ctrl-C ends it
+  duramen consume log -o end --follow                   only new records; until Ctrl-C
   duramen consume log -o @2h --format '%T %k: %v%n'     since two hours ago, with time and key
   duramen consume log -o @9:00 --until 10:00            one hour of today
   duramen consume log --partition 2 -o 100 -n 5         offsets 100 to 104 of partition 2
@@ -133,8 +133,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "group",
         "\
-  duramen group list                                    unread records, their age, and a verdict
-  duramen group describe billing                        members, positions and lag
+  duramen group list                                    lag, its age, and each group's status
+  duramen group describe billing                        members, committed offsets and lag
   duramen group reset billing --topic orders --to start
   duramen group reset billing --to -100 --dry-run       a hundred records back, in each partition
   duramen group delete billing",
@@ -145,19 +145,19 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen queue namespace create mail
   duramen queue enqueue mail/welcome 'to ada' --priority -1
   duramen queue enqueue mail/digest --delay 1h          each line of standard input
-  duramen queue dequeue mail/welcome --wait 30s --ack   prints a message and finishes it
+  duramen queue dequeue mail/welcome --wait 30s --ack   prints and acknowledges a message
   duramen queue work mail/welcome -c 4 -- ./send-mail   runs it for each message, four at a time
   duramen queue stats mail
-  duramen queue peek mail/welcome --leased              what workers have now; also --delayed
+  duramen queue peek mail/welcome --leased              messages in progress; see also --delayed
   duramen queue peek mail/welcome.dead                  messages that failed too often, and why
-  duramen queue redrive mail/welcome.dead               sends them back; one only with --id",
+  duramen queue redrive mail/welcome.dead               requeues them all, or one with --id",
     ),
     (
         "transaction",
         "\
-  duramen transaction list                              those that hold readers back, with age and client
+  duramen transaction list                              those that block consumers, with age and client
   duramen transaction describe billing-1                its partitions and groups
-  duramen transaction abort billing-1                   before its timeout does",
+  duramen transaction abort billing-1                   aborts it before it times out",
     ),
     (
         "schema",
@@ -172,9 +172,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "service",
         "\
-  duramen service register web 10.0.0.7:8080            web.service.duramen.; repeat it to stay
+  duramen service register web 10.0.0.7:8080            web.service.duramen.; repeat to renew
   duramen service list
-  duramen service deregister web 10.0.0.7:8080          before its time ends",
+  duramen service deregister web 10.0.0.7:8080          before it expires",
     ),
     (
         "fault",
@@ -189,7 +189,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "dns",
         "\
   duramen dns fault add db.example.net. --delay 200ms
-  duramen dns fault add . --drop --share 0.3            drops three answers of ten
+  duramen dns fault add . --drop --share 0.3            drops 30% of responses
   duramen dns fault list
   duramen dns fault clear",
     ),
@@ -200,7 +200,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen cluster status
   duramen cluster health --exit-when-healthy            waits until the cluster is healthy
   duramen cluster health --exit-when-healthy --nodes 3   and until it has three nodes
-  duramen cluster status --addr n1:8400,n2:8400         asks the first that can serve
+  duramen cluster status --addr n1:8400,n2:8400         uses the first available node
   duramen cluster finish-upgrade                        after the last node's upgrade",
     ),
     (
@@ -209,7 +209,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen partition check orders                        reads all replicas of a topic now
   duramen partition check --known                       the damage that nodes have found so far
   duramen partition repair orders/3                     replaces its damaged replicas
-  duramen partition repair orders/3 --node n2           replaces this replica in any case
+  duramen partition repair orders/3 --node n2           replaces this replica even if undamaged
   duramen partition repair --all",
     ),
     (
@@ -226,7 +226,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen acl add alice 'orders-*' produce,consume
   duramen acl add alice group:shop Read                 reserves the group for alice
   duramen acl explain alice produce orders-eu
-  duramen acl on                                        denies what no rule permits",
+  duramen acl on                                        denies anything that no ACL allows",
     ),
     (
         "user",
@@ -240,7 +240,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "quota",
         "\
   duramen quota set alice --write-bytes 1MiB --read-bytes 4MiB
-  duramen quota set --default --write-bytes 10MiB       for each client without a rate of its own
+  duramen quota set --default --write-bytes 10MiB       for each client without its own quota
   duramen quota list
   duramen quota delete alice",
     ),
@@ -256,7 +256,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "recover",
         "\
-  duramen recover old --data-dir new                    prints what may be missing, and asks
+  duramen recover old --data-dir new                    shows possible data loss, then prompts
   duramen recover old --data-dir new --store s3://bucket/tier --yes",
     ),
     (
@@ -267,7 +267,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen backup create /mnt/backups --every 30s --keep 20
   duramen backup create move --from-kafka kafka:9092    keeps Kafka's offsets
   duramen backup list /mnt/backups --topic orders
-  duramen backup verify /mnt/backups                    reads all of the newest",
+  duramen backup verify /mnt/backups                    reads the newest backup in full",
     ),
     (
         "token",
@@ -283,7 +283,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "\
   duramen audit tail -n 50
   duramen audit verify --data-dir ./duramen-data
-  duramen audit tail --cluster                          the lines of all nodes",
+  duramen audit tail --cluster                          entries from all nodes",
     ),
     (
         "man",
@@ -303,14 +303,14 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "ps",
         "\
-  duramen ps                                            every part of the node
+  duramen ps                                            every actor of the node
   duramen ps log/0                                      only those of one partition
   duramen ps --json | jq -r '.places[].path'",
     ),
     (
         "top",
         "\
-  duramen top                                           the busiest parts, every second
+  duramen top                                           the busiest actors, every second
   duramen top partitions --interval 200ms -n 10",
     ),
     (
@@ -367,14 +367,14 @@ const EXAMPLES: &[(&str, &str)] = &[
         "bench",
         "\
   duramen bench --baseline                              a new node, compared with the bare disk
-  duramen bench steady --partitions 12,100              delay to a consumer at 10,000 records/s
-  duramen bench fixed --size 16                         fixed-length records beside ordinary ones
+  duramen bench steady --partitions 12,100              end-to-end latency at 10,000 records/s
+  duramen bench fixed --size 16                         fixed-length versus ordinary records
   duramen bench --rpc-addr 127.0.0.1:8400               a running node",
     ),
     (
         "mcp",
         "\
-  duramen mcp                                           an agent's program starts this; tools only read
+  duramen mcp                                           started by an MCP client; read-only tools
   duramen mcp --addr n1:8400,n2:8400 --user agent --password-file agent.password
   duramen mcp --allow-changes --data-dir /var/lib/duramen   also with this node's crash reports",
     ),

@@ -18,10 +18,10 @@ use std::path::PathBuf;
                   or if the topic was deleted and created again."
 )]
 pub struct MirrorArgs {
-    /// gRPC addresses of one or more nodes of the source; the others are found automatically.
+    /// gRPC addresses of one or more nodes of the source cluster; the other nodes are discovered automatically.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', required = true)]
     from: Vec<String>,
-    /// The topic.
+    /// The topic to mirror.
     #[arg(long, value_name = "TOPIC", default_value = "log", value_parser = topic)]
     topic: TopicName,
     /// The directory for the copy; it must not belong to a node [default: ./duramen-data].
@@ -33,7 +33,7 @@ pub struct MirrorArgs {
     /// Address of the HTTP port; port 0 chooses a free one [default: 127.0.0.1:8080].
     #[arg(long, value_name = "HOST:PORT")]
     http_addr: Option<String>,
-    /// The configuration file, TOML or YAML [default: the one that DURAMEN_CONFIG names].
+    /// The configuration file, TOML or YAML [default: the file named by DURAMEN_CONFIG].
     #[arg(long, value_name = "FILE", value_parser = path())]
     config: Option<PathBuf>,
     /// Log levels, for example info,node/mirror/*:debug [default: info].
@@ -49,7 +49,7 @@ pub struct MirrorArgs {
     tls_dir: Option<String>,
     #[command(flatten)]
     token: TokenArgs,
-    /// Allow addresses that other machines can reach, without encryption or authentication.
+    /// Allow listening on addresses that other machines can reach, without encryption or authentication.
     #[arg(long)]
     insecure_listen: bool,
 }

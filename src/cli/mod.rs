@@ -52,8 +52,8 @@ struct Cli {
     serve: serve::ServeArgs,
 }
 
-/// What of [`Cli`] a node is started with. A process keeps the pages that its start has touched, and
-/// the tree of all commands touches many, all over the program: nodes do not build it.
+/// The subset of [`Cli`] that starts a node. Building the full command tree touches many pages of the binary, which
+/// then stay resident, so nodes avoid building it.
 #[derive(Debug, Parser)]
 #[command(name = "duramen", args_override_self = true)]
 enum ServeOnlyCommand {
@@ -126,9 +126,9 @@ fn parse_args<P: Parser>(args: &[OsString]) -> Result<P, clap::Error> {
 enum Command {
     /// Run a node: gRPC on 127.0.0.1:8400, HTTP :8080, Kafka :9092.
     Serve(Box<serve::ServeArgs>),
-    /// Copy a topic of another cluster, and serve it for reading.
+    /// Serve a read-only copy of a topic from another cluster.
     Mirror(Box<mirror::MirrorArgs>),
-    /// Cache the answers of an HTTP server.
+    /// Cache the responses of an HTTP server.
     Edge(Box<edge::EdgeArgs>),
     /// Append records: the lines of a file or of standard input.
     Produce(produce::ProduceArgs),
@@ -136,7 +136,7 @@ enum Command {
     Consume(consume::ConsumeArgs),
     /// Print the newest record of a key.
     Get(keys::get::GetArgs),
-    /// Write a key; in a table also only if it is unchanged.
+    /// Write a key's value, optionally with compare-and-set.
     Put(keys::write::PutArgs),
     /// Delete a key.
     Delete(keys::write::DeleteArgs),
@@ -150,29 +150,29 @@ enum Command {
     Group(group::GroupArgs),
     /// List, show, add, check, delete and import schemas.
     Schema(Box<schema::SchemaArgs>),
-    /// List, describe and abort transactions of Kafka's producers.
+    /// List, describe and abort Kafka transactions.
     Transaction(transaction::TransactionArgs),
     /// Enqueue, dequeue and acknowledge messages of the work queue.
     Queue(queue::QueueArgs),
     /// Register, list and deregister services for DNS clients.
     Service(service::ServiceArgs),
-    /// Inject faults into Kafka's requests, to test clients.
+    /// Inject faults into Kafka requests, to test clients.
     Fault(fault::FaultArgs),
-    /// Inject faults into DNS answers, to test clients.
+    /// Inject faults into DNS responses, to test clients.
     Dns(dns::DnsArgs),
     /// List and call the plugins of a running node.
     Plugin(plugin::PluginArgs),
     /// Set up a cluster, show its state, or finish an upgrade.
     Cluster(cluster::ClusterArgs),
-    /// Show, change and test the permissions of clients.
+    /// Show, change and test access control lists (ACLs).
     Acl(acl::AclArgs),
-    /// Add, list and delete users, who sign in with a password.
+    /// Add, list and delete password-authenticated users.
     User(user::UserArgs),
-    /// Limit the bytes that a user writes and reads in a second.
+    /// Limit a user's read and write rates, in bytes per second.
     Quota(quota::QuotaArgs),
     /// Create access tokens, and the keys that sign and verify them.
     Token(token::TokenCommands),
-    /// Show and check the log of denials and administrative actions.
+    /// Show and verify the audit log of denials and admin actions.
     Audit(audit::AuditArgs),
     /// List the nodes of a cluster, remove one, or replace a dead one.
     Node(node::NodeArgs),
@@ -180,31 +180,31 @@ enum Command {
     Backup(Box<backup::BackupArgs>),
     /// Restore a backup: as a new node, a standby, or single topics.
     Restore(Box<restore::RestoreArgs>),
-    /// Build a new cluster from a survivor of a lost majority.
+    /// Rebuild a cluster from a surviving node after quorum loss.
     Recover(Box<restore::RecoverArgs>),
-    /// Check that a node is ready: exit code 0 if it is.
+    /// Check whether a node is ready; exits with 0 if it is.
     Health(health::HealthArgs),
     /// Print the names and addresses of a cluster's nodes.
     Getservers(getservers::GetserversArgs),
     /// List a node's actors, with state, restarts and messages.
     Ps(ps::PsArgs),
-    /// Watch a node's busiest actors; Ctrl-C ends it.
+    /// Watch a node's busiest actors, until Ctrl-C.
     Top(top::TopArgs),
     /// Print the messages between a node's actors.
     Tap(tap::TapArgs),
-    /// Explain why something waits, and what to do about it.
+    /// Diagnose why something is stalled, and suggest a fix.
     Explain(explain::ExplainArgs),
-    /// Show what is wrong at any node: no majority, a full disk, a stuck group.
+    /// Show alerts of all nodes: lost quorum, full disk, stuck group.
     Alerts(alerts::AlertsArgs),
-    /// Restart an actor, take it out of service or bring it back.
+    /// Restart, quarantine or release an actor.
     Actor(actor::ActorArgs),
     /// Show or change the log levels of a running node.
     Log(log::LogArgs),
-    /// List and show crash reports; the node need not run.
+    /// List and show crash reports, even if the node is stopped.
     Crash(crash::CrashArgs),
-    /// Print or check the files of a log; the node need not run.
+    /// Dump or verify a log's files, even if the node is stopped.
     Segment(segment::SegmentArgs),
-    /// Serve tools for AI agents, by the Model Context Protocol.
+    /// Serve tools for AI agents over the Model Context Protocol.
     Mcp(Box<mcp::McpArgs>),
     /// Create, show, check and revoke certificates.
     Tls(tls::TlsArgs),
@@ -212,14 +212,14 @@ enum Command {
     Config(config::ConfigArgs),
     /// Measure the performance of a node.
     Bench(bench::Args),
-    /// Print a script that completes commands in a shell.
+    /// Print a shell completion script.
     Completions {
         /// bash, zsh, fish, elvish or powershell.
         shell: clap_complete::Shell,
     },
     /// Write the manual pages of all commands to a directory.
     Man {
-        /// It is created if it does not exist.
+        /// The output directory; it is created if it does not exist.
         #[arg(value_parser = path::path())]
         directory: PathBuf,
     },

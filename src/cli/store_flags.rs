@@ -11,25 +11,25 @@ use std::path::PathBuf;
 #[derive(Debug, Default, clap::Args)]
 #[command(about = None, long_about = None)]
 pub struct StoreFlags {
-    /// The server of an s3:// URL; without it, AWS_ENDPOINT_URL or Amazon's.
+    /// Endpoint for s3:// URLs. Defaults to AWS_ENDPOINT_URL, or else Amazon S3.
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     store_endpoint: Option<String>,
-    /// The bucket's region; without it, AWS_REGION or us-east-1.
+    /// Region of the bucket. Defaults to AWS_REGION, or else us-east-1.
     #[arg(long, value_name = "REGION", help_heading = HEADING)]
     store_region: Option<String>,
-    /// The CAs of the server's certificate; without it, AWS_CA_BUNDLE or this machine's.
+    /// CA certificates for verifying the endpoint. Defaults to AWS_CA_BUNDLE, or else the system's CAs.
     #[arg(long, value_name = "FILE", value_parser = path::path(), help_heading = HEADING)]
     store_ca_file: Option<PathBuf>,
-    /// Name the bucket in the host and not in the path.
+    /// Use virtual-hosted-style addressing (bucket in the host name) instead of path-style.
     #[arg(long, help_heading = HEADING)]
     store_virtual_hosted: bool,
-    /// A file with the id of the key; without it, AWS_ACCESS_KEY_ID.
+    /// File containing the access key ID. Defaults to the value of AWS_ACCESS_KEY_ID.
     #[arg(long, value_name = "FILE", value_parser = path::path(), help_heading = HEADING)]
     store_access_key_id_file: Option<PathBuf>,
-    /// A file with the secret key; without it, AWS_SECRET_ACCESS_KEY.
+    /// File containing the secret access key. Defaults to the value of AWS_SECRET_ACCESS_KEY.
     #[arg(long, value_name = "FILE", value_parser = path::path(), help_heading = HEADING)]
     store_secret_access_key_file: Option<PathBuf>,
-    /// Without keys, ask the cloud for those of this machine's or pod's role.
+    /// If no keys are given, get credentials from the cloud role of this machine or pod.
     #[arg(long, help_heading = HEADING)]
     store_cloud_role: bool,
 }

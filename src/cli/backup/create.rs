@@ -25,13 +25,13 @@ const KAFKA: &str = "Apache Kafka as the source";
 pub(super) struct CreateArgs {
     #[command(flatten)]
     place: BackupLocationArgs,
-    /// Afterwards delete all but the newest N backups of this cluster.
+    /// After the backup, delete all but the newest N backups of this cluster.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Store all records anew, and share no file with earlier backups.
+    /// Create a full backup that shares no files with earlier backups.
     #[arg(long)]
     full: bool,
-    /// Keep running, and begin a backup so often, as for a standby. Ctrl-C ends it.
+    /// Keep running and start a backup at this interval, for example to feed a standby. Press Ctrl-C to stop.
     #[arg(long, value_name = "TIME", value_parser = parse_interval, conflicts_with = "full")]
     every: Option<Duration>,
     #[command(flatten)]
@@ -43,25 +43,26 @@ pub(super) struct CreateArgs {
 #[derive(Debug, Args)]
 #[command(about = None, long_about = None)]
 struct KafkaArgs {
-    /// Back up the Kafka with these brokers: committed records at their offsets, settings and positions.
+    /// Back up the Kafka cluster with these brokers: committed records with their original offsets, settings, and the
+    /// committed offsets of groups.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', conflicts_with = "addr", help_heading = KAFKA)]
     from_kafka: Vec<String>,
-    /// The properties for TLS and SASL, as Kafka's tools take them.
+    /// Properties file with TLS and SASL settings, in the format used by Kafka's tools.
     #[arg(long, value_name = "FILE", value_parser = path::path(), requires = "from_kafka", help_heading = KAFKA)]
     command_config: Option<PathBuf>,
-    /// Only this topic, or with `NAME*` those that begin so; repeatable.
+    /// Back up only this topic, or with `NAME*` all topics with that prefix; repeatable.
     #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
     topic: Vec<String>,
-    /// Leave out this topic, or with `NAME*` those that begin so; repeatable.
+    /// Exclude this topic, or with `NAME*` all topics with that prefix; repeatable.
     #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
     exclude_topic: Vec<String>,
-    /// Fail if an end or a position moves meanwhile, or a transaction is open.
+    /// Fail if an end offset or a group's committed offset changes during the backup, or if a transaction is open.
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA)]
     is_final: bool,
-    /// The log.batch_bytes_max of the nodes that will get the records [default: 16MiB].
+    /// The log.batch_bytes_max setting of the nodes that the backup will be restored to [default: 16MiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA)]
     batch_bytes_max: Option<usize>,
-    /// Their log.record_bytes_max [default: 8MiB].
+    /// The log.record_bytes_max setting of the nodes that the backup will be restored to [default: 8MiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA)]
     record_bytes_max: Option<usize>,
 }

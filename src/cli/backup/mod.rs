@@ -33,26 +33,27 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupSubcommand {
-    /// Back up a running node or cluster, or Apache Kafka. Stores only what its last backup there lacks.
+    /// Back up a running node or cluster, or Apache Kafka. Incremental: stores only data that is missing from its
+    /// previous backup at the same URL.
     Create(Box<create::CreateArgs>),
     /// List the complete backups, oldest first.
     List {
         #[command(flatten)]
         place: BackupLocationArgs,
-        /// Only those that have this topic, with the topic's own figures.
+        /// List only backups that contain this topic, and show the figures for that topic.
         #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
         topic: Option<TopicName>,
     },
-    /// Read a backup and compare all checksums: exit code 74 if anything is missing or damaged.
+    /// Read a backup and verify all checksums. Exits with code 74 if anything is missing or damaged.
     Verify {
         #[command(flatten)]
         place: BackupLocationArgs,
-        /// The backup [default: the newest].
+        /// The backup to verify [default: the newest].
         name: Option<String>,
         /// Verify every backup.
         #[arg(long, conflicts_with = "name")]
         all: bool,
-        /// Only check that all files are there, with their sizes.
+        /// Only check that all files exist and have the expected sizes.
         #[arg(long)]
         quick: bool,
     },
@@ -64,13 +65,13 @@ enum BackupSubcommand {
     Delete {
         #[command(flatten)]
         place: BackupLocationArgs,
-        /// The backups.
+        /// The backups to delete.
         #[arg(group = "which")]
         names: Vec<String>,
         /// Delete all but the newest N backups of each cluster.
         #[arg(long, group = "which", value_name = "N", value_parser = value_parser!(u32).range(1..))]
         keep: Option<u32>,
-        /// Delete no backup, only what killed runs have left.
+        /// Delete only the files left behind by interrupted runs, and keep all backups.
         #[arg(long, group = "which")]
         leftovers: bool,
     },
@@ -78,7 +79,7 @@ enum BackupSubcommand {
 
 #[derive(Debug, Args)]
 struct BackupLocationArgs {
-    /// A directory, or s3://BUCKET/PREFIX.
+    /// Location of the backups: a directory, or s3://BUCKET/PREFIX.
     url: String,
     #[command(flatten)]
     shape: OutputFormatArgs,

@@ -40,18 +40,17 @@ const LIST_MAX: Duration = Duration::from_secs(10);
 pub struct EdgeArgs {
     #[command(subcommand)]
     action: Option<EdgeSubcommand>,
-    /// The server whose answers are cached, for example http://127.0.0.1:3000 or
-    /// https://www.example.com.
+    /// The origin server whose responses are cached, for example http://127.0.0.1:3000 or https://www.example.com.
     #[arg(long, value_name = "URL", value_parser = parse_origin, required = true)]
     origin: Option<Uri>,
     /// The CA that signed the certificate of an https:// origin [default: the CAs that this machine
     /// trusts].
     #[arg(long, value_name = "FILE", value_parser = path())]
     origin_ca: Option<PathBuf>,
-    /// Address for clients; port 0 chooses a free one. They need neither certificates nor tokens.
+    /// Address to listen on; port 0 chooses a free port. Clients need neither certificates nor tokens.
     #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
     listen: SocketAddr,
-    /// Memory for stored answers.
+    /// Memory limit for cached responses.
     #[arg(long, value_name = "SIZE", default_value = "256MiB")]
     capacity: ByteSize,
     #[command(flatten)]
@@ -60,15 +59,15 @@ pub struct EdgeArgs {
 
 #[derive(Debug, Subcommand)]
 enum EdgeSubcommand {
-    /// Remove the stored answers of a URL from all edges.
+    /// Remove the cached responses for a URL from all edge caches.
     Purge(Box<PurgeArgs>),
-    /// List what an edge on this machine holds.
+    /// List the contents of an edge cache on this machine.
     Ls(EdgeListArgs),
 }
 
 #[derive(Debug, Args)]
 struct EdgeListArgs {
-    /// Address of the edge.
+    /// Address of the edge cache.
     #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
     listen: SocketAddr,
     #[command(flatten)]

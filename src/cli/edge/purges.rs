@@ -29,10 +29,10 @@ const AWAY_MAX: Duration = Duration::from_secs(2);
 /// The pause before a retry.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// Where purges go.
+/// The topic and cluster that distribute purge requests.
 #[derive(Debug, Args)]
 pub struct PurgeTopic {
-    /// The topic with the purges; it is created if it does not exist.
+    /// The topic that carries purge requests; it is created if it does not exist.
     #[arg(long, value_name = "TOPIC", default_value = "edge-purges", value_parser = topic)]
     purge_topic: TopicName,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub struct PurgeTopic {
 /// Arguments of `duramen edge purge`.
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
-    /// The URL. Its path and query count, as in /news?page=2; the host does not.
+    /// The URL to purge. Only its path and query are used, as in /news?page=2; the host is ignored.
     #[arg(value_parser = parse_purge_path)]
     url: String,
     #[command(flatten)]

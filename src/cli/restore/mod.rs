@@ -43,52 +43,55 @@ const A_STANDBY: &str = "A standby";
 #[command(group(ArgGroup::new("topics").args(["topic", "all_topics"])))]
 #[command(override_usage = "duramen restore [OPTIONS] <URL> <--data-dir <DIR>|--into-cluster>")]
 pub struct RestoreArgs {
-    /// Where the backups are: a directory, or s3://BUCKET/PREFIX.
+    /// Location of the backups: a directory, or s3://BUCKET/PREFIX.
     #[arg(required_unless_present = "finish")]
     url: Option<String>,
     /// The data directory of the new node. It must be new or empty.
     #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics", "no_positions", "no_schemas"])]
     data_dir: Option<PathBuf>,
-    /// The backup, as `duramen backup list` names it [default: the newest, of any cluster].
+    /// The backup to restore, as shown by `duramen backup list` [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Restore only this topic, with the groups' positions in it; repeatable. A new node also gets all users and rules,
-    /// and a namespace of the work queue only if its topic is named.
+    /// Restore only this topic and the groups' committed offsets for it; repeatable. A new node also gets all users and
+    /// ACLs, but gets a work queue namespace only if the namespace's topic is listed.
     #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
     topic: Vec<TopicName>,
-    /// Take `delete` out of each topic's setting `cleanup`. Otherwise the nodes remove the records that are beyond
-    /// their retention, by age or by size, within seconds.
+    /// Disable retention by removing `delete` from each topic's `cleanup` setting. Otherwise, records that exceed the
+    /// retention age or size are deleted within seconds.
     #[arg(long)]
     no_retention: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// Bring the topics into the cluster at --addr. Clients see them once they are whole and replicated.
+    /// Restore the topics into the running cluster at --addr. They become visible to clients once they are complete and
+    /// replicated.
     #[arg(long, requires = "topics", help_heading = INTO_CLUSTER)]
     into_cluster: bool,
-    /// Give the topic another name.
+    /// Restore the topic under this name.
     #[arg(long = "as", value_name = "NEW", value_parser = TopicName::new, conflicts_with = "all_topics", help_heading = INTO_CLUSTER)]
     new_name: Option<TopicName>,
-    /// All topics of the backup, except the internal ones, `log` and `_audit`.
+    /// Restore all topics in the backup, except internal topics, `log` and `_audit`.
     #[arg(long, help_heading = INTO_CLUSTER)]
     all_topics: bool,
-    /// Give the groups no positions in the topics, as in a copy that they will not read.
+    /// Do not restore the groups' committed offsets (positions), for example for a copy that the groups will not read.
     #[arg(long, help_heading = INTO_CLUSTER)]
     no_positions: bool,
-    /// Leave the schema registry as it is, and restore the records even if their schema ids mean other schemas there.
+    /// Leave the schema registry unchanged, and restore the records even if their schema ids refer to different schemas
+    /// in it.
     #[arg(long, help_heading = INTO_CLUSTER)]
     no_schemas: bool,
-    /// Keep running, and keep the newest backup of one cluster in the directory. --backup chooses that cluster.
+    /// Run as a standby: keep the directory up to date with the newest backup of one cluster. --backup selects that
+    /// cluster.
     #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = A_STANDBY)]
     follow: bool,
-    /// How often to look for a newer backup [default: 2s].
+    /// Interval between checks for a newer backup [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = super::backup::parse_interval, requires = "follow", help_heading = A_STANDBY)]
     every: Option<Duration>,
-    /// Serve /metrics here, with how far behind the standby is.
+    /// Serve /metrics, including the standby's lag, at this address.
     #[arg(long, value_name = "IP:PORT", requires = "follow", help_heading = A_STANDBY)]
     metrics_addr: Option<SocketAddr>,
-    /// End the following, and let a node start on the directory. Needs no URL; with one, the newest backup is
-    /// fetched first.
+    /// Stop following backups, so that a node can start on the directory. The URL is optional; if it is given, the
+    /// newest backup is fetched first.
     #[arg(long, conflicts_with_all = ["into_cluster", "follow", "backup"], help_heading = A_STANDBY)]
     finish: bool,
     #[command(flatten)]

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 /// The arguments of `duramen recover`.
 #[derive(Debug, clap::Args)]
 pub struct RecoverArgs {
-    /// The data directory of the surviving node, which must be stopped. It is only read.
+    /// The data directory of the surviving node, which must be stopped. The directory is not modified.
     #[arg(value_name = "OLD_DIR", value_parser = path::path())]
     survivor: PathBuf,
     /// The data directory of the new node. It must be new or empty.
@@ -24,10 +24,10 @@ pub struct RecoverArgs {
     /// The old cluster's store.url, if it has tiered topics. Their objects are copied for the new cluster.
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// Give up the survivor's records of this partition, because they are damaged; repeatable.
+    /// Omit the surviving node's records of this partition, if they are damaged; repeatable.
     #[arg(long, value_name = "TOPIC/NUMBER")]
     without: Vec<String>,
-    /// Go on without asking.
+    /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
     /// Print JSON.

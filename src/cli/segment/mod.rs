@@ -34,22 +34,23 @@ pub struct SegmentArgs {
 
 #[derive(Debug, Subcommand)]
 enum SegmentCommand {
-    /// Print the batches of a log's cold files and then its frames, up to the first damaged one.
+    /// Print the batches in a log's cold files (compacted or fixed-length records), then the frames in its segments,
+    /// up to the first damaged one.
     Dump {
-        /// A store file, a cold file, the directory of a log, or a data directory for its topic `log`.
+        /// A segment's store file, a cold file, a log directory, or a data directory (to dump its topic `log`).
         #[arg(value_parser = path())]
         path: PathBuf,
         /// Print one JSON object per frame, and per batch of a cold file.
         #[arg(long)]
         json: bool,
-        /// Print the records too; they contain users' data.
+        /// Also print the records, which contain user data.
         #[arg(long)]
         records: bool,
     },
-    /// Check all checksums of a log, or of all logs and the journal of a data directory, and that their files match.
-    /// While a node writes to a log, its end can look incomplete.
+    /// Verify the checksums and file consistency of one log, or of all logs and the journal in a data directory. The
+    /// end of a log can appear incomplete while a node is writing to it.
     Verify {
-        /// A store file, a cold file, the directory of a log, or a data directory.
+        /// A segment's store file, a cold file, a log directory, or a data directory.
         #[arg(value_parser = path())]
         path: PathBuf,
         /// Print one JSON object per store file or cold file.

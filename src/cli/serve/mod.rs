@@ -36,32 +36,30 @@ pub struct ServeArgs {
     /// Address of the HTTP port; port 0 chooses a free one [default: 127.0.0.1:8080].
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) http_addr: Option<String>,
-    /// Address of the port for Kafka's clients; none: no such port [default: 127.0.0.1:9092, or a free port
-    /// if that one is taken].
+    /// Address of the Kafka port, or `none` to disable it [default: 127.0.0.1:9092, or a free port if that one is
+    /// taken].
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) kafka_addr: Option<String>,
-    /// A further address for Kafka's clients, for example outside=0.0.0.0:9094@localhost:19092; can be
-    /// repeated.
+    /// An additional Kafka listener, for example outside=0.0.0.0:9094@localhost:19092; can be repeated.
     #[arg(long, value_name = "NAME=HOST:PORT[@ADVERTISED]")]
     pub(super) kafka_listener: Vec<String>,
-    /// Answer DNS queries at this address, by UDP and TCP; port 0 chooses a free one [default: none].
+    /// Serve DNS over UDP and TCP at this address; port 0 chooses a free port [default: none].
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) dns_addr: Option<String>,
-    /// A file with DNS records, one a line, for example db.example.net. 10.0.0.7.
+    /// A file with one DNS record per line, for example db.example.net. 10.0.0.7.
     #[arg(long, value_name = "FILE")]
     pub(super) dns_records: Option<String>,
-    /// The DNS server that is asked for all names that the node does not know.
+    /// The upstream DNS server, to which queries for unknown names are forwarded.
     #[arg(long, value_name = "IP:PORT")]
     pub(super) dns_upstream: Option<String>,
     /// Address for gossip between nodes; port 0 chooses a free port [default: 127.0.0.1:8401].
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) gossip_addr: Option<String>,
-    /// Join the cluster of these nodes, given by their gossip addresses, if the data directory is
-    /// empty.
+    /// Gossip addresses of nodes whose cluster this node joins if its data directory is empty.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) join: Vec<String>,
-    /// Find other nodes on the local network by multicast, while none is known. Start the first
-    /// node of a cluster once without this flag.
+    /// Discover other nodes on the local network by multicast until one is known. Start the first node of a cluster
+    /// once without this flag.
     #[arg(long)]
     pub(super) discover: bool,
     /// A file with the key that encrypts gossip: 32 bytes as base64 or hexadecimal.
@@ -76,7 +74,7 @@ pub struct ServeArgs {
     /// A label of this node, for example rack=a; can be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     pub(super) label: Vec<String>,
-    /// Accept access tokens that are signed with the keys in this file, a set of JSON Web Keys.
+    /// Accept access tokens signed with the keys in this JSON Web Key Set (JWKS) file.
     #[arg(long, value_name = "FILE")]
     pub(super) token_keys_file: Option<String>,
     /// A casbin model for access control on this node; needs --acl-policy-file.
@@ -85,10 +83,10 @@ pub struct ServeArgs {
     /// The casbin policy for --acl-model-file.
     #[arg(long, value_name = "FILE")]
     pub(super) acl_policy_file: Option<String>,
-    /// The configuration file, TOML or YAML [default: the one that DURAMEN_CONFIG names].
+    /// The configuration file, TOML or YAML [default: the file named by DURAMEN_CONFIG].
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub(super) config: Option<PathBuf>,
-    /// How safe a record is when it is acknowledged: fsync, interval or os [default: fsync].
+    /// Durability of acknowledged records: fsync, interval or os [default: fsync].
     #[arg(long, value_name = "LEVEL")]
     pub(super) durability: Option<String>,
     /// Log levels, for example info,partitions/*/log:trace,*/Append:debug [default: info].
@@ -119,22 +117,22 @@ pub struct ServeArgs {
     /// The key of --peer-tls-cert-file.
     #[arg(long, value_name = "FILE")]
     pub(super) peer_tls_key_file: Option<String>,
-    /// The CA that signed the certificates of nodes that this one connects to [default: that of
+    /// The CA that signed the certificates of the nodes that this node connects to [default: same as
     /// --server-tls-ca-file].
     #[arg(long, value_name = "FILE")]
     pub(super) peer_tls_ca_file: Option<String>,
-    /// Allow addresses that other machines can reach, without encryption or authentication.
+    /// Allow listening on addresses that other machines can reach, without encryption or authentication.
     #[arg(long)]
     pub(super) insecure_listen: bool,
     /// Write metrics, and traces of all requests, to files in the system's temporary directory:
     /// metrics-*.log and traces-*.log.
     #[arg(long)]
     pub(super) debug: bool,
-    /// Check settings, data directory, certificates and access control files as a start would, then
-    /// exit. Changes nothing and opens no port.
+    /// Run the startup checks of settings, data directory, certificates and access control files, then exit. Changes
+    /// nothing and opens no ports.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Accept `duramen fault add`, which makes requests of Kafka's clients fail.
+    /// Allow `duramen fault add` to inject failures into Kafka requests.
     #[arg(long, help_heading = "For tests")]
     pub(super) allow_faults: bool,
     #[command(flatten)]

@@ -50,20 +50,19 @@ const DEFAULTS: [(&str, &str); 2] = [("kafka.allow_faults", "true"), ("node.ball
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "For tests")]
 pub struct TemporaryArgs {
-    /// Take free ports and a temporary directory, allow faults, and print the addresses as one line
-    /// of JSON. If standard input is a pipe, end when it closes. A --data-dir is not removed.
+    /// Use free ports and a temporary directory, allow fault injection, and print the addresses as one line of JSON. If
+    /// standard input is a pipe, exit when it closes. A directory given with --data-dir is not removed.
     #[arg(long = "temporary", conflicts_with = "dry_run")]
     pub is_on: bool,
-    /// Create this topic before that line; can be repeated.
+    /// Create this topic before printing the addresses; can be repeated.
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS]", requires = "is_on")]
     #[arg(value_parser = NewTopic::read)]
     topics: Vec<NewTopic>,
-    /// Run a cluster of so many nodes, and read the commands `kill N`, `stop N` and `start N` from
-    /// standard input.
+    /// Run a cluster of N nodes, and read the commands `kill N`, `stop N` and `start N` from standard input.
     #[arg(long, value_name = "N", requires = "is_on")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: Option<u8>,
-    /// This process is one of those nodes.
+    /// Run as one node of a --nodes cluster.
     #[arg(long, hide = true, requires = "nodes")]
     member: Option<ReadinessCondition>,
 }
@@ -76,14 +75,14 @@ struct NewTopic {
     partitions: Option<u32>,
 }
 
-/// What a node waits for before it prints its line.
+/// The condition that a node waits for before it prints its addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ReadinessCondition {
-    /// To be a member with the whole catalogue.
+    /// The node has joined the cluster and has the whole catalogue.
     Joined,
-    /// Also for all other nodes, and for the topics, which it creates.
+    /// In addition, all other nodes have joined, and this node has created the topics.
     Last,
-    /// Only for its recovery: too few others run.
+    /// The node has finished recovery. Used when too few other nodes are running.
     Recovered,
 }
 
