@@ -210,7 +210,7 @@ impl Routes for SystemRoutes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_ops::settings::SettingValue;
+    use duramen_ops::settings::Value;
 
     /// A machine with these addresses, the last of which leads to 10.1.0.0/16.
     struct FakeRoutes(&'static [&'static str]);
@@ -327,7 +327,7 @@ mod tests {
     }
 
     /// Returns the longest list of generated items that the setting accepts.
-    fn most<V: SettingValue>(item: fn(usize) -> String) -> V {
+    fn most<V: Value>(item: fn(usize) -> String) -> V {
         let list = |count| (0..count).map(item).collect::<Vec<_>>().join(",");
         (1..100).map_while(|count| V::read(&list(count))).last().unwrap()
     }

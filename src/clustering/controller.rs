@@ -9,8 +9,8 @@
 //! ```
 
 use crate::actors::controller::{
-    ControllerActor, ControllerHandle, FormationActor, FormationHost, FormationOptions,
-    MaintenanceOptions, formation_spec, spec,
+    Control, ControllerActor, FormationActor, FormationHost, FormationOptions, MaintenanceOptions,
+    formation_spec, spec,
 };
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub use spawn_controller as controller_below;
 /// starts the controller's Raft group through `home`.
 pub fn spawn_controller(
     supervisor: &Supervisor,
-    control: &ControllerHandle,
+    control: &Control,
     home: Arc<dyn FormationHost>,
     formation: FormationOptions,
     maintenance: MaintenanceOptions,

@@ -1,7 +1,7 @@
 //! Transfers leadership to other nodes before this one stops, so that a rolling restart costs no election timeout.
 
 use crate::actors::raft::Transfer;
-use crate::partition::groups::LocalRaftGroups;
+use crate::partition::groups::Groups;
 use duramen_api::leadership::Leadership;
 use duramen_frontends::net::listener::ConnectionCounters;
 use duramen_model::GroupId;
@@ -19,7 +19,7 @@ const REDIRECT_FOR: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct ShutdownHandOver {
-    pub groups: Arc<LocalRaftGroups>,
+    pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub kafka_connections: Option<Arc<ConnectionCounters>>,
     pub logger: Logger,

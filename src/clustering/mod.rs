@@ -13,13 +13,13 @@ pub mod peers;
 pub(crate) mod usage;
 
 use crate::actors::controller::{
-    ControllerDependencies, ControllerHandle, ControllerStartMode, FormationHost, FormationOptions,
-    MaintenanceOptions, ReplicaControl,
+    Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
+    ReplicaControl,
 };
 use crate::actors::membership::LocalNodeInfo;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::partition::groups::LocalRaftGroups;
+use crate::partition::groups::Groups;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::files::CONTROLLER;
 use crate::replicas::partition::{PartitionContext, PartitionPlan, RunningReplica};
@@ -30,7 +30,7 @@ use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::{
-    AccessChange, Command, NodeReport, PROTOCOL_MIN, PartitionUsage, TopicSettings,
+    AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId, with_causes};
@@ -38,7 +38,7 @@ use duramen_ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use duramen_ops::settings::Settings;
 use duramen_supervision::{Exhausted, Strategy, Supervisor};
 use parking_lot::Mutex;
-use peers::{MemberListFile, ReplicaPeerNotifier, follow_members, spawn_replicators};
+use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -76,7 +76,7 @@ impl ClusterComponents {
         let meter = Arc::<OnceLock<UsageMeter>>::default();
         let acts: Arc<dyn ReplicaControl> =
             Arc::new(LocalReplicaControl(Arc::clone(groups), Arc::clone(&meter)));
-        let control = ControllerHandle::new(ControllerDependencies {
+        let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
             calls: Arc::new(ControllerPeerClient::new(context.tls.clone(), peer_proof(settings))),
@@ -100,7 +100,7 @@ impl ClusterComponents {
             root: root.clone(),
             parent: spawn_replicators(root),
             addresses: Arc::clone(&addresses),
-            known: MemberListFile::of(data_dir.path()),
+            known: KnownMembers::of(data_dir.path()),
         };
         let controller = Arc::<OnceLock<PartitionHandle>>::default();
         let home = Arc::new(NodeFormationHost {
@@ -191,7 +191,7 @@ struct Replicators {
     root: Supervisor,
     parent: Supervisor,
     addresses: Arc<Addresses>,
-    known: MemberListFile,
+    known: KnownMembers,
 }
 
 impl std::fmt::Debug for NodeFormationHost {
@@ -246,7 +246,7 @@ impl NodeFormationHost {
             me,
             addresses: Arc::clone(addresses),
             leadership: Arc::clone(leadership),
-            events: Arc::new(ReplicaPeerNotifier(Arc::clone(groups))),
+            events: Arc::new(TellReplicas(Arc::clone(groups))),
             options: ReplicatorOptions {
                 outbox: OutboxLimits {
                     messages_max: settings.replicator.queue_messages_max as usize,
@@ -298,7 +298,7 @@ impl FormationHost for NodeFormationHost {
         self.replicators.addresses.set_listed(listed);
     }
 
-    fn plant(&self, me: ReplicaId, birth: ControllerStartMode) -> PartitionHandle {
+    fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {
         let mut group = self.group.lock();
         if let Some(started) = &*group {
             return started.handle.clone();
@@ -308,8 +308,8 @@ impl FormationHost for NodeFormationHost {
             place: None,
             me,
             founders: match birth {
-                ControllerStartMode::Found => vec![me],
-                ControllerStartMode::Join | ControllerStartMode::Known => Vec::new(), // they are in the group's log
+                Formation::Found => vec![me],
+                Formation::Join | Formation::Known => Vec::new(), // they are in the group's log
             },
             settings: TopicSettings::default(),
         };
@@ -326,20 +326,20 @@ impl FormationHost for NodeFormationHost {
 
 /// Changes the membership and leadership of Raft groups through their Raft actors on this node.
 #[derive(Debug)]
-struct LocalReplicaControl(Arc<LocalRaftGroups>, Arc<OnceLock<UsageMeter>>);
+struct LocalReplicaControl(Arc<Groups>, Arc<OnceLock<UsageMeter>>);
 
 impl LocalReplicaControl {
     pub(crate) fn local_replica(
         &self,
         group: GroupId,
-    ) -> Result<crate::partition::groups::RaftGroupReplica, String> {
+    ) -> Result<crate::partition::groups::LocalReplica, String> {
         self.0.get(group).ok_or_else(|| format!("this node has no replica of {group}"))
     }
 }
 
 impl ReplicaControl for LocalReplicaControl {
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String> {
-        self.local_replica(group)?.set_desired_replicas(replicas);
+        self.local_replica(group)?.desire(replicas);
         Ok(())
     }
 
@@ -347,7 +347,7 @@ impl ReplicaControl for LocalReplicaControl {
         self.local_replica(group)?.raft.tell(Transfer { to }).map_err(|refused| refused.to_string())
     }
 
-    fn usage(&self) -> Answering<BTreeMap<GroupId, PartitionUsage>> {
+    fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
         let meter = self.1.get().cloned();
         Box::pin(async move {
             let Some(meter) = meter else { return Ok(BTreeMap::new()) };

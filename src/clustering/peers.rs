@@ -2,7 +2,7 @@
 
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
-use crate::partition::groups::LocalRaftGroups;
+use crate::partition::groups::Groups;
 use crate::tree::task::{TaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
@@ -23,9 +23,9 @@ pub use spawn_replicators as replicators_below;
 const MEMBERS: &str = "members.json";
 
 /// Informs every replica of this node that a peer cannot be reached, or can be reached again.
-pub struct ReplicaPeerNotifier(pub Arc<LocalRaftGroups>);
+pub struct TellReplicas(pub Arc<Groups>);
 
-impl PeerEvents for ReplicaPeerNotifier {
+impl PeerEvents for TellReplicas {
     fn unreachable(&self, node: NodeId) {
         for (_, here) in self.0.all() {
             // A replica that rejects the message will notice the missing responses by itself.
@@ -44,11 +44,11 @@ impl PeerEvents for ReplicaPeerNotifier {
 /// The last known member list, saved in the data directory. It lets the node find a leader when all nodes start at
 /// once. The list may be stale, and is first written before the `CLUSTER` file.
 #[derive(Debug, Clone)]
-pub struct MemberListFile(PathBuf);
+pub struct KnownMembers(PathBuf);
 
 type Members = BTreeMap<NodeId, NodeLocation>;
 
-impl MemberListFile {
+impl KnownMembers {
     /// Returns the member list that is stored in `data_dir`.
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join(MEMBERS))
@@ -94,7 +94,7 @@ pub async fn follow_members(
     parent: Supervisor,
     place: ActorThread,
     parts: PeersParts,
-    known: MemberListFile,
+    known: KnownMembers,
     logger: Logger,
 ) {
     let tree = parent.handle();
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn saved_members_are_loaded_and_a_damaged_file_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
-        let known = MemberListFile::of(directory.path());
+        let known = KnownMembers::of(directory.path());
         assert!(known.load().unwrap().is_empty());
         let place = NodeLocation { uuid: "u".into(), rpc_addr: "host:1".into(), name: "n".into() };
         let members = Members::from([(NodeId(7), place)]);

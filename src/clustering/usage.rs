@@ -6,7 +6,7 @@ use duramen_api::control::ControlApi;
 use duramen_api::ends::{EndOffsetsApi, PartitionExtent};
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::PartitionApi;
-use duramen_metadata::cluster::PartitionUsage;
+use duramen_metadata::cluster::Usage;
 use duramen_model::{Clock, GroupId, Offset};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -28,7 +28,7 @@ pub(crate) struct UsageMeter {
 impl UsageMeter {
     /// Queries the leaders for their end offsets, and then for the timestamps of their newest records. Returns `None`
     /// while the node is stopping.
-    pub async fn measure(&self) -> Option<BTreeMap<GroupId, PartitionUsage>> {
+    pub async fn measure(&self) -> Option<BTreeMap<GroupId, Usage>> {
         let catalogue = self.control.upgrade()?.catalogue();
         let ends = self.ends.upgrade()?;
         let places = catalogue.partitions().filter_map(|(group, topic, ..)| {
@@ -50,7 +50,7 @@ impl UsageMeter {
             let here = self.partitions.get(at.topic.as_str(), at.partition);
             let bytes = here.map(|replica| replica.describe().size_bytes);
             let bytes = bytes.unwrap_or(records.saturating_mul(RECORD_BYTES));
-            Some((*group, PartitionUsage { bytes, is_idle: records == 0 || is_old }))
+            Some((*group, Usage { bytes, is_idle: records == 0 || is_old }))
         });
         Some(usage.collect())
     }

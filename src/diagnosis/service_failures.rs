@@ -39,7 +39,7 @@ impl ServiceFailures {
         let before = series.take().filter(|series| series.is_ongoing(now));
         let (count, since) = before.map_or((1, now), |series| (series.count + 1, series.since));
         *series = Some(FailureSeries { count, since, last: now, reason: reason.into() });
-        if count >= REPORTED_FROM && last_logged.try_report(now, LOG_INTERVAL) {
+        if count >= REPORTED_FROM && last_logged.take(now, LOG_INTERVAL) {
             warn!(logger, "a service keeps failing to read or store its state";
                 "failures" => count, "last" => reason);
         }

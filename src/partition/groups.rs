@@ -1,6 +1,6 @@
 //! The replicas of this node by group, to deliver messages from peers.
 
-pub use duramen_api::replicas::PeerDeliveryError;
+pub use duramen_api::replicas::Undelivered;
 
 use crate::actors::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
 use arc_swap::ArcSwap;
@@ -13,15 +13,15 @@ use std::sync::atomic::AtomicU32;
 
 /// The replicas of this node by group. Can be shared and called from any thread.
 #[derive(Debug, Default)]
-pub struct LocalRaftGroups {
-    replicas: RwLock<BTreeMap<GroupId, RaftGroupReplica>>,
+pub struct Groups {
+    replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
     /// The newest incarnation in the catalogue from which the partitions' [`Wanted`] replicas come.
     pub planned_incarnation: Arc<AtomicU32>,
 }
 
 /// A replica of this node.
 #[derive(Debug, Clone)]
-pub struct RaftGroupReplica {
+pub struct LocalReplica {
     pub replica: ReplicaId,
     /// The replica's raft actor. The reference stays valid across restarts.
     pub raft: ActorRef<RaftActor>,
@@ -30,15 +30,15 @@ pub struct RaftGroupReplica {
 }
 
 #[doc(hidden)]
-pub use RaftGroupReplica as Here;
+pub use LocalReplica as Here;
 
 /// The replicas that a group should have, in order of preference. Survives restarts of the raft actor.
 pub type Wanted = Arc<ArcSwap<Vec<ReplicaId>>>;
 
-impl RaftGroupReplica {
+impl LocalReplica {
     /// Sets the replicas that the group should have. An actor that is down reads
     /// them when it starts. Nothing happens if they are the same as before.
-    pub fn set_desired_replicas(&self, replicas: Vec<ReplicaId>) {
+    pub fn desire(&self, replicas: Vec<ReplicaId>) {
         if **self.wanted.load() == replicas {
             return;
         }
@@ -47,9 +47,9 @@ impl RaftGroupReplica {
     }
 }
 
-impl LocalRaftGroups {
+impl Groups {
     /// Adds a replica, or replaces the one of the same group.
-    pub fn add(&self, group: GroupId, local: RaftGroupReplica) {
+    pub fn add(&self, group: GroupId, local: LocalReplica) {
         self.replicas.write().insert(group, local);
     }
 
@@ -58,11 +58,11 @@ impl LocalRaftGroups {
     }
 
     /// A group's replica on this node.
-    pub fn get(&self, group: GroupId) -> Option<RaftGroupReplica> {
+    pub fn get(&self, group: GroupId) -> Option<LocalReplica> {
         self.replicas.read().get(&group).cloned()
     }
 
-    pub fn all(&self) -> Vec<(GroupId, RaftGroupReplica)> {
+    pub fn all(&self) -> Vec<(GroupId, LocalReplica)> {
         let table = self.replicas.read();
         table.iter().map(|(group, local)| (*group, local.clone())).collect()
     }
@@ -71,13 +71,13 @@ impl LocalRaftGroups {
     ///
     /// # Errors
     /// Returns the reason why the message was not delivered. It is then lost, as any message between peers may be.
-    pub fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError> {
+    pub fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
         let replicas = self.replicas.read();
-        let local = replicas.get(&message.group).ok_or(PeerDeliveryError::NoReplica)?;
+        let local = replicas.get(&message.group).ok_or(Undelivered::NoReplica)?;
         if local.replica != message.to {
-            return Err(PeerDeliveryError::OtherReplica(local.replica));
+            return Err(Undelivered::OtherReplica(local.replica));
         }
-        local.raft.tell(FromPeer(message)).map_err(|_| PeerDeliveryError::Refused)
+        local.raft.tell(FromPeer(message)).map_err(|_| Undelivered::Refused)
     }
 
     /// Delivers a commit notice. If it is lost, the next heartbeat carries the commit index.

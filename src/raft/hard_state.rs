@@ -198,7 +198,7 @@ impl HardState {
 
 #[cfg(test)]
 mod tests {
-    use super::super::membership::MembershipChangeStep;
+    use super::super::membership::MemberStep;
     use super::*;
     use duramen_model::NodeId;
     use proptest::prelude::*;
@@ -208,7 +208,7 @@ mod tests {
     }
 
     fn state() -> HardState {
-        let change = MembershipChange::one(MembershipChangeStep::AddLearner(replica(4)));
+        let change = MembershipChange::one(MemberStep::AddLearner(replica(4)));
         let pending = |index| PendingChange {
             index: RaftIndex(index),
             term: Term(5),

@@ -15,7 +15,7 @@ const CHANGE_TAG: u8 = 1;
 
 /// One step of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MembershipChangeStep {
+pub enum MemberStep {
     /// Adds a voter, or promotes a learner.
     AddVoter(ReplicaId),
     /// Adds a learner, or demotes a voter.
@@ -28,7 +28,7 @@ pub enum MembershipChangeStep {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MembershipChange {
     /// The steps, at most 64.
-    pub steps: Vec<MembershipChangeStep>,
+    pub steps: Vec<MemberStep>,
 }
 
 /// The reason why a change is not valid for a membership.
@@ -90,12 +90,12 @@ impl RaftMembership for Membership {
         }
         for step in &change.steps {
             match *step {
-                MembershipChangeStep::AddVoter(replica) => {
+                MemberStep::AddVoter(replica) => {
                     after.learners.remove(&replica);
                     after.learners_next.remove(&replica);
                     after.voters.insert(replica);
                 }
-                MembershipChangeStep::AddLearner(replica) => {
+                MemberStep::AddLearner(replica) => {
                     after.voters.remove(&replica);
                     if after.outgoing.contains(&replica) {
                         after.learners_next.insert(replica);
@@ -103,7 +103,7 @@ impl RaftMembership for Membership {
                         after.learners.insert(replica);
                     }
                 }
-                MembershipChangeStep::Remove(replica) => {
+                MemberStep::Remove(replica) => {
                     after.voters.remove(&replica);
                     after.learners.remove(&replica);
                     after.learners_next.remove(&replica);
@@ -189,7 +189,7 @@ fn after_joint(joint: &Membership) -> Membership {
 }
 
 impl MembershipChange {
-    pub fn one(step: MembershipChangeStep) -> Self {
+    pub fn one(step: MemberStep) -> Self {
         Self { steps: vec![step] }
     }
 
@@ -199,9 +199,9 @@ impl MembershipChange {
         put_count(&mut bytes, self.steps.len());
         for step in &self.steps {
             let (kind, replica) = match step {
-                MembershipChangeStep::AddVoter(replica) => (1, replica),
-                MembershipChangeStep::AddLearner(replica) => (2, replica),
-                MembershipChangeStep::Remove(replica) => (3, replica),
+                MemberStep::AddVoter(replica) => (1, replica),
+                MemberStep::AddLearner(replica) => (2, replica),
+                MemberStep::Remove(replica) => (3, replica),
             };
             bytes.push(kind);
             bytes.put_u64(replica.raw());
@@ -220,9 +220,9 @@ impl MembershipChange {
             let kind = reader.try_get_u8().ok()?;
             let replica = ReplicaId::from_raw(reader.try_get_u64().ok()?)?;
             steps.push(match kind {
-                1 => MembershipChangeStep::AddVoter(replica),
-                2 => MembershipChangeStep::AddLearner(replica),
-                3 => MembershipChangeStep::Remove(replica),
+                1 => MemberStep::AddVoter(replica),
+                2 => MemberStep::AddLearner(replica),
+                3 => MemberStep::Remove(replica),
                 _ => return None,
             });
         }
@@ -230,13 +230,11 @@ impl MembershipChange {
     }
 
     pub(super) fn to_engine(&self) -> ConfChangeV2 {
-        let single = |step: &MembershipChangeStep| {
+        let single = |step: &MemberStep| {
             let (kind, replica) = match step {
-                MembershipChangeStep::AddVoter(replica) => (ConfChangeType::AddNode, replica),
-                MembershipChangeStep::AddLearner(replica) => {
-                    (ConfChangeType::AddLearnerNode, replica)
-                }
-                MembershipChangeStep::Remove(replica) => (ConfChangeType::RemoveNode, replica),
+                MemberStep::AddVoter(replica) => (ConfChangeType::AddNode, replica),
+                MemberStep::AddLearner(replica) => (ConfChangeType::AddLearnerNode, replica),
+                MemberStep::Remove(replica) => (ConfChangeType::RemoveNode, replica),
             };
             let mut single = ConfChangeSingle::default();
             single.set_change_type(kind);
@@ -253,9 +251,9 @@ impl MembershipChange {
         let step = |single: &ConfChangeSingle| {
             let replica = ReplicaId::from_raw(single.node_id)?;
             Some(match single.get_change_type() {
-                ConfChangeType::AddNode => MembershipChangeStep::AddVoter(replica),
-                ConfChangeType::AddLearnerNode => MembershipChangeStep::AddLearner(replica),
-                ConfChangeType::RemoveNode => MembershipChangeStep::Remove(replica),
+                ConfChangeType::AddNode => MemberStep::AddVoter(replica),
+                ConfChangeType::AddLearnerNode => MemberStep::AddLearner(replica),
+                ConfChangeType::RemoveNode => MemberStep::Remove(replica),
             })
         };
         Self { steps: change.get_changes().iter().filter_map(step).collect() }
@@ -298,9 +296,9 @@ mod tests {
         let step = (1..6u32, 0..3u8).prop_map(|(node, kind)| {
             let replica = ReplicaId::new(NodeId(node), node);
             match kind {
-                0 => MembershipChangeStep::AddVoter(replica),
-                1 => MembershipChangeStep::AddLearner(replica),
-                _ => MembershipChangeStep::Remove(replica),
+                0 => MemberStep::AddVoter(replica),
+                1 => MemberStep::AddLearner(replica),
+                _ => MemberStep::Remove(replica),
             }
         });
         proptest::collection::vec(step, 0..4).prop_map(|steps| MembershipChange { steps })

@@ -29,7 +29,7 @@ pub use effects::{
 pub use hard_state::{
     HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, HardStateError, PendingChange,
 };
-pub use membership::{ChangeError, Membership, MembershipChange, MembershipChangeStep};
+pub use membership::{ChangeError, MemberStep, Membership, MembershipChange};
 pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
 pub use reconcile::{MembershipReconcileAction, reconcile};

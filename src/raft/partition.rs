@@ -17,7 +17,7 @@ use super::effects::{
 use super::followers::FollowerSendTracker;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
-use super::membership::{ChangeError, Membership, MembershipChange, MembershipChangeStep};
+use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
 use super::messages::{self, InvalidPeerMessage, MessageValidationContext};
 use super::outbox::RaftMessageOutbox;
 use super::storage::{RaftStorageState, Storage};
@@ -264,7 +264,7 @@ impl PartitionRaft {
             return Err(ChangeError::Joint.into());
         }
         self.membership().after(change)?;
-        let founder = MembershipChange::one(MembershipChangeStep::AddVoter(self.config.me));
+        let founder = MembershipChange::one(MemberStep::AddVoter(self.config.me));
         let founded = self.storage.0.borrow().hard.membership_index > RaftIndex(0);
         if !founded && self.membership().is_only_voter(self.config.me) && *change != founder {
             // The log does not name the first member yet. A replica that reads it from the beginning would mistake the

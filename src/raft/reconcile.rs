@@ -3,7 +3,7 @@
 
 use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
-use super::membership::{Membership, MembershipChange, MembershipChangeStep};
+use super::membership::{MemberStep, Membership, MembershipChange};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;
@@ -62,26 +62,25 @@ pub fn reconcile(
     };
     let learner_step = {
         let goes = membership.learners.difference(&goal).next();
-        let goes = goes.map(|replica| MembershipChangeStep::Remove(*replica));
+        let goes = goes.map(|replica| MemberStep::Remove(*replica));
         goes.or_else(|| {
             let missing = goal.iter().find(|replica| !membership.contains(**replica));
-            missing.map(|replica| MembershipChangeStep::AddLearner(*replica))
+            missing.map(|replica| MemberStep::AddLearner(*replica))
         })
     };
     if let Some(step) = learner_step {
         return Some(MembershipReconcileAction::Change(MembershipChange::one(step)));
     }
     let promoted = membership.learners.iter().filter(|replica| caught_up(**replica));
-    let promotions: Vec<MembershipChangeStep> =
-        promoted.map(|r| MembershipChangeStep::AddVoter(*r)).collect();
+    let promotions: Vec<MemberStep> = promoted.map(|r| MemberStep::AddVoter(*r)).collect();
     let mut surplus: Vec<ReplicaId> =
         membership.voters.difference(&goal).copied().filter(|replica| *replica != me).collect();
     // Inactive voters are removed first.
     surplus.sort_unstable_by_key(|replica| (is_active(*replica), *replica));
     let spare = (membership.voters.len() + promotions.len()).saturating_sub(goal.len());
-    let removals: Vec<MembershipChangeStep> =
-        surplus.into_iter().take(spare).map(MembershipChangeStep::Remove).collect();
-    let whole: Vec<MembershipChangeStep> = promotions.iter().chain(&removals).copied().collect();
+    let removals: Vec<MemberStep> =
+        surplus.into_iter().take(spare).map(MemberStep::Remove).collect();
+    let whole: Vec<MemberStep> = promotions.iter().chain(&removals).copied().collect();
     let single = whole.iter().map(|step| vec![*step]);
     let changes = std::iter::once(whole.clone()).chain([promotions.clone()]).chain(single);
     let mut changes =

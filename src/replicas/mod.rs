@@ -306,7 +306,7 @@ impl Partitions {
     /// Sends a replica the members that its group should have.
     fn set_desired_replicas(&self, group: GroupId, placement: &Placement) {
         if let Some(here) = self.0.context.groups.get(group) {
-            here.set_desired_replicas(placement.wanted());
+            here.desire(placement.wanted());
         }
     }
 

@@ -20,7 +20,7 @@ use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::partition::gather::GatherOptions;
-use crate::partition::groups::{LocalRaftGroups, RaftGroupReplica, Wanted};
+use crate::partition::groups::{Groups, LocalReplica, Wanted};
 use crate::partition::handle::PartitionHandle;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
@@ -77,7 +77,7 @@ pub(crate) struct PartitionContext {
     pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
     pub(crate) uploads: Arc<Uploads>,
-    pub groups: Arc<LocalRaftGroups>,
+    pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
     pub plugins: Arc<Plugins>,
@@ -273,7 +273,7 @@ impl RunningReplica {
         let raft = supervisor.try_child(raft_spec(settings), shard, move |_, env| {
             RaftActor::new(env, its_log.clone(), Arc::clone(&raft_plan))
         })?;
-        let here = RaftGroupReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
+        let here = LocalReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
         context.groups.add(wanted.group, here);
         let handle = PartitionHandle::new(
             raft.clone(),

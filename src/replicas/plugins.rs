@@ -8,7 +8,7 @@ use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::partition::PartitionState;
 use duramen_metadata::access::AUDIT_TOPIC;
-use duramen_ops::settings::{LogSettings, Settings, UnavailablePluginPolicy};
+use duramen_ops::settings::{LogSettings, Settings, WhenUnavailable};
 use duramen_supervision::{ActorThread, Exhausted, Order, Strategy, Supervisor, TreeError};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ pub(crate) fn attach_plugins(
         names: log.plugins.clone(),
         place: place.clone(),
         deadline: log.plugin_deadline,
-        skips: log.plugin_unavailable == UnavailablePluginPolicy::Skip,
+        skips: log.plugin_unavailable == WhenUnavailable::Skip,
         limits: batch_limits(log),
         failures: Mutex::default(),
     };

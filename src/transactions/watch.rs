@@ -146,7 +146,7 @@ impl NodeTransactionCoordinators {
             {
                 let participant = self.participant_name(participant);
                 let error = error.clone();
-                if logged.try_report(since + lasts, LOG_INTERVAL) {
+                if logged.take(since + lasts, LOG_INTERVAL) {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
                 }

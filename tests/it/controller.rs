@@ -2,8 +2,8 @@
 //! join clusters. Two nodes read one log, as if it were replicated, and call each other within the process.
 
 use duramen::actors::controller::{
-    ControllerDependencies, ControllerHandle, ControllerStartMode, FormationHost, FormationOptions,
-    MaintenanceOptions, PeerCalls, ReplicaControl,
+    Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
+    PeerCalls, ReplicaControl,
 };
 use duramen::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
@@ -30,10 +30,10 @@ use std::time::Duration;
 
 /// The nodes by address.
 #[derive(Debug, Default)]
-struct Network(Mutex<BTreeMap<String, ControllerHandle>>);
+struct Network(Mutex<BTreeMap<String, Control>>);
 
 impl Network {
-    fn at(&self, addr: &str) -> Result<ControllerHandle, ControlError> {
+    fn at(&self, addr: &str) -> Result<Control, ControlError> {
         let known = self.0.lock().unwrap().get(addr).cloned();
         known.ok_or_else(|| ControlError::Unavailable {
             message: format!("nobody listens at {addr}"),
@@ -83,7 +83,7 @@ impl ReplicaControl for Acts {
 #[derive(Debug)]
 struct Directory {
     cluster: Mutex<Option<(String, NodeId)>>,
-    planted: Mutex<Vec<(ReplicaId, ControllerStartMode)>>,
+    planted: Mutex<Vec<(ReplicaId, Formation)>>,
     handle: PartitionHandle,
 }
 
@@ -99,14 +99,14 @@ impl FormationHost for Directory {
         Ok(())
     }
 
-    fn plant(&self, me: ReplicaId, birth: ControllerStartMode) -> PartitionHandle {
+    fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {
         self.planted.lock().unwrap().push((me, birth));
         self.handle.clone()
     }
 }
 
 struct Member {
-    control: ControllerHandle,
+    control: Control,
     leadership: Arc<Leadership>,
     presence: PresenceBoard,
     acts: Arc<Acts>,
@@ -144,7 +144,7 @@ impl Member {
         let presence = PresenceBoard::default();
         let acts = Arc::new(Acts::default());
         let clock = Arc::new(SystemClock::new());
-        let control = ControllerHandle::new(ControllerDependencies {
+        let control = Control::new(ControlParts {
             leadership: Arc::clone(&leadership),
             presence: presence.clone(),
             calls: Arc::new(Calls(Arc::clone(network))),
@@ -254,10 +254,7 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
         let member = Member::start(&node, &network, moved, false, known);
         let after = member.catalogue_when("read again", |c| c.topics.len() == 2).await;
         assert_eq!(after.topics, before.topics);
-        assert_eq!(
-            *member.home.planted.lock().unwrap(),
-            [(ReplicaId::FIRST, ControllerStartMode::Known)]
-        );
+        assert_eq!(*member.home.planted.lock().unwrap(), [(ReplicaId::FIRST, Formation::Known)]);
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
         member.leadership.leads_here(GroupId::CONTROLLER, Term(2), ReplicaId::FIRST, members);
         let moved = |c: &Catalogue| c.nodes[&NodeId(1)].rpc_addr == "127.0.0.1:77";
@@ -290,7 +287,7 @@ fn a_node_joins_gets_replicas_and_changes_the_catalogue_through_the_leader() {
         until_async("it is written down", async || second.home.cluster().is_some()).await;
         assert_eq!(second.home.cluster(), Some(("cluster-1".into(), NodeId(2))));
         let me = ReplicaId::new(NodeId(2), 1);
-        assert_eq!(*second.home.planted.lock().unwrap(), [(me, ControllerStartMode::Join)]);
+        assert_eq!(*second.home.planted.lock().unwrap(), [(me, Formation::Join)]);
         let wanted = [ReplicaId::FIRST, me];
         until_async("group 0 is told of it", async || *first.acts.0.lock().unwrap() == wanted)
             .await;

@@ -11,7 +11,7 @@ use duramen::log::batch::{BatchBuilder, batches};
 use duramen::log::disk::SimDisk;
 use duramen::log::disk::sim::CrashMode;
 use duramen::model::{Offset, Record, Timestamp};
-use duramen::ops::settings::{SettingValue as _, Settings};
+use duramen::ops::settings::{Settings, Value as _};
 use duramen::partition::handle::PartitionHandle;
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen_sim::simulate;

@@ -6,7 +6,7 @@ use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchHeader, Compression};
 use duramen::log::disk::SimDisk;
 use duramen::model::{Offset, Record, Timestamp};
-use duramen::ops::settings::{SettingValue as _, Settings, UnavailablePluginPolicy};
+use duramen::ops::settings::{Settings, Value as _, WhenUnavailable};
 use duramen::supervision::{Fault, State};
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, runtime, until};
 use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
@@ -215,9 +215,7 @@ fn a_stream_keeps_its_order_if_a_plugin_fails_while_an_older_request_waits_for_t
 
 #[test]
 fn with_skip_only_the_unavailable_plugin_is_left_out() {
-    let node = node("absent,b", |settings| {
-        settings.log.plugin_unavailable = UnavailablePluginPolicy::Skip
-    });
+    let node = node("absent,b", |settings| settings.log.plugin_unavailable = WhenUnavailable::Skip);
     block_on(propose(&node, &["1"])).unwrap();
     let [failed, behind] = [&["drop", "2"][..], &["bad"]].map(|values| propose(&node, values));
     assert!(block_on(failed).is_ok() && block_on(behind).is_err());

@@ -2,7 +2,7 @@
 
 use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
 use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::ops::settings::{SettingValue, Settings};
+use duramen::ops::settings::{Settings, Value};
 use duramen::wire::client::ClientOptions;
 use duramen_sim::Machine;
 use std::path::{Path, PathBuf};
@@ -53,7 +53,7 @@ pub fn configure(name: &str, machine: Machine, settings: &mut Settings) {
     let hosts = vec![machine.address().to_string().parse().unwrap()];
     let owner = CertificateOwner::Node { name: name.into(), hosts, also_client: false };
     settings.tls.dir = Some(issue(name, "node", &owner));
-    settings.gossip.key = SettingValue::read(GOSSIP_KEY).unwrap();
+    settings.gossip.key = Value::read(GOSSIP_KEY).unwrap();
     settings.access.enabled = true;
     settings.access.admins = vec![ADMIN.into()];
     settings.access.stale_after = Some(STALE_AFTER);

@@ -1,7 +1,7 @@
 //! The interfaces that deliver peer messages and control requests to the replicas on this node.
 
 use super::control::Answering;
-use duramen_metadata::cluster::PartitionUsage;
+use duramen_metadata::cluster::Usage;
 use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     /// # Errors
     /// Returns the reason why the message was not delivered. The message is then lost, as any message between peers may
     /// be.
-    fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError>;
+    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered>;
 
     /// Delivers a commit notice. If it is lost, the next heartbeat carries the same information.
     fn deliver_commit(&self, notice: CommitNotice) {
@@ -27,7 +27,7 @@ pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
 
 /// The reason why a peer's message was not delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerDeliveryError {
+pub enum Undelivered {
     /// There is no replica of the group on this node.
     NoReplica,
     /// This node has a replica of the group, but not the one addressed.
@@ -52,7 +52,7 @@ pub trait ReplicaControl: Send + Sync + fmt::Debug {
     fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String>;
 
     /// Returns the size and load of the cluster's partitions, as far as they can be determined.
-    fn usage(&self) -> Answering<BTreeMap<GroupId, PartitionUsage>> {
+    fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
         Box::pin(std::future::ready(Ok(BTreeMap::new())))
     }
 }

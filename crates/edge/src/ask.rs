@@ -216,7 +216,7 @@ impl EdgeCache {
         stale: Option<Response<Body>>,
     ) -> Response<Body> {
         let mut logged = self.logged.lock();
-        if logged.try_report(self.clock.monotonic(), LOG_INTERVAL) {
+        if logged.take(self.clock.monotonic(), LOG_INTERVAL) {
             warn!(self.logger, "no answer from the origin"; "error" => with_causes(error));
         }
         drop(logged);

@@ -35,7 +35,7 @@ pub use key::partition_of_key;
 pub use membership::Membership;
 pub use peer::{CommitNotice, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
 pub use record::{Header, Payload, Record};
-pub use text::{lines_of, strip_bom, text_of};
+pub use text::{lines_of, text_of, unmarked};
 pub use throttle::LogThrottle;
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
 pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};

@@ -6,7 +6,7 @@ use std::fmt;
 /// The language of a schema.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum SchemaFormat {
+pub enum Format {
     /// Apache Avro.
     #[default]
     Avro,
@@ -16,12 +16,12 @@ pub enum SchemaFormat {
     Protobuf,
 }
 
-impl SchemaFormat {
+impl Format {
     /// All formats.
     pub const ALL: [Self; 3] = [Self::Avro, Self::Json, Self::Protobuf];
 }
 
-impl fmt::Display for SchemaFormat {
+impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
@@ -29,7 +29,7 @@ impl fmt::Display for SchemaFormat {
 
 /// A reference from one schema to another schema in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct SchemaReference {
+pub struct Reference {
     /// The name that the referring schema uses: a type's full name, an imported file, or the target of `$ref`.
     pub name: String,
     /// The subject of the referenced schema.
@@ -40,22 +40,22 @@ pub struct SchemaReference {
 
 /// An unparsed schema.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SchemaDefinition {
+pub struct Definition {
     /// The schema's language.
     #[serde(rename = "schemaType", default)]
-    pub format: SchemaFormat,
+    pub format: Format,
     /// The schema's source text.
     #[serde(rename = "schema")]
     pub text: String,
     /// The schemas that this schema references.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub references: Vec<SchemaReference>,
+    pub references: Vec<Reference>,
 }
 
 /// The compatibility that a new version of a subject must have with earlier versions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum CompatibilityLevel {
+pub enum Level {
     /// No compatibility is required.
     None,
     /// The new version can read data written with the latest version.
@@ -73,7 +73,7 @@ pub enum CompatibilityLevel {
     FullTransitive,
 }
 
-impl CompatibilityLevel {
+impl Level {
     /// Whether the new version must read earlier data.
     pub const fn is_backward(self) -> bool {
         !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive)
@@ -90,7 +90,7 @@ impl CompatibilityLevel {
     }
 }
 
-impl fmt::Display for CompatibilityLevel {
+impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }

@@ -11,7 +11,7 @@ const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
 ///
 /// # Errors
 /// Fails if the mark indicates UTF-16 but the bytes are not valid UTF-16.
-pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
+pub fn unmarked(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
     let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xFF, 0xFE, rest @ ..] => (rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => (rest, u16::from_be_bytes),
@@ -29,7 +29,7 @@ pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
 /// # Errors
 /// Fails if the bytes are neither UTF-8 nor UTF-16 with a mark.
 pub fn text_of(bytes: Vec<u8>) -> Result<String> {
-    let bytes = match strip_bom(&bytes)? {
+    let bytes = match unmarked(&bytes)? {
         Cow::Borrowed(rest) if rest.len() == bytes.len() => bytes,
         unmarked => unmarked.into_owned(),
     };

@@ -14,15 +14,15 @@ impl LogThrottle {
     }
 
     /// Records that the message was logged at `now`.
-    pub fn record_report(&mut self, now: Duration) {
+    pub fn tell(&mut self, now: Duration) {
         self.0 = Some(now);
     }
 
     /// Returns whether the message may be logged again, and if so, records that it was logged at `now`.
-    pub fn try_report(&mut self, now: Duration, every: Duration) -> bool {
+    pub fn take(&mut self, now: Duration, every: Duration) -> bool {
         let is_due = self.is_due(now, every);
         if is_due {
-            self.record_report(now);
+            self.tell(now);
         }
         is_due
     }
@@ -37,9 +37,9 @@ mod tests {
         let at = Duration::from_millis;
         let mut throttle = LogThrottle::default();
         let every = at(1000);
-        assert!(throttle.try_report(at(0), every));
-        assert!(!throttle.try_report(at(999), every));
-        assert!(throttle.is_due(at(1000), every) && throttle.try_report(at(1000), every));
+        assert!(throttle.take(at(0), every));
+        assert!(!throttle.take(at(999), every));
+        assert!(throttle.is_due(at(1000), every) && throttle.take(at(1000), every));
         assert!(!throttle.is_due(at(1500), every), "counted from the last time");
     }
 }

@@ -95,11 +95,11 @@ impl InvalidRequestLog {
         entry.invalid.last = now;
         entry.unlogged += 1;
         *unlogged += 1;
-        if entry.last_logged.is_due(now, LOG_AGAIN) && last_logged.try_report(now, LOG_INTERVAL) {
+        if entry.last_logged.is_due(now, LOG_AGAIN) && last_logged.take(now, LOG_INTERVAL) {
             warn!(self.logger, "a client sends requests that make no sense"; "peer" => %peer,
                 "requests" => entry.unlogged, "reason" => &reason,
                 "untold_of_others" => unlogged.saturating_sub(entry.unlogged));
-            entry.last_logged.record_report(now);
+            entry.last_logged.tell(now);
             entry.unlogged = 0;
             *unlogged = 0;
         }

@@ -1,7 +1,7 @@
 //! Collects the schemas that a schema refers to.
 
 use crate::limits::{IMPORTS_BYTES_MAX, IMPORTS_MAX};
-use crate::{Error, SchemaDefinition, SchemaReference};
+use crate::{Definition, Error, Reference};
 use std::collections::BTreeSet;
 
 /// A referenced schema's text, with the name under which the referring schema uses it.
@@ -17,8 +17,8 @@ pub struct Import {
 /// # Errors
 /// `fetch` fails, there are too many references, or a reference has a different format.
 pub fn imports<E: From<Error>>(
-    definition: &SchemaDefinition,
-    fetch: &mut dyn FnMut(&SchemaReference) -> Result<SchemaDefinition, E>,
+    definition: &Definition,
+    fetch: &mut dyn FnMut(&Reference) -> Result<Definition, E>,
 ) -> Result<Vec<Import>, E> {
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
@@ -32,7 +32,7 @@ pub fn imports<E: From<Error>>(
         if !names.insert(reference.name.clone()) {
             continue;
         }
-        let SchemaDefinition { format, text, references } = fetch(&reference)?;
+        let Definition { format, text, references } = fetch(&reference)?;
         bytes += text.len();
         if names.len().max(definition.references.len()) > IMPORTS_MAX || bytes > IMPORTS_BYTES_MAX {
             let limit = format!(

@@ -19,9 +19,7 @@ mod tests;
 
 pub use avro::without_comments;
 pub use decoder::{DecodedPayload, Decoder, schema_id};
-pub use duramen_model::schema::{
-    CompatibilityLevel, SchemaDefinition, SchemaFormat, SchemaReference,
-};
+pub use duramen_model::schema::{Definition, Format, Level, Reference};
 pub use error::Error;
 pub use imports::{Import, imports};
 pub use input::TopLevelTypes;
@@ -57,25 +55,25 @@ impl Schema {
     ///
     /// # Errors
     /// The schema is invalid, or exceeds a limit.
-    pub fn parse(format: SchemaFormat, text: &str, imports: &[Import]) -> Result<Self, Error> {
+    pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Error> {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
         }
         let text = text.trim_start_matches('\u{feff}');
         let schema = match format {
-            SchemaFormat::Avro => avro::parse(text, imports),
-            SchemaFormat::Json => json::parse(text, imports),
-            SchemaFormat::Protobuf => protobuf::parse(text, imports),
+            Format::Avro => avro::parse(text, imports),
+            Format::Json => json::parse(text, imports),
+            Format::Protobuf => protobuf::parse(text, imports),
         }?;
         let bytes = text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>();
         Ok(Self { bytes: bytes.max(schema.bytes), ..schema })
     }
 
-    pub fn format(&self) -> SchemaFormat {
+    pub fn format(&self) -> Format {
         match self.parsed {
-            ParsedSchemaBody::Avro(_) => SchemaFormat::Avro,
-            ParsedSchemaBody::Json(_) => SchemaFormat::Json,
-            ParsedSchemaBody::Protobuf(_) => SchemaFormat::Protobuf,
+            ParsedSchemaBody::Avro(_) => Format::Avro,
+            ParsedSchemaBody::Json(_) => Format::Json,
+            ParsedSchemaBody::Protobuf(_) => Format::Protobuf,
         }
     }
 

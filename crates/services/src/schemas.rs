@@ -126,7 +126,7 @@ mod tests {
     use super::*;
     use duramen_api::schemas::{Mode, SchemaIdCounter, SubjectVersion};
     use duramen_model::Timestamp;
-    use duramen_model::schema::CompatibilityLevel;
+    use duramen_model::schema::Level;
 
     const NOW: StepTime = StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) };
 
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(registry.version("a/b", 2), Some(SubjectVersion { id: 7, deleted: true }));
         assert_eq!(
             (registry.level("a"), registry.mode("a")),
-            (CompatibilityLevel::FullTransitive, Mode::ReadOnlyOverride)
+            (Level::FullTransitive, Mode::ReadOnlyOverride)
         );
         assert!(registry.referrers("s", 1).eq([7]) && registry.ids(&"d".into()).eq([7]));
         RECORDS.iter().for_each(|(key, _)| service.apply(key.as_bytes(), None));

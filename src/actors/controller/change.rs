@@ -42,11 +42,11 @@ type CommandApplyResult = Result<Outcome, Rejection>;
 /// A handle for reading and changing the catalogue. It is cheap to clone, and can be used on any thread that has a
 /// tokio runtime.
 #[derive(Clone)]
-pub struct ControllerHandle(Arc<ControllerHandleState>);
+pub struct Control(Arc<ControllerHandleState>);
 
-/// The dependencies of a [`ControllerHandle`].
+/// The dependencies of a [`Control`].
 #[derive(Debug)]
-pub struct ControllerDependencies {
+pub struct ControlParts {
     /// The known leaders of all Raft groups.
     pub leadership: Arc<Leadership>,
     /// The nodes that gossip sees.
@@ -61,7 +61,7 @@ pub struct ControllerDependencies {
 }
 
 struct ControllerHandleState {
-    parts: ControllerDependencies,
+    parts: ControlParts,
     /// This node's id and its replica of the controller's Raft group, once the replica exists.
     replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
     /// The catalogue including the topics that are being restored. Clients see `catalogue`, which omits them.
@@ -82,10 +82,10 @@ struct ControllerHandleState {
     joining: Mutex<Option<Joining>>,
 }
 
-impl fmt::Debug for ControllerHandle {
+impl fmt::Debug for Control {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let applied = *self.0.applied.borrow();
-        write!(f, "ControllerHandle(node {:?}, applied {applied})", self.node())
+        write!(f, "Control(node {:?}, applied {applied})", self.node())
     }
 }
 
@@ -93,9 +93,9 @@ pub(super) fn unavailable(message: impl Into<String>) -> ControlError {
     ControlError::Unavailable { message: message.into(), retry_after: RETRY_AFTER }
 }
 
-impl ControllerHandle {
+impl Control {
     /// Creates the handle of a node that is not a member yet. Its catalogue is empty.
-    pub fn new(parts: ControllerDependencies) -> Self {
+    pub fn new(parts: ControlParts) -> Self {
         Self(Arc::new(ControllerHandleState {
             parts,
             replica: watch::channel(None).0,
@@ -149,7 +149,7 @@ impl ControllerHandle {
         self.wait_for_applied_offset(end).await
     }
 
-    pub fn dependencies(&self) -> &ControllerDependencies {
+    pub fn parts(&self) -> &ControlParts {
         &self.0.parts
     }
 
@@ -163,7 +163,7 @@ impl ControllerHandle {
     }
 
     /// Whether this node is the controller's leader.
-    pub fn is_leader(&self) -> bool {
+    pub fn leads(&self) -> bool {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         known.is_some_and(|known| known.led_here.is_some())
     }
@@ -384,7 +384,7 @@ fn not_proposed(error: ProduceError) -> ControlError {
     }
 }
 
-impl ControlApi for ControllerHandle {
+impl ControlApi for Control {
     fn catalogue(&self) -> Arc<Catalogue> {
         self.0.catalogue.borrow().clone()
     }

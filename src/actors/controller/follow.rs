@@ -1,6 +1,6 @@
 //! Reads the committed records of the controller's Raft group in order, and publishes the resulting catalogue.
 
-use super::change::ControllerHandle;
+use super::change::Control;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_metadata::cluster::{CatalogueReplay, ReplayError, ReplayOutcome};
@@ -20,7 +20,7 @@ const RECOVERED_LOOK: Duration = Duration::from_millis(1);
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
 
 /// Applies committed records to the catalogue. Returns only if a record cannot be replayed.
-pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
+pub(super) async fn follow(control: Control) -> ReplayError {
     let handle = control.group().await;
     let mut committed = handle.watch();
     wait_readable(&handle).await;
@@ -60,7 +60,7 @@ pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
         let is_new = replay.next() >= snapshot_asked.plus(SNAPSHOT_AGAIN_AFTER);
         if replay.next() >= end
             && is_new
-            && control.is_leader()
+            && control.leads()
             && let Some(record) = replay.snapshot_due()
         {
             snapshot_asked = replay.next();
@@ -70,7 +70,7 @@ pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
 }
 
 fn apply_records(
-    control: &ControllerHandle,
+    control: &Control,
     replay: &mut CatalogueReplay,
     records: Vec<(Offset, Record)>,
 ) -> Result<(), ReplayError> {

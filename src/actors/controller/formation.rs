@@ -1,7 +1,7 @@
 //! Cluster formation: a node founds a cluster, joins one, or is already a member. Afterwards, this module keeps the
 //! node's entry in the catalogue up to date.
 
-use super::change::ControllerHandle;
+use super::change::Control;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use duramen_api::presence::{Presence, Seen};
@@ -39,7 +39,7 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
 
     /// Starts this node's replica of the controller's Raft group, or returns the replica if it is already running. A
     /// replica with existing files resumes from them, regardless of `formation`.
-    fn plant(&self, me: ReplicaId, formation: ControllerStartMode) -> PartitionHandle;
+    fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
 
     /// Returns the changes to make to a newly founded cluster before other nodes can join it. They are repeated after a
     /// crash.
@@ -50,7 +50,7 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
 
 /// The way in which a replica of the controller's Raft group starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ControllerStartMode {
+pub enum Formation {
     /// The replica starts as the only voter of a new cluster.
     Found,
     /// The replica starts without a vote, and waits for the group's leader to add it as a member.
@@ -124,7 +124,7 @@ impl FormationError {
 /// Makes the node a member, however long that takes, and then keeps its entry in the catalogue up to date. Returns only
 /// if the node cannot become a member.
 pub async fn form(
-    control: ControllerHandle,
+    control: Control,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
@@ -145,7 +145,7 @@ pub async fn form(
 }
 
 struct FormationTask {
-    control: ControllerHandle,
+    control: Control,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
@@ -159,14 +159,14 @@ impl FormationTask {
         let Some((_, node)) = self.host.cluster() else {
             return if self.options.joins { self.join().await } else { self.found_cluster().await };
         };
-        let handle = self.host.plant(ReplicaId::new(node, 1), ControllerStartMode::Known);
+        let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Known);
         self.control.open(node, handle);
         Ok(())
     }
 
     async fn found_cluster(&mut self) -> Result<(), FormationError> {
         let me = ReplicaId::FIRST;
-        let handle = self.host.plant(me, ControllerStartMode::Found);
+        let handle = self.host.plant(me, Formation::Found);
         self.control.open(me.node(), handle);
         let mut backoff = self.options.backoff();
         // If the node crashed after founding the cluster but before saving its membership, the catalogue is already
@@ -207,7 +207,7 @@ impl FormationTask {
             return self.found_cluster().await;
         };
         self.host.meet(&members);
-        let handle = self.host.plant(ReplicaId::new(node, 1), ControllerStartMode::Join);
+        let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Join);
         self.save_membership(&cluster_id, node).await;
         self.control.open(node, handle);
         info!(self.logger, "joined"; "cluster" => cluster_id, "node" => %node,
@@ -227,7 +227,7 @@ impl FormationTask {
     /// should found it.
     async fn join_until_accepted(&mut self) -> Option<Joined> {
         let mut backoff = self.options.backoff();
-        let mut presence = self.control.dependencies().presence.watch();
+        let mut presence = self.control.parts().presence.watch();
         let since = self.clock.monotonic();
         let mut answer = "none yet".to_owned();
         let mut waiting_since = None;
@@ -277,7 +277,7 @@ impl FormationTask {
     /// must be present: if this node has lost its disk, any of them may be the last that knows of the existing cluster.
     fn founders_missing(&self) -> Option<Vec<String>> {
         let (first, others) = self.options.founders.split_first()?;
-        let presence = self.control.dependencies().presence.now();
+        let presence = self.control.parts().presence.now();
         let is_new = presence.values().all(|present| present.cluster_id.is_empty());
         let is_missing = |name: &&String| {
             !presence.values().any(|present| present.name == **name && present.seen == Seen::Alive)
@@ -291,7 +291,7 @@ impl FormationTask {
     fn earlier_founder(&self, waiting_since: &mut Option<Duration>) -> Option<String> {
         let FormationOptions { founders, me, .. } = &self.options;
         let position = founders.iter().position(|name| *name == me.name)?;
-        let presence = self.control.dependencies().presence.now();
+        let presence = self.control.parts().presence.now();
         let name = next_to_join(&founders[..position], &presence)?;
         let now = self.clock.monotonic();
         let waited = now.saturating_sub(*waiting_since.get_or_insert(now));
@@ -300,7 +300,7 @@ impl FormationTask {
 
     /// Whether it is time to log the reason for waiting again.
     fn is_log_due(&mut self) -> bool {
-        self.last_logged.try_report(self.clock.monotonic(), self.options.told_every)
+        self.last_logged.take(self.clock.monotonic(), self.options.told_every)
     }
 
     fn log_waiting(&mut self, what: &str) {
@@ -310,7 +310,7 @@ impl FormationTask {
     }
 
     fn candidates(&self) -> Vec<String> {
-        let presence = self.control.dependencies().presence.now();
+        let presence = self.control.parts().presence.now();
         let members = presence.values().filter(|present| {
             !present.cluster_id.is_empty()
                 && !present.rpc_addr.is_empty()
@@ -330,7 +330,7 @@ impl FormationTask {
             // Only a node without a cluster asks to join.
             let asked =
                 NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
-            let asking = self.control.dependencies().calls.join(addr, asked);
+            let asking = self.control.parts().calls.join(addr, asked);
             match tokio::time::timeout(self.options.call_max, asking).await {
                 Err(_) => return Err("it does not answer".into()),
                 Ok(Err(error)) => return Err(error.to_string()),

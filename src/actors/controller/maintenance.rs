@@ -1,7 +1,7 @@
 //! Background maintenance of the cluster. A node reports the members of every group that it leads. If it leads the
 //! controller, it also plans the placement of replicas, and sets the members of group 0.
 
-use super::change::ControllerHandle;
+use super::change::Control;
 use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_api::presence::Seen;
@@ -57,15 +57,15 @@ const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Runs the maintenance loop until the actor stops.
 pub(super) async fn run(
-    control: ControllerHandle,
+    control: Control,
     clock: Arc<dyn Clock>,
     logger: Logger,
     options: MaintenanceOptions,
 ) {
     // Maintenance has nothing to do until this node has a replica of the controller's Raft group.
     let _ = control.group().await;
-    let mut leaders = control.dependencies().leadership.changes();
-    let mut presence = control.dependencies().presence.watch();
+    let mut leaders = control.parts().leadership.changes();
+    let mut presence = control.parts().presence.watch();
     let mut catalogue = control.watch_with_restoring();
     let silent = BTreeMap::new();
     let upgrade = UpgradeWait::default();
@@ -96,7 +96,7 @@ pub(super) async fn run(
 }
 
 struct Maintenance {
-    control: ControllerHandle,
+    control: Control,
     logger: Logger,
     /// The members that gossip does not see, each with the monotonic time at which it was first missed.
     silent: BTreeMap<NodeId, Duration>,
@@ -119,7 +119,7 @@ impl Maintenance {
             return;
         }
         self.report(&catalogue).await;
-        if !self.control.is_leader() {
+        if !self.control.leads() {
             self.silent.clear();
             self.upgrade = UpgradeWait::default();
             self.desired = None;
@@ -198,7 +198,7 @@ impl Maintenance {
             return moves;
         }
         self.measured_at = Some(now);
-        let usage = self.control.dependencies().acts.usage();
+        let usage = self.control.parts().acts.usage();
         if let Ok(Ok(usage)) = tokio::time::timeout(USAGE_WAIT, usage).await {
             self.balance.usage = usage;
         }
@@ -218,7 +218,7 @@ impl Maintenance {
         now: Duration,
         options: &MaintenanceOptions,
     ) -> NodeLiveness {
-        let presence = self.control.dependencies().presence.now();
+        let presence = self.control.parts().presence.now();
         let me = self.control.node();
         let seen: Vec<(NodeId, Seen)> = presence
             .values()
@@ -252,13 +252,13 @@ impl Maintenance {
 
     /// Sets the desired members of the controller's Raft group whenever they or the group's term change.
     fn set_members(&mut self, catalogue: &Catalogue) {
-        let known = self.control.dependencies().leadership.of(GroupId::CONTROLLER);
+        let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };
         let wanted = (term, controller_group(catalogue));
         if self.desired.as_ref() == Some(&wanted) {
             return;
         }
-        match self.control.dependencies().acts.desire(GroupId::CONTROLLER, wanted.1.clone()) {
+        match self.control.parts().acts.desire(GroupId::CONTROLLER, wanted.1.clone()) {
             Ok(()) => self.desired = Some(wanted),
             Err(reason) => {
                 debug!(self.logger, "group 0 accepts no members now"; "reason" => reason)
@@ -268,7 +268,7 @@ impl Maintenance {
 
     /// Reports the groups that this node leads and whose members differ from the catalogue.
     async fn report(&self, catalogue: &Catalogue) {
-        let led = self.control.dependencies().leadership.led_here();
+        let led = self.control.parts().leadership.led_here();
         // `led` is sorted by group. Looking each group up in the catalogue would take quadratic time.
         let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
         let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);

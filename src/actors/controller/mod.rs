@@ -1,7 +1,7 @@
 //! The controller: builds the catalogue from the records of the controller's Raft group (group 0). On the node that
 //! leads this group, it also proposes the changes that the cluster needs.
 //!
-//! Other components use it through [`ControllerHandle`], which stays valid across restarts of the actor, and serves the last
+//! Other components use it through [`Control`], which stays valid across restarts of the actor, and serves the last
 //! applied catalogue.
 
 mod calls;
@@ -13,8 +13,8 @@ mod maintenance;
 mod route;
 
 pub use calls::{PeerCalls, ReplicaControl};
-pub use change::{ControllerDependencies, ControllerHandle};
-pub use formation::{ControllerStartMode, FormationError, FormationHost, FormationOptions, form};
+pub use change::{Control, ControlParts};
+pub use formation::{Formation, FormationError, FormationHost, FormationOptions, form};
 pub use maintenance::MaintenanceOptions;
 
 // `node::controller` was released with these names.
@@ -47,16 +47,12 @@ pub fn spec() -> ChildSpec {
 #[derive(Debug)]
 pub struct ControllerActor {
     env: ActorEnv<Self>,
-    control: ControllerHandle,
+    control: Control,
     options: MaintenanceOptions,
 }
 
 impl ControllerActor {
-    pub fn new(
-        env: ActorEnv<Self>,
-        control: ControllerHandle,
-        options: MaintenanceOptions,
-    ) -> Self {
+    pub fn new(env: ActorEnv<Self>, control: Control, options: MaintenanceOptions) -> Self {
         Self { env, control, options }
     }
 }
@@ -90,7 +86,7 @@ pub fn formation_spec() -> ChildSpec {
 #[derive(Debug)]
 pub struct FormationActor {
     env: ActorEnv<Self>,
-    control: ControllerHandle,
+    control: Control,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
 }
@@ -98,7 +94,7 @@ pub struct FormationActor {
 impl FormationActor {
     pub fn new(
         env: ActorEnv<Self>,
-        control: ControllerHandle,
+        control: Control,
         host: Arc<dyn FormationHost>,
         options: FormationOptions,
     ) -> Self {

@@ -1,6 +1,6 @@
 //! Routes a catalogue change to the controller's leader. On the leader, executes the changes that other nodes forward.
 
-use super::change::{ControllerHandle, LOOK_EVERY, unavailable};
+use super::change::{Control, LOOK_EVERY, unavailable};
 use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
@@ -32,15 +32,15 @@ fn replication_set_by(record: &CatalogueRecord) -> Option<(&str, u32)> {
     }
 }
 
-impl ControllerHandle {
+impl Control {
     pub(super) async fn change_anywhere(
         &self,
         record: CatalogueRecord,
     ) -> Result<Outcome, ControlError> {
         let _permit = self.admit()?;
-        let mut leaders = self.dependencies().leadership.changes();
+        let mut leaders = self.parts().leadership.changes();
         let mut left = CHANGE_MAX;
-        let begun = self.dependencies().clock.monotonic();
+        let begun = self.parts().clock.monotonic();
         let mut reason = "nobody is known to lead the controller".to_owned();
         while !left.is_zero() {
             leaders.mark_unchanged();
@@ -51,10 +51,10 @@ impl ControllerHandle {
                 Ok(Ok(answer)) => {
                     // The warning is logged here, because neither Kafka's responses nor gRPC's can carry a warning.
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
-                        warn!(self.dependencies().logger, "a topic has two replicas"; "advice" => warning);
+                        warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
                     }
                     if !self.wait_until_applied(answer.offset.next()).await {
-                        debug!(self.dependencies().logger, "a change is not applied here yet");
+                        debug!(self.parts().logger, "a change is not applied here yet");
                     }
                     return Ok(answer.outcome?);
                 }
@@ -71,7 +71,7 @@ impl ControllerHandle {
             }
             // Wait until another leader is reported, but check again after a while in any case.
             let _ = tokio::time::timeout(LOOK_EVERY.min(left), leaders.changed()).await;
-            let now = self.dependencies().clock.monotonic();
+            let now = self.parts().clock.monotonic();
             left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
         }
         Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
@@ -80,7 +80,7 @@ impl ControllerHandle {
     /// Waits until this node has applied the records before `end`. Returns `false` on timeout, or if the disk has
     /// stalled, because nothing is applied then.
     async fn wait_until_applied(&self, end: Offset) -> bool {
-        let mut condition = self.dependencies().leadership.conditions().watch_own();
+        let mut condition = self.parts().leadership.conditions().watch_own();
         let stalled = async {
             // The wait never fails, because `self` keeps the sender alive.
             let _ = condition.wait_for(|condition| condition.is_disk_stalled).await;
@@ -102,7 +102,7 @@ impl ControllerHandle {
         if !self.catalogue().is_founded() && !founds {
             return Err(unavailable("this node does not know its cluster's catalogue yet"));
         }
-        if self.is_leader() {
+        if self.leads() {
             return self.change_here_once(record).await;
         }
         let me = self.node().ok_or_else(|| {
@@ -131,7 +131,7 @@ impl ControllerHandle {
             }
         };
         for _ in 0..HOPS_MAX {
-            let calls = &self.dependencies().calls;
+            let calls = &self.parts().calls;
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
                 Answered::AskAt(elsewhere) => addr = elsewhere,
                 Answered::Here(bytes) => {
@@ -176,7 +176,7 @@ impl ControllerHandle {
         let leader = self.leader().filter(|leader| Some(*leader) != self.node());
         let leader = leader.ok_or_else(|| unavailable("nobody is known to lead the controller"))?;
         // Gossip learns a new address before the catalogue does.
-        let present = self.dependencies().presence.of(leader).map(|present| present.rpc_addr);
+        let present = self.parts().presence.of(leader).map(|present| present.rpc_addr);
         let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
         present.filter(|addr| !addr.is_empty()).or_else(known).ok_or_else(|| {
             unavailable(format!(
@@ -198,7 +198,7 @@ impl ControllerHandle {
             Ok(record) => record,
             Err(error) => return Err(invalid(error.to_string())),
         };
-        if !self.is_leader() {
+        if !self.leads() {
             return self.leader_addr().map(Answered::AskAt);
         }
         let _permit = self.admit()?;
@@ -214,7 +214,7 @@ impl ControllerHandle {
         &self,
         asked: NodeJoinRequest,
     ) -> Result<Answered<Joined>, ControlError> {
-        if !self.is_leader() {
+        if !self.leads() {
             return self.leader_addr().map(Answered::AskAt);
         }
         let catalogue = self.catalogue();

@@ -181,7 +181,7 @@ impl OpenLog {
     pub fn log_if_slow(&mut self, begun: Duration, bytes: u64) {
         let now = self.plan.clock.monotonic();
         let took = now.saturating_sub(begun);
-        if took >= SLOW_FLUSH && self.last_slow_logged.try_report(now, LOG_INTERVAL) {
+        if took >= SLOW_FLUSH && self.last_slow_logged.take(now, LOG_INTERVAL) {
             warn!(self.plan.logger, "slow flush"; "elapsed_us" => took.as_micros() as u64,
                 "bytes" => bytes);
         }

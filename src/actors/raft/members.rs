@@ -2,7 +2,7 @@
 //! leader.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
-use crate::raft::MembershipChangeStep::{self, AddLearner, AddVoter, Remove};
+use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{MembershipReconcileAction, ReplicaProgress as RaftProgress, Role, reconcile};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
@@ -101,7 +101,7 @@ impl RaftActor {
             None => {}
             Some(MembershipReconcileAction::Change(change)) => match raft.change(&change) {
                 Ok(()) => {
-                    let name = |step: &MembershipChangeStep| {
+                    let name = |step: &MemberStep| {
                         let (AddVoter(replica) | AddLearner(replica) | Remove(replica)) = step;
                         self.plan.name_of(replica.node())
                     };

@@ -16,7 +16,7 @@ pub use outbox::OutboxReservation as Room;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
 
-use crate::partition::groups::{LocalRaftGroups, PeerDeliveryError};
+use crate::partition::groups::{Groups, Undelivered};
 use crate::partition::peers::Outgoing;
 use actix::prelude::*;
 use duramen_client::wire::peer::PeerProof;
@@ -45,13 +45,13 @@ pub fn spec() -> ChildSpec {
     }
 }
 
-impl PeerMessageInbox for LocalRaftGroups {
-    fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError> {
-        LocalRaftGroups::deliver(self, message)
+impl PeerMessageInbox for Groups {
+    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
+        Groups::deliver(self, message)
     }
 
     fn deliver_commit(&self, notice: CommitNotice) {
-        LocalRaftGroups::deliver_commit(self, notice);
+        Groups::deliver_commit(self, notice);
     }
 }
 

@@ -75,7 +75,7 @@ pub(crate) fn extract_committed(
             if header.is_control() {
                 aborting.remove(&header.producer_id);
             }
-        } else if let Some(kept) = batch::import_batch(&one, found.next, limits).map_err(at)? {
+        } else if let Some(kept) = batch::imported(&one, found.next, limits).map_err(at)? {
             found.records += u64::from(BatchHeader::parse(&kept).map_err(at)?.record_count);
             found.batches.push(kept);
         }

@@ -1,7 +1,7 @@
 //! Parses the properties files that Kafka's tools use, and the JAAS entries in them. Error messages never quote a
 //! value.
 
-use duramen_model::{lines_of, strip_bom};
+use duramen_model::{lines_of, unmarked};
 use std::collections::BTreeMap;
 
 /// Property values by key. The values may be passwords.
@@ -10,7 +10,7 @@ pub(crate) type Properties = BTreeMap<String, String>;
 /// Parses Java's properties format. As in Java, text that is not UTF-8 is read as Latin-1. As in Kafka, values are
 /// trimmed.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Properties, String> {
-    let bytes = strip_bom(bytes).map_err(|error| error.to_string())?;
+    let bytes = unmarked(bytes).map_err(|error| error.to_string())?;
     if bytes.contains(&0) {
         return Err("it is not text, or UTF-16 without a byte-order mark: save it as UTF-8".into());
     }

@@ -4,7 +4,7 @@ use super::encrypted_key;
 use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
 use duramen_metadata::access::scram::Scram;
-use duramen_model::strip_bom;
+use duramen_model::unmarked;
 use duramen_store::{CaFileVerifier, outdated_certificate};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -136,7 +136,7 @@ fn pem(
         return Ok((!texts.is_empty()).then(|| blocks.into_bytes()));
     };
     let bytes = read(Path::new(&file))?;
-    let bytes = strip_bom(&bytes).map_err(|error| format!("{file}: {error}"))?;
+    let bytes = unmarked(&bytes).map_err(|error| format!("{file}: {error}"))?;
     if bytes.windows(10).any(|some| some == b"-----BEGIN") {
         return Ok(Some(bytes.into_owned()));
     }

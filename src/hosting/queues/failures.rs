@@ -51,7 +51,7 @@ impl ResultFailureSeries {
         if lasts < REPORTED_AFTER {
             return;
         }
-        if self.logged.try_report(now, LOG_INTERVAL) {
+        if self.logged.take(now, LOG_INTERVAL) {
             warn!(logger, "results of the work queue cannot be appended, and wait";
                 "partition" => &partition, "seconds" => lasts.as_secs(), "error" => &error);
         }

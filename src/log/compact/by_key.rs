@@ -6,7 +6,7 @@ use super::key_map::KeyMap;
 use super::pass::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use crate::log::LogError;
-use crate::log::batch::{BatchHeader, RawRecord, UnpackedBatch};
+use crate::log::batch::{BatchHeader, RawRecord, Unpacked};
 use crate::log::cold::{ColdFile, ColdList, ColdStore};
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
@@ -55,7 +55,7 @@ impl KeyCompactionRound {
             if !map.admit(header) {
                 return Ok(false);
             }
-            let unpacked = UnpackedBatch::new(header, batch);
+            let unpacked = Unpacked::new(header, batch);
             let mapped = unpacked.and_then(|batch| map.insert(&batch));
             mapped.map(|()| true).map_err(undecodable(header.base_offset))
         })?;
@@ -208,8 +208,7 @@ impl KeyCompactionRound {
             record.offset >= self.done
                 && if is_dirty { self.map.stays(record.offset) } else { self.keeps_clean(record) }
         };
-        let staying =
-            UnpackedBatch::new(header, batch).and_then(|all| all.rebuild(&mut keeps, rebuilt));
+        let staying = Unpacked::new(header, batch).and_then(|all| all.rebuild(&mut keeps, rebuilt));
         staying.map(fate_of).map_err(undecodable(header.base_offset))
     }
 

@@ -3,7 +3,7 @@
 //! A key is identified by 128 bits of its SHA-256. A bitmap with one bit per offset says whether the record is kept, so
 //! that the dirty records are hashed only once.
 
-use crate::log::batch::{BatchError, BatchHeader, UnpackedBatch};
+use crate::log::batch::{BatchError, BatchHeader, Unpacked};
 use duramen_model::{Chance, Offset};
 use std::hint::black_box;
 use std::ops::Range;
@@ -64,7 +64,7 @@ impl KeyMap {
     }
 
     /// Inserts the records of a batch that was admitted.
-    pub fn insert(&mut self, batch: &UnpackedBatch) -> Result<(), BatchError> {
+    pub fn insert(&mut self, batch: &Unpacked) -> Result<(), BatchError> {
         let mut group = [[0; 5]; GROUP_KEYS];
         let mut count = 0;
         batch.each(&mut |record| {

@@ -30,7 +30,7 @@ use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
 use crate::mirror::{Mirror, MirrorControl, MirrorProgressTracker};
-use crate::partition::groups::LocalRaftGroups;
+use crate::partition::groups::Groups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
 use crate::ports::limits::SharedLimits;
@@ -261,7 +261,7 @@ impl NodeStartContext {
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspects: Arc::default(),
-            groups: Arc::<LocalRaftGroups>::default(),
+            groups: Arc::<Groups>::default(),
             leadership,
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
             plugins: plugins::spawn(&root, &settings, &logger),

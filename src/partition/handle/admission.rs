@@ -82,7 +82,7 @@ impl PartitionHandle {
         let since = streak.map_or(now, |streak| streak.since);
         overload.streak = Some(OverloadFacts { what, since, last: now });
         overload.unlogged += 1;
-        if overload.last_logged.try_report(now, OVERLOAD_LOG_INTERVAL) {
+        if overload.last_logged.take(now, OVERLOAD_LOG_INTERVAL) {
             warn!(self.inner.logger, "requests are refused for load"; "requests" => overload.unlogged,
                 "in_flight" => self.inner.raft.in_flight(), "last" => message);
             overload.unlogged = 0;

@@ -4,7 +4,7 @@ use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::ProposalBody;
 use crate::log::batch::{
-    self, BatchBuilder, BatchError, BatchLimits, RecordShape, UnpackedBatch, ValidBatches,
+    self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
 };
 use crate::partition::table::Placement;
 use bytes::Bytes;
@@ -198,7 +198,7 @@ fn find_misplaced_keys(
     let mut index = 0;
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
-        UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
+        Unpacked::new(&header, &bytes)?.each(&mut |record| {
             let other = record.key.and_then(|key| placement.elsewhere(key));
             if let Some(other) = other
                 && found.len() < RECORD_FAULTS_MAX

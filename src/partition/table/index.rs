@@ -3,7 +3,7 @@
 //! It has two parts. One has the committed records below the stable offset. The other has all records from there on,
 //! so that an open transaction holds back only the keys that transactions have written.
 
-use crate::log::batch::{self, BatchError, UnpackedBatch};
+use crate::log::batch::{self, BatchError, Unpacked};
 use crate::log::compact::key_hash;
 use bytes::Bytes;
 use duramen_model::Offset;
@@ -48,7 +48,7 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
         if header.is_control() {
             continue;
         }
-        UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
+        Unpacked::new(&header, &bytes)?.each(&mut |record| {
             if let Some(key) = record.key
                 && record.offset >= from
             {

@@ -13,9 +13,9 @@ fn internal() -> impl Strategy<Value = Bytes> {
     let change = (0..3u8, 1..6u32).prop_map(|(kind, node)| {
         let replica = replica(node);
         let step = match kind {
-            0 => MembershipChangeStep::AddVoter(replica),
-            1 => MembershipChangeStep::AddLearner(replica),
-            _ => MembershipChangeStep::Remove(replica),
+            0 => MemberStep::AddVoter(replica),
+            1 => MemberStep::AddLearner(replica),
+            _ => MemberStep::Remove(replica),
         };
         MembershipChange::one(step).encode()
     });
@@ -158,7 +158,7 @@ proptest! {
                 Event::Campaign => raft.campaign().expect("the engine accepts it"),
                 Event::Propose => drop(raft.propose(PayloadPlaceholder { records: 1, bytes: 8 })),
                 Event::Change(node) => {
-                    let step = MembershipChangeStep::AddVoter(replica(node));
+                    let step = MemberStep::AddVoter(replica(node));
                     drop(raft.change(&MembershipChange::one(step)));
                 }
                 Event::Compact(first) => raft.compact(RaftIndex(first)),

@@ -164,7 +164,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
     raft.persisted(effects.last().expect("a step").number);
     raft.receive(&yes(2, 2, 1)).expect("fine");
     settle(&mut raft);
-    let step = MembershipChangeStep::AddLearner(replica(4));
+    let step = MemberStep::AddLearner(replica(4));
     raft.change(&MembershipChange::one(step)).expect("fits");
     assert!(matches!(
         raft.change(&MembershipChange::one(step)),

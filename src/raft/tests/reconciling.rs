@@ -86,8 +86,7 @@ fn a_replica_is_replaced_in_one_change_once_the_new_one_has_caught_up() {
         reconcile(replica(1), &membership, &progress, RaftIndex(1000), &wanted)
     };
     assert_eq!(next(10), None, "the dead one stays until another can take its place");
-    let steps =
-        vec![MembershipChangeStep::AddVoter(replica(4)), MembershipChangeStep::Remove(replica(3))];
+    let steps = vec![MemberStep::AddVoter(replica(4)), MemberStep::Remove(replica(3))];
     assert_eq!(next(990), Some(MembershipReconcileAction::Change(MembershipChange { steps })));
 }
 
@@ -107,7 +106,7 @@ fn a_learner_that_never_answered_gets_no_vote_however_short_the_log_is() {
         reconcile(replica(1), &membership, &progress, RaftIndex(5), &wanted)
     };
     assert_eq!(next(0), None);
-    let steps = vec![MembershipChangeStep::AddVoter(replica(2))];
+    let steps = vec![MemberStep::AddVoter(replica(2))];
     assert_eq!(next(5), Some(MembershipReconcileAction::Change(MembershipChange { steps })));
 }
 

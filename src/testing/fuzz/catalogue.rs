@@ -5,7 +5,7 @@ use duramen_metadata::cluster::{
     NodeReport, PROTOCOL, PROTOCOL_MIN, ReplayOutcome, TopicSettings, plan,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
-use duramen_ops::settings::{ByteSize, SettingValue};
+use duramen_ops::settings::{ByteSize, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

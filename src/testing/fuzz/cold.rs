@@ -1,6 +1,6 @@
 //! Cold files, of batches and of rows, and their list.
 
-use crate::log::batch::{self, BatchBuilder, UnpackedBatch};
+use crate::log::batch::{self, BatchBuilder, Unpacked};
 use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{LogError, ReadMode, ReadOutcome};
@@ -88,7 +88,7 @@ fn rebuild(bytes: Bytes) {
     if header.compression() != Ok(batch::Compression::None) {
         return;
     }
-    let unpacked = UnpackedBatch::new(&header, &batch).expect("nothing to decompress");
+    let unpacked = Unpacked::new(&header, &batch).expect("nothing to decompress");
     let mut target = Vec::new();
     let mut kept = Vec::new();
     let mut keeps = false;
@@ -104,7 +104,7 @@ fn rebuild(bytes: Bytes) {
     }
     let header = batch::verify_crc(&target).expect("it was sealed");
     let mut found = Vec::new();
-    let again = UnpackedBatch::new(&header, &target.into()).expect("nothing to decompress");
+    let again = Unpacked::new(&header, &target.into()).expect("nothing to decompress");
     again.each(&mut |record| found.push((record.offset, record.timestamp))).expect("written by us");
     assert_eq!(found, kept);
 }

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_schemas::limits::STACK_BYTES;
-use duramen_schemas::{Schema, SchemaFormat, SchemaWorkBudget};
+use duramen_schemas::{Format, Schema, SchemaWorkBudget};
 
 const AVRO: &str = r#"{"type":"record","name":"n.R","aliases":["Q"],"fields":[
 {"name":"a","type":["null","R","string"],"default":null},{"name":"b","type":{"type":"map","values":"double"}},
@@ -30,14 +30,14 @@ pub(super) fn run(bytes: &[u8]) {
 
 fn check(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
-    let format = SchemaFormat::ALL[usize::from(*first) % SchemaFormat::ALL.len()];
+    let format = Format::ALL[usize::from(*first) % Format::ALL.len()];
     let parse = |text: &[u8]| Schema::parse(format, &String::from_utf8_lossy(text), &[]).ok();
     let (text, record) =
         rest.split_at(rest.iter().position(|byte| *byte == 0).unwrap_or(rest.len()));
     let record = record.get(1..).unwrap_or_default();
     let of_descriptor = || parse(STANDARD.encode(rest).as_bytes());
     let Some(schema) =
-        parse(text).or_else(|| of_descriptor().filter(|_| format == SchemaFormat::Protobuf))
+        parse(text).or_else(|| of_descriptor().filter(|_| format == Format::Protobuf))
     else {
         return;
     };
@@ -66,7 +66,7 @@ fn check(bytes: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (number, text) in [AVRO, JSON, PROTOBUF].into_iter().enumerate() {
-        let schema = Schema::parse(SchemaFormat::ALL[number], text, &[]).expect("it is valid");
+        let schema = Schema::parse(Format::ALL[number], text, &[]).expect("it is valid");
         let encoded = schema.encode(1, RECORD.as_bytes()).expect("it fits");
         let changed = text.replace("double", "float").replace("0.5", "2");
         for record in [RECORD.as_bytes(), &encoded[5..], changed.as_bytes()] {

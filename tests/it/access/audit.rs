@@ -4,7 +4,7 @@ use super::{Issuer, batch, code};
 use crate::harness::binary;
 use duramen::access::{AUDIT_TOPIC, AuditHashChain, verify_line};
 use duramen::ops::audit;
-use duramen::ops::settings::{SettingValue, Settings};
+use duramen::ops::settings::{Settings, Value};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen::wire::client::Target;
 use duramen::wire::pb::duramen::v1 as pb;
@@ -17,7 +17,7 @@ fn start(issuer: &Issuer) -> Cluster {
     let trusted = issuer.trusted();
     Cluster::start_with(3, move |settings: &mut Settings| {
         trusted(settings);
-        settings.gossip.key = SettingValue::read(KEY).expect("a key");
+        settings.gossip.key = Value::read(KEY).expect("a key");
     })
 }
 

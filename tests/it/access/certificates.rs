@@ -267,7 +267,7 @@ fn within_tls_the_gossip_key_does_not_authenticate_a_node() {
         settings.access.enabled = true;
         settings.access.admins = vec!["root".into()];
         let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-        settings.gossip.key = duramen::ops::settings::SettingValue::read(&hex).expect("a key");
+        settings.gossip.key = duramen::ops::settings::Value::read(&hex).expect("a key");
     });
     let node = node.start();
     let root = options(&pki.client("root"));

@@ -3,7 +3,7 @@
 use super::{Issuer, batch, code, raw};
 use duramen::access::Action;
 use duramen::model::FIRST_TOPIC;
-use duramen::ops::settings::{SettingValue, Settings};
+use duramen::ops::settings::{Settings, Value};
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -44,7 +44,7 @@ pub fn start_with(
     let trusted = issuer.trusted();
     Cluster::start_with(nodes, move |settings: &mut Settings| {
         trusted(settings);
-        settings.gossip.key = SettingValue::read(KEY).expect("a key");
+        settings.gossip.key = Value::read(KEY).expect("a key");
         more(settings);
     })
 }

@@ -7,7 +7,7 @@ use duramen::api::partition::PartitionApi;
 use duramen::backup::{self, ProgressReporter};
 use duramen::cluster::Command;
 use duramen::model::{Offset, Record, Timestamp, TopicName};
-use duramen::ops::settings::SettingValue;
+use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
@@ -161,7 +161,7 @@ fn a_node_whose_disk_is_short_is_not_held() {
     let free = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
     let reserve = format!("{}KiB", free.f_bavail * free.f_frsize / 1024 / 4 * 3);
     let cluster = Cluster::start_with(1, move |settings| {
-        settings.log.reserve_free_bytes = SettingValue::read(&reserve).unwrap();
+        settings.log.reserve_free_bytes = Value::read(&reserve).unwrap();
     });
     let error = try_create(&Store::in_memory().0, &cluster).unwrap_err().to_string();
     assert!(error.contains("log.reserve_free_bytes"), "{error}");

@@ -9,7 +9,7 @@ use duramen::api::partition::PartitionApi;
 use duramen::backup::restore::restore;
 use duramen::backup::{self, BackupError, BackupSource, LEASE, ProgressReporter, VerifyDepth};
 use duramen::model::Chance;
-use duramen::ops::settings::SettingValue;
+use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, runtime};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
@@ -55,7 +55,7 @@ fn tiered_cluster(bucket: &Bucket) -> Cluster {
     let endpoint = bucket.endpoint.clone();
     let cluster = Cluster::start_with(1, move |settings| {
         settings.store.url = Some("s3://b/tier".parse().unwrap());
-        settings.store.endpoint = SettingValue::read(&endpoint).unwrap();
+        settings.store.endpoint = Value::read(&endpoint).unwrap();
         settings.store.access_key_id = Some("id".into());
         settings.store.secret_access_key = Some("key".into());
     });

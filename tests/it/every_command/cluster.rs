@@ -9,7 +9,7 @@ use crate::tls::{Pki, issued, now, options};
 use duramen::guards::tls::CertificateOwner;
 use duramen::model::SystemClock;
 use duramen::ops::logger;
-use duramen::ops::settings::{ClientCertificates, LogFormat, SettingValue, Settings};
+use duramen::ops::settings::{ClientCertificates, LogFormat, Settings, Value};
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
 use duramen::wire::client::Client;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -36,13 +36,12 @@ pub struct Production {
 fn secure(pki: &Pki, settings: &mut Settings) {
     settings.tls.dir = Some(pki.node(settings.node.name.as_ref().unwrap()));
     settings.tls.client_certificates = ClientCertificates::Optional;
-    settings.gossip.key = SettingValue::read(&"5a".repeat(32)).unwrap();
+    settings.gossip.key = Value::read(&"5a".repeat(32)).unwrap();
     settings.access.enabled = true;
     settings.access.admins = vec!["root".into()];
     settings.kafka.allow_faults = true;
     settings.dns.addr = Some("127.0.0.1:0".parse().unwrap());
-    settings.plugins.servers =
-        SettingValue::read(&format!("marker={}", marker(DOCUMENTED))).unwrap();
+    settings.plugins.servers = Value::read(&format!("marker={}", marker(DOCUMENTED))).unwrap();
 }
 
 /// The lines that give each user its permissions, such as `produce,consume:orders-* describe:*`.

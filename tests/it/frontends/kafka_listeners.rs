@@ -3,7 +3,7 @@
 use super::kafka::{Client, versions};
 use super::kafka_groups::metadata;
 use crate::harness::binary::http;
-use duramen::ops::settings::SettingValue;
+use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
 use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
 use std::net::SocketAddr;
@@ -36,8 +36,7 @@ fn each_listener_names_its_own_addresses_and_leaves_out_a_node_without_it() {
             "n2" => "outside=127.0.0.1:0@localhost:2".into(),
             _ => String::new(),
         };
-        settings.kafka.listeners =
-            SettingValue::read(&format!("inside=127.0.0.1:0,{more}")).unwrap();
+        settings.kafka.listeners = Value::read(&format!("inside=127.0.0.1:0,{more}")).unwrap();
     });
     let all = |addr_of: fn(&TestNode) -> SocketAddr| -> Vec<String> {
         cluster.nodes().map(|(_, node)| addr_of(node).to_string()).collect()
@@ -69,7 +68,7 @@ fn each_listener_names_its_own_addresses_and_leaves_out_a_node_without_it() {
 #[test]
 fn all_listeners_share_the_limit_of_connections() {
     let node = TestNode::builder().settings(|settings| {
-        settings.kafka.listeners = SettingValue::read("inside=127.0.0.1:0").unwrap();
+        settings.kafka.listeners = Value::read("inside=127.0.0.1:0").unwrap();
         settings.kafka.connections_max = 1;
     });
     let node = node.start();

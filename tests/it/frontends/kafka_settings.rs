@@ -5,7 +5,7 @@ use crate::harness::binary::run;
 use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Offset, Record, SystemClock, Timestamp};
-use duramen::ops::settings::{HostPort, SettingValue};
+use duramen::ops::settings::{HostPort, Value};
 use duramen::testing::free_port;
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use kafka_protocol::error::ResponseError as Code;

@@ -26,7 +26,7 @@ use duramen::model::{
 use duramen::node::peers::spawn_replicators;
 use duramen::observe::metrics::Snapshot;
 use duramen::observe::{Hub, HubLimits};
-use duramen::partition::groups::PeerDeliveryError;
+use duramen::partition::groups::Undelivered;
 use duramen::partition::peers::{Outgoing, PeerPost};
 use duramen::supervision::{
     ActorThread, Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
@@ -137,7 +137,7 @@ pub fn identity(node: NodeId) -> LocalIdentity {
 pub struct Arrived(pub Mutex<Vec<PeerMessage>>, pub Mutex<Vec<CommitNotice>>);
 
 impl PeerMessageInbox for Arrived {
-    fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError> {
+    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
         self.0.lock().unwrap().push(message);
         Ok(())
     }

@@ -6,7 +6,7 @@ use crate::access::{change, raw};
 use crate::harness::binary::EXE;
 use crate::harness::process::run_command;
 use duramen::guards::tls::{ClientTls, TlsFiles};
-use duramen::ops::settings::{ClientCertificates, SettingValue, Settings};
+use duramen::ops::settings::{ClientCertificates, Settings, Value};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen::wire::client::{Admin, Client};
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -23,7 +23,7 @@ const GOSSIP_KEY: [u8; 32] = [0x5a; 32];
 
 fn secure(pki: &Pki, settings: &mut Settings) {
     settings.tls.dir = Some(pki.node(settings.node.name.get_or_insert("n1".into())));
-    settings.gossip.key = SettingValue::read(&"5a".repeat(32)).unwrap();
+    settings.gossip.key = Value::read(&"5a".repeat(32)).unwrap();
     settings.access.admins = vec!["root".into()];
     // Without `access.enabled`, which only `duramen serve` insists on.
     settings.tls.client_certificates = ClientCertificates::Optional;

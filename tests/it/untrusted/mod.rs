@@ -6,7 +6,7 @@ mod names;
 mod peers;
 
 use duramen::model::{FIRST_TOPIC, GroupId, Term};
-use duramen::ops::settings::{SettingValue, Settings};
+use duramen::ops::settings::{Settings, Value};
 use duramen::testing::Cluster;
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ const KEY: [u8; 32] = [7; 32];
 
 fn with_key(settings: &mut Settings) {
     let text: String = KEY.iter().map(|byte| format!("{byte:02x}")).collect();
-    settings.gossip.key = SettingValue::read(&text).expect("a key");
+    settings.gossip.key = Value::read(&text).expect("a key");
 }
 
 /// What no stranger may change: leaders, terms and members.

@@ -15,17 +15,15 @@ use duramen::actors::control::{
     Joining as _,
 };
 use duramen::actors::controller::{
-    ControllerDependencies as _, ControllerHandle as _, ControllerStartMode as _, DutyOptions as _,
-    FormationOptions as _, GroupActs as _, Home as _, PeerCalls as _,
+    Control as _, ControlParts as _, DutyOptions as _, Formation as _, FormationOptions as _,
+    GroupActs as _, Home as _, PeerCalls as _,
 };
 use duramen::actors::explain::{
     Explanation as _, GroupFacts as _, OverloadFacts as _, PartitionFacts as _, Reason as _,
     Subject as _,
 };
 use duramen::actors::gather::GatherOptions as _;
-use duramen::actors::groups::{
-    Here as _, LocalRaftGroups as _, PeerDeliveryError as _, Wanted as _,
-};
+use duramen::actors::groups::{Groups as _, Here as _, Undelivered as _, Wanted as _};
 use duramen::actors::handle::PartitionHandle as _;
 use duramen::actors::leadership::{Known as _, Leadership as _, Standing as _};
 use duramen::actors::log::{Crew as _, Lives as _, LogActor as _, LogPlan as _};
@@ -84,7 +82,7 @@ use duramen::api::presence::{
 use duramen::api::readers::{
     Gone as _, Reader as _, ReaderStatus as _, ReaderWait as _, Readers as _,
 };
-use duramen::api::replicas::{GroupActs as _, PeerDeliveryError as _};
+use duramen::api::replicas::{GroupActs as _, Undelivered as _};
 use duramen::api::topics::LocalReplicas as _;
 use duramen::cluster::{
     Access as _, AccessChange as _, Catalogue as _, Command as _, GroupMembers as _,
@@ -111,8 +109,8 @@ use duramen::guards::{
 };
 use duramen::log::batch::{
     BatchBuilder as _, BatchError as _, BatchFacts as _, BatchHeader as _, BatchLimits as _,
-    BatchProducerIter as _, Batches as _, Compression as _, HEADER_BYTES as _, HEADERS_MAX as _,
-    PREFIX_BYTES as _, Records as _, UnknownCompressionName as _, ValidBatches as _, batches as _,
+    Batches as _, Compression as _, HEADER_BYTES as _, HEADERS_MAX as _, PREFIX_BYTES as _,
+    Producers as _, Records as _, UnknownCompressionName as _, ValidBatches as _, batches as _,
     producers_of as _, receive as _, records as _, sequence_after as _, stamp as _, validate as _,
     verify_crc as _,
 };
@@ -149,7 +147,7 @@ use duramen::model::{
 };
 use duramen::node::controller::controller_below as _;
 use duramen::node::peers::{
-    MemberListFile as _, ReplicaPeerNotifier as _, follow_members as _, replicators_below as _,
+    KnownMembers as _, TellReplicas as _, follow_members as _, replicators_below as _,
 };
 use duramen::node::{
     ClusterView as _, MirrorPlan as _, Node as _, NodeError as _, Partitions as _, PlantError as _,
@@ -189,13 +187,10 @@ use duramen::ops::settings::list::{
 };
 use duramen::ops::settings::{
     ByteSize as _, CommandLine as _, GossipKey as _, HostPort as _, KafkaAddr as _, Labels as _,
-    Loaded as _, LogFormat as _, Origin as _, PluginsByName as _, UnavailablePluginPolicy as _,
-    Url as _,
+    Loaded as _, LogFormat as _, Named as _, Origin as _, Url as _, WhenUnavailable as _,
 };
 use duramen::ops::telemetry::TelemetryError as _;
-use duramen::raft::{
-    ChangeError as _, Membership as _, MembershipChange as _, MembershipChangeStep as _,
-};
+use duramen::raft::{ChangeError as _, MemberStep as _, Membership as _, MembershipChange as _};
 use duramen::supervision::{
     ActorPath as _, ActorRef as _, Admission as _, AskError as _, Backoff as _, Child as _,
     ChildSpec as _, Envelope as _, Environment as _, Escalation as _, Event as _, EventKind as _,

@@ -9,15 +9,15 @@ use super::work::{RegistryRequestContext, RegistryResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{SchemaIdCounter, StoredSchema, SubjectVersion};
-use duramen_schemas::{SchemaDefinition, SchemaFormat, SchemaWorkBudget};
+use duramen_schemas::{Definition, Format, SchemaWorkBudget};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Computes a digest for a schema without parsing it as a schema. White space in JSON does not affect the digest.
-pub fn stored_verbatim(definition: SchemaDefinition) -> StoredSchema {
+pub fn stored_verbatim(definition: Definition) -> StoredSchema {
     let text = match serde_json::from_str::<Value>(&definition.text) {
-        Ok(json) if definition.format != SchemaFormat::Protobuf => json.to_string(),
+        Ok(json) if definition.format != Format::Protobuf => json.to_string(),
         _ => definition.text.trim().to_owned(),
     };
     let references = BTreeSet::from_iter(&definition.references);

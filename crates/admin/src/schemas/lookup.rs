@@ -10,7 +10,7 @@ use super::register::CandidateSchema;
 use super::request::RegistryOperation;
 use super::work::{RegistryRequestContext, RegistryResult};
 use duramen_api::schemas::{StoredSchema, SubjectVersion};
-use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaWorkBudget};
+use duramen_schemas::{Definition, Format, Schema, SchemaWorkBudget};
 use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.
@@ -71,7 +71,7 @@ impl RegistryRequestContext<'_> {
             return false;
         }
         // Only a Protobuf digest omits something that records depend on: the message indexes.
-        if stored.definition.format != SchemaFormat::Protobuf {
+        if stored.definition.format != Format::Protobuf {
             return true;
         }
         let Some(schema) = candidate.parsed() else { return false };
@@ -174,15 +174,13 @@ impl RegistryRequestContext<'_> {
 }
 
 /// Returns whether `requested` could be equivalent to `stored`, judging only by their formats and references.
-fn may_be_respelled(stored: &SchemaDefinition, requested: &SchemaDefinition) -> bool {
+fn may_be_respelled(stored: &Definition, requested: &Definition) -> bool {
     let has_same_references =
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
     match (stored.format, requested.format) {
         // Java's serializer sends no references: it inlines the referenced types.
-        (SchemaFormat::Avro, SchemaFormat::Avro) => {
-            has_same_references || requested.references.is_empty()
-        }
-        (SchemaFormat::Protobuf, SchemaFormat::Protobuf) => has_same_references,
+        (Format::Avro, Format::Avro) => has_same_references || requested.references.is_empty(),
+        (Format::Protobuf, Format::Protobuf) => has_same_references,
         // Equivalent JSON Schemas always have the same digest, so there is nothing more to compare.
         _ => false,
     }

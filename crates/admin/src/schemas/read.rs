@@ -5,7 +5,7 @@ use super::indexes::is_ambiguous;
 use super::request::{SubjectName, VersionSelector};
 use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
 use duramen_api::schemas::SubjectVersion;
-use duramen_schemas::{SchemaFormat, SchemaWorkBudget};
+use duramen_schemas::{Format, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 /// The maximum number of schemas in one response, as in Confluent's registry.
@@ -16,7 +16,7 @@ impl RegistryRequestContext<'_> {
         let query = &self.request.query;
         let stored = self.stored(id)?;
         let mut shown = json!(stored.definition);
-        if stored.definition.format != SchemaFormat::Protobuf {
+        if stored.definition.format != Format::Protobuf {
             return Ok(shown);
         }
         if query.is_serialized {

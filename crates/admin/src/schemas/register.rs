@@ -12,7 +12,7 @@ use duramen_api::schemas::{Mode, RegistryEdit, SchemaIdCounter, StoredSchema, Su
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_schemas::limits::{IMPORTS_MAX, OBSTACLES_MAX, SCHEMA_BYTES_MAX};
-use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaReference, SchemaWorkBudget};
+use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 struct SchemaRequestBody {
     schema: Option<String>,
     schema_type: Option<String>,
-    references: Option<Vec<SchemaReference>>,
+    references: Option<Vec<Reference>>,
     id: Option<i32>,
     version: Option<i32>,
     deleted: Option<bool>,
@@ -88,8 +88,8 @@ impl RegistryRequestContext<'_> {
             return Err(RegistryApiError::unsupported(42201, "metadata and tags"));
         }
         let format = match body.schema_type.filter(|name| !name.is_empty()) {
-            Some(name) => SchemaFormat::ALL.into_iter().find(|format| format.to_string() == name),
-            None => Some(SchemaFormat::Avro),
+            Some(name) => Format::ALL.into_iter().find(|format| format.to_string() == name),
+            None => Some(Format::Avro),
         };
         let format = format
             .ok_or_else(|| RegistryApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
@@ -97,7 +97,7 @@ impl RegistryRequestContext<'_> {
         let text =
             text.ok_or_else(|| RegistryApiError::new(42201, "Invalid schema: it is empty"))?;
         let references = body.references.unwrap_or_default();
-        let is_long = |it: &SchemaReference| it.name.len() > REFERENCE_NAME_BYTES_MAX;
+        let is_long = |it: &Reference| it.name.len() > REFERENCE_NAME_BYTES_MAX;
         if text.len() > SCHEMA_BYTES_MAX
             || references.len() > IMPORTS_MAX
             || references.iter().any(is_long)
@@ -112,11 +112,8 @@ impl RegistryRequestContext<'_> {
         }
         let id = body.id.filter(|id| *id > 0).map(i32::unsigned_abs);
         let references = references.into_iter().map(|it| self.resolve(it, id.is_some()));
-        let mut definition = SchemaDefinition {
-            format,
-            text,
-            references: references.collect::<RegistryResult<_>>()?,
-        };
+        let mut definition =
+            Definition { format, text, references: references.collect::<RegistryResult<_>>()? };
         let mut schema = self.parse(&definition, budget);
         // With `normalize.schemas`, Java's serializer writes out map entry messages, but skips them in message indexes.
         // The subject's setting is ignored here, because it says nothing about how the client numbers messages.
@@ -135,7 +132,7 @@ impl RegistryRequestContext<'_> {
                 let digest =
                     if body.ambiguous_indexes { hash } else { marked_digest(hash, schema) };
                 let text = std::mem::take(&mut schema.text);
-                StoredSchema { definition: SchemaDefinition { text, ..definition }, digest }
+                StoredSchema { definition: Definition { text, ..definition }, digest }
             }
             Err(error) => {
                 let stored = stored_verbatim(definition);
@@ -155,12 +152,8 @@ impl RegistryRequestContext<'_> {
     }
 
     /// Checks a reference, and replaces the version -1 by the latest.
-    fn resolve(
-        &self,
-        reference: SchemaReference,
-        is_imported: bool,
-    ) -> RegistryResult<SchemaReference> {
-        let SchemaReference { name, subject, version } = reference;
+    fn resolve(&self, reference: Reference, is_imported: bool) -> RegistryResult<Reference> {
+        let Reference { name, subject, version } = reference;
         let subject = named_subject(&subject)?;
         let which =
             if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) };
@@ -168,13 +161,13 @@ impl RegistryRequestContext<'_> {
         self.check_may_read_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
         // Other registries hold schemas whose references were deleted.
         if found.is_err() && is_imported && self.request.query.force && version > 0 {
-            return Ok(SchemaReference { name, subject: subject.to_string(), version });
+            return Ok(Reference { name, subject: subject.to_string(), version });
         }
         let missing = format!(
             "Invalid schema: it refers to version {version} of {subject}, which does not exist"
         );
         let (version, _) = found.map_err(|_| RegistryApiError::new(42201, missing))?;
-        Ok(SchemaReference { name, subject: subject.to_string(), version })
+        Ok(Reference { name, subject: subject.to_string(), version })
     }
 
     pub fn lookup(&self, subject: &str) -> RegistryResult<Value> {

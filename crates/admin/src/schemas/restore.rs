@@ -13,7 +13,7 @@ use duramen_api::schemas::{
     SchemaIdCounter, StoredSchema, SubjectVersion,
 };
 use duramen_metadata::access::Action;
-use duramen_schemas::{Error, Import, Schema, SchemaDefinition, SchemaReference};
+use duramen_schemas::{Definition, Error, Import, Reference, Schema};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -154,7 +154,7 @@ impl<'r> RestorePlan<'r> {
             version.schema.clone()
         } else {
             // The backup's digest covers the old references, which name different schemas here.
-            let stored = stored_verbatim(SchemaDefinition { references, ..original.clone() });
+            let stored = stored_verbatim(Definition { references, ..original.clone() });
             with_mark_of(&version.schema, stored)
         };
         self.apply(RegistryEdit::Schema(id, Some(Arc::new(stored))));
@@ -163,7 +163,7 @@ impl<'r> RestorePlan<'r> {
     }
 
     /// Translates a reference in the backup to one that names the same schema in this registry.
-    fn translate(&self, reference: &SchemaReference) -> Result<SchemaReference, String> {
+    fn translate(&self, reference: &Reference) -> Result<Reference, String> {
         let key = (reference.subject.clone(), reference.version);
         let in_backup = self.versions.get(&key);
         let is_equivalent =
@@ -182,7 +182,7 @@ impl<'r> RestorePlan<'r> {
                 reference.version, reference.subject
             ));
         };
-        Ok(SchemaReference {
+        Ok(Reference {
             name: reference.name.clone(),
             subject: subject.to_string(),
             version: *number,
@@ -209,7 +209,7 @@ impl<'r> RestorePlan<'r> {
             return false;
         }
         let Some(imports) = imports_here else { return here == backup };
-        let form = |definition: &SchemaDefinition| {
+        let form = |definition: &Definition| {
             let schema = Schema::parse(definition.format, &definition.text, &imports);
             schema.ok().map(|schema| schema.lookup_form(false))
         };
@@ -288,7 +288,7 @@ impl<'r> RestorePlan<'r> {
 
 /// Returns the transitive references of a schema, or `None` if one is missing or a limit is exceeded.
 fn imports_of<'s>(
-    definition: &SchemaDefinition,
+    definition: &Definition,
     find: impl Fn(&str, i32) -> Option<&'s StoredSchema>,
 ) -> Option<Vec<Import>> {
     let imports = duramen_schemas::imports(definition, &mut |reference| {

@@ -5,7 +5,7 @@ use super::error::RegistryApiError;
 use super::request::{RegistryOperation, Request, VersionSelector};
 use duramen_api::schemas::{Mode, Registry, RegistryEdit, StoredSchema, SubjectVersion};
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaReference, SchemaWorkBudget};
+use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 /// The maximum total number of versions and configurations. The registry's size is limited because every node keeps it
@@ -47,7 +47,7 @@ impl RegistryRequestContext<'_> {
     pub fn run(&self) -> RegistryResult {
         use RegistryOperation::*;
         let outcome: RegistryOutcome = match &self.request.operation {
-            Types => json!(SchemaFormat::ALL).into(),
+            Types => json!(Format::ALL).into(),
             Contexts => json!(["."]).into(),
             Schemas => self.schemas()?.into(),
             ById(id) => self.by_id(*id)?.into(),
@@ -109,16 +109,14 @@ impl RegistryRequestContext<'_> {
     /// Parses a schema whose references are known to exist.
     pub fn parse(
         &self,
-        definition: &SchemaDefinition,
+        definition: &Definition,
         budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Schema> {
-        let imports = duramen_schemas::imports(
-            definition,
-            &mut |SchemaReference { subject, version, .. }| {
+        let imports =
+            duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
                 let (_, version) = self.find(subject, VersionSelector::Number(*version), true)?;
                 Ok::<_, RegistryApiError>(self.stored(version.id)?.definition.clone())
-            },
-        )?;
+            })?;
         let bytes = definition.text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
         budget.spend(bytes / BYTES_PER_STEP + 100)?;
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)

@@ -1,6 +1,6 @@
 //! The content of the schema registry, with its indexes. `docs/formats/schemas.md` describes its records.
 
-use duramen_model::schema::{CompatibilityLevel, SchemaDefinition};
+use duramen_model::schema::{Definition, Level};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub const GLOBAL: &str = "";
 pub struct StoredSchema {
     /// The schema as it was registered.
     #[serde(flatten)]
-    pub definition: SchemaDefinition,
+    pub definition: Definition,
     /// A digest that is equal for equivalent schemas.
     pub digest: Arc<str>,
 }
@@ -47,7 +47,7 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// The compatibility level.
-    pub level: Option<CompatibilityLevel>,
+    pub level: Option<Level>,
     /// The mode, which decides which changes are accepted. `None` inherits the default.
     pub mode: Option<Mode>,
     /// Whether requests are treated as if they had `normalize=true`.
@@ -208,7 +208,7 @@ impl Registry {
     }
 
     /// Returns the effective compatibility level of a subject.
-    pub fn level(&self, subject: &str) -> CompatibilityLevel {
+    pub fn level(&self, subject: &str) -> Level {
         self.config(subject).level.or(self.config(GLOBAL).level).unwrap_or_default()
     }
 

@@ -1,7 +1,7 @@
 //! The request that brings the schemas of restored topics into a running cluster, and the ids that it reserves.
 
 use super::{Config, Registry, RegistryEdit, StoredSchema};
-use duramen_model::schema::CompatibilityLevel;
+use duramen_model::schema::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -44,7 +44,7 @@ pub struct BackupVersion {
     /// Whether restored records use this schema id. If a required version has a conflict, nothing is stored.
     pub is_required: bool,
     /// The subject's own compatibility level.
-    pub level: Option<CompatibilityLevel>,
+    pub level: Option<Level>,
     /// The version's schema.
     pub schema: StoredSchema,
 }

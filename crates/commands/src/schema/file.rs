@@ -5,7 +5,7 @@ use crate::{Failure, FailureClass};
 use clap::{Args, ValueEnum};
 use duramen_model::text_of;
 use duramen_schemas::limits::SCHEMA_BYTES_MAX;
-use duramen_schemas::{SchemaDefinition, SchemaFormat, SchemaReference, without_comments};
+use duramen_schemas::{Definition, Format, Reference, without_comments};
 use serde_json::Value;
 use std::io::{self, Read};
 
@@ -28,21 +28,21 @@ pub struct SchemaFile {
     /// A referenced schema; can be repeated. NAME is the imported file, the type's full name, or the target of $ref.
     /// VERSION defaults to the subject's latest version.
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
-    references: Vec<SchemaReference>,
+    references: Vec<Reference>,
 }
 
-fn reference(text: &str) -> Result<SchemaReference, String> {
+fn reference(text: &str) -> Result<Reference, String> {
     let (name, rest) =
         text.rsplit_once('=').ok_or("expected NAME=SUBJECT, or NAME=SUBJECT:VERSION")?;
     let versioned =
         rest.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
     let (subject, version) = versioned.unwrap_or((rest.trim_end_matches(":latest"), -1));
-    Ok(SchemaReference { name: name.into(), subject: subject.into(), version })
+    Ok(Reference { name: name.into(), subject: subject.into(), version })
 }
 
 impl SchemaFile {
     #[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
-    pub fn read(&self) -> Result<SchemaDefinition, Failure> {
+    pub fn read(&self) -> Result<Definition, Failure> {
         let read = || {
             let input: Box<dyn Read> = if self.file == "-" {
                 Box::new(io::stdin())
@@ -64,9 +64,9 @@ impl SchemaFile {
             .advice("move some of its types into schemas of their own, and refer to these"));
         }
         let format = match self.kind {
-            Some(SchemaFormatArg::Avro) => SchemaFormat::Avro,
-            Some(SchemaFormatArg::Protobuf) => SchemaFormat::Protobuf,
-            Some(SchemaFormatArg::Json) => SchemaFormat::Json,
+            Some(SchemaFormatArg::Avro) => Format::Avro,
+            Some(SchemaFormatArg::Protobuf) => Format::Protobuf,
+            Some(SchemaFormatArg::Json) => Format::Json,
             None => format_of(&self.file, &text).ok_or_else(|| {
                 Failure::new(
                     FailureClass::BadInput,
@@ -75,7 +75,7 @@ impl SchemaFile {
                 .advice("add --type avro or --type json")
             })?,
         };
-        Ok(SchemaDefinition {
+        Ok(Definition {
             format,
             text: text.replace("\r\n", "\n"),
             references: self.references.clone(),
@@ -85,26 +85,26 @@ impl SchemaFile {
 
 /// Guesses a schema's format from its file name and content. The name alone is not enough, because Avro is often kept
 /// in `.json` files too.
-fn format_of(file: &str, text: &str) -> Option<SchemaFormat> {
+fn format_of(file: &str, text: &str) -> Option<Format> {
     // Strip comments first, because both Avro and Protobuf files may begin with one.
     let text = &*without_comments(text);
     match file.rsplit('.').next().map(str::to_ascii_lowercase).as_deref() {
-        Some("avsc") => return Some(SchemaFormat::Avro),
-        Some("proto") => return Some(SchemaFormat::Protobuf),
+        Some("avsc") => return Some(Format::Avro),
+        Some("proto") => return Some(Format::Protobuf),
         _ if !text.trim_start().starts_with(['{', '[', '"']) => {
-            return Some(SchemaFormat::Protobuf);
+            return Some(Format::Protobuf);
         }
         _ => {}
     }
     // Leave invalid JSON to the registry, which reports where the error is.
     let Ok(Value::Object(schema)) = serde_json::from_str(text) else {
-        return Some(SchemaFormat::Avro);
+        return Some(Format::Avro);
     };
     match schema.get("type").and_then(Value::as_str) {
-        _ if schema.contains_key("$schema") => Some(SchemaFormat::Json),
-        None | Some("object" | "integer" | "number") => Some(SchemaFormat::Json),
+        _ if schema.contains_key("$schema") => Some(Format::Json),
+        None | Some("object" | "integer" | "number") => Some(Format::Json),
         Some("array" | "string" | "boolean" | "null") => None,
-        Some(_) => Some(SchemaFormat::Avro),
+        Some(_) => Some(Format::Avro),
     }
 }
 
@@ -115,14 +115,14 @@ mod tests {
     #[test]
     fn the_format_is_found_unless_two_fit() {
         for (file, text, format) in [
-            ("a.AVSC", r#"{"type":"string"}"#, Some(SchemaFormat::Avro)),
-            ("a.json", r#"{"type":"record"}"#, Some(SchemaFormat::Avro)),
-            ("a.json", r#"{"type":"object"}"#, Some(SchemaFormat::Json)),
-            ("-", "syntax = \"proto3\";", Some(SchemaFormat::Protobuf)),
+            ("a.AVSC", r#"{"type":"string"}"#, Some(Format::Avro)),
+            ("a.json", r#"{"type":"record"}"#, Some(Format::Avro)),
+            ("a.json", r#"{"type":"object"}"#, Some(Format::Json)),
+            ("-", "syntax = \"proto3\";", Some(Format::Protobuf)),
             ("-", r#"{"type":"string"}"#, None),
-            ("-", "/* licence */\n{\"type\":\"record\"}", Some(SchemaFormat::Avro)),
-            ("a.json", "// orders\n{\"type\":\"enum\"}", Some(SchemaFormat::Avro)),
-            ("-", "// {\nsyntax = \"proto3\";", Some(SchemaFormat::Protobuf)),
+            ("-", "/* licence */\n{\"type\":\"record\"}", Some(Format::Avro)),
+            ("a.json", "// orders\n{\"type\":\"enum\"}", Some(Format::Avro)),
+            ("-", "// {\nsyntax = \"proto3\";", Some(Format::Protobuf)),
         ] {
             assert_eq!(format_of(file, text), format, "{text}");
         }

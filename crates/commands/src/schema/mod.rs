@@ -16,7 +16,7 @@ use crate::{ClusterAddress, Failure, FailureClass};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;
-use duramen_schemas::{SchemaDefinition, SchemaFormat};
+use duramen_schemas::{Definition, Format};
 use file::SchemaFile;
 use http::Method;
 use registry::{Rejection, escaped};
@@ -215,7 +215,7 @@ fn show(
 ) -> Result<(), Failure> {
     let registry = about.registry()?;
     let (shown, head, definition) = if let Some(id) = id {
-        let definition: SchemaDefinition = registry.get(&format!("/schemas/ids/{id}"))?;
+        let definition: Definition = registry.get(&format!("/schemas/ids/{id}"))?;
         let mut shown = json!(definition);
         shown["id"] = (*id).into();
         (shown, format!("id {id}"), definition)
@@ -229,10 +229,9 @@ fn show(
             found.definition,
         )
     };
-    let SchemaDefinition { format, text, references } = definition;
+    let Definition { format, text, references } = definition;
     // An imported schema can be any text, so it may not be valid JSON.
-    let is_json =
-        format != SchemaFormat::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+    let is_json = format != Format::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
     let text = if is_json { indented(&text) } else { text };
     let text = format!("{}\n", text.trim_end());
     if *raw {
@@ -243,7 +242,7 @@ fn show(
         };
     }
     about.shape.print(&shown, |_| {
-        let line = |it: &duramen_schemas::SchemaReference| {
+        let line = |it: &duramen_schemas::Reference| {
             format!("{} is version {} of {}\n", one_line(&it.name), it.version, it.subject)
         };
         format!("{head}, {format}\n{}\n{text}", references.iter().map(line).collect::<String>())
@@ -283,11 +282,7 @@ fn indented(json: &str) -> String {
     text
 }
 
-fn check(
-    subject: &str,
-    definition: &SchemaDefinition,
-    about: &SchemaCommonArgs,
-) -> Result<(), Failure> {
+fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Result<(), Failure> {
     let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
     let registry = about.registry()?;
     let verdict: Value = registry.send_or_fail(Method::POST, &target, &json!(definition))?;

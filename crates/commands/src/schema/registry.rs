@@ -11,7 +11,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClusterClient};
 use duramen_http_client::OriginClient;
 use duramen_model::{Clock, SystemClock, with_causes};
-use duramen_schemas::{Schema, SchemaDefinition, SchemaReference};
+use duramen_schemas::{Definition, Reference, Schema};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{Method, Uri};
 use http_body_util::{BodyExt, Full, Limited};
@@ -105,7 +105,7 @@ pub struct FetchedSchemaVersion {
     pub version: i32,
     pub id: u32,
     #[serde(flatten)]
-    pub definition: SchemaDefinition,
+    pub definition: Definition,
 }
 
 /// Percent-encodes a subject for use as a path segment.
@@ -307,22 +307,16 @@ impl RegistryClient {
     }
 
     /// Fetches the schemas that `definition` refers to, and parses it.
-    pub fn parse(&self, definition: &SchemaDefinition) -> Result<Schema, Failure> {
-        let imports = duramen_schemas::imports(
-            definition,
-            &mut |SchemaReference { subject, version, .. }| {
+    pub fn parse(&self, definition: &Definition) -> Result<Schema, Failure> {
+        let imports =
+            duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
                 self.version(subject, &version.to_string(), true).map(|found| found.definition)
-            },
-        )?;
+            })?;
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
     }
 
     /// Parses the schema with this id for use with the records that carry the id.
-    pub fn parse_for_records(
-        &self,
-        id: u32,
-        definition: &SchemaDefinition,
-    ) -> Result<Schema, Failure> {
+    pub fn parse_for_records(&self, id: u32, definition: &Definition) -> Result<Schema, Failure> {
         let mut schema = self.parse(definition)?;
         if schema.has_message_after_map() && self.has_ambiguous_indexes(id)? {
             schema.mark_indexes_ambiguous();

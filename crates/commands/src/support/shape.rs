@@ -51,7 +51,7 @@ pub fn json_line<T: Serialize>(answer: &T) -> String {
 pub fn escape_json(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len() + 1);
     for c in json.chars() {
-        if escape::needs_escaping(c) && c != '\n' {
+        if escape::is_odd(c) && c != '\n' {
             escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             escaped.push(c);
@@ -68,11 +68,7 @@ mod tests {
     fn json_moves_no_cursor_and_is_read_back_the_same() {
         let text = "\x1b[2J\u{9b}2J\x7f\né\u{202e}\u{2066}\u{2028}";
         let line = json_line(&text);
-        assert_eq!(
-            line.chars().filter(|c| escape::needs_escaping(*c)).count(),
-            1,
-            "the newline: {line:?}"
-        );
+        assert_eq!(line.chars().filter(|c| escape::is_odd(*c)).count(), 1, "the newline: {line:?}");
         assert_eq!(serde_json::from_str::<String>(&line).unwrap(), text);
     }
 }

@@ -16,7 +16,7 @@ pub fn push_cell(output: &mut Vec<u8>, bytes: Option<&[u8]>, for_terminal: bool)
     let mut escaped = Vec::with_capacity(bytes.len());
     push_escaped(&mut escaped, bytes, |c| match c {
         '\t' => false,
-        _ if for_terminal => escape::needs_escaping(c),
+        _ if for_terminal => escape::is_odd(c),
         // Escape control characters, because some spreadsheets drop them and would then evaluate a formula that
         // follows.
         _ => c.is_control() && !matches!(c, '\r' | '\n'),

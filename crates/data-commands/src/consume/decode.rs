@@ -4,7 +4,7 @@ use duramen_commands::schema::RegistryClient;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
-use duramen_schemas::{DecodedPayload, Decoder, Error, SchemaDefinition};
+use duramen_schemas::{DecodedPayload, Decoder, Definition, Error};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ impl RegistryRecordDecoder {
         let Self { registry, decoder, clock, failed_at, outage, .. } = self;
         decoder.decode(bytes, |id| {
             outage.clone().map_or(Ok(()), Err)?;
-            let fetched = registry.get::<SchemaDefinition>(&format!("/schemas/ids/{id}"));
+            let fetched = registry.get::<Definition>(&format!("/schemas/ids/{id}"));
             fetched.and_then(|definition| registry.parse_for_records(id, &definition)).map_err(
                 |Failure { class, error, cause, .. }| {
                     let error = Error::new(

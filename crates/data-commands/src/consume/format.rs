@@ -300,7 +300,7 @@ fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_te
 pub fn escape_json(output: &mut Vec<u8>, start: usize) {
     let json = output.split_off(start);
     for c in String::from_utf8_lossy(&json).chars() {
-        if escape::needs_escaping(c) {
+        if escape::is_odd(c) {
             write!(output, "\\u{:04x}", u32::from(c)).expect("a vector accepts any bytes");
         } else {
             output.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
@@ -311,7 +311,7 @@ pub fn escape_json(output: &mut Vec<u8>, start: usize) {
 /// Writes bytes of a record unchanged or, for a terminal, with all control characters except tabs escaped.
 fn push_bytes(output: &mut Vec<u8>, bytes: &[u8], for_terminal: bool) {
     if for_terminal {
-        push_escaped(output, bytes, |c| escape::needs_escaping(c) && c != '\t');
+        push_escaped(output, bytes, |c| escape::is_odd(c) && c != '\t');
     } else {
         output.extend_from_slice(bytes);
     }
@@ -466,10 +466,7 @@ mod tests {
             String::from_utf8(output).unwrap()
         };
         for format in ["text", "json", "csv", "%k %v %h%n"] {
-            assert_eq!(
-                on_terminal(format).matches(escape::needs_escaping).collect::<String>(),
-                "\n"
-            );
+            assert_eq!(on_terminal(format).matches(escape::is_odd).collect::<String>(), "\n");
         }
         assert_eq!(on_terminal("raw"), format!("{odd}\n"));
         assert_eq!(on_terminal("\x1b[1m%o"), "\x1b[1m7", "a template's own codes stay");

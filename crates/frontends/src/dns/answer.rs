@@ -357,7 +357,7 @@ impl Resolver {
 
     fn may_log_failure(&self) -> bool {
         let mut complained = self.complained.lock();
-        complained.try_report(self.clock.monotonic(), COMPLAIN_EVERY)
+        complained.take(self.clock.monotonic(), COMPLAIN_EVERY)
     }
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::batch::{self, BatchError, UnpackedBatch};
+use duramen_model::batch::{self, BatchError, Unpacked};
 use std::collections::HashSet;
 
 pub struct KeyFilter {
@@ -43,7 +43,7 @@ impl KeyFilter {
         let mut records = 0;
         let sifted = batch::batches(&chunk.batches).try_for_each(|one| {
             let (header, bytes) = one?;
-            let count = UnpackedBatch::new(&header, &bytes)?
+            let count = Unpacked::new(&header, &bytes)?
                 .rebuild(&mut |it| self.accepts(it.key), &mut rebuilt)?;
             match count {
                 0 => {}

@@ -6,7 +6,7 @@ use super::serve::HttpLimits;
 use crate::net::request_body::{BodyError, RETRY_AFTER};
 use axum::body::Body;
 use bytes::Bytes;
-use duramen_model::strip_bom;
+use duramen_model::unmarked;
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -52,7 +52,7 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
 
 /// Converts a body to UTF-8, and removes the byte-order mark that Windows shells and editors put before JSON.
 fn to_utf8_without_bom(body: Bytes) -> Result<Bytes, HttpError> {
-    match strip_bom(&body) {
+    match unmarked(&body) {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text)),
         Ok(Cow::Owned(text)) => Ok(text.into()),
         Err(error) => {

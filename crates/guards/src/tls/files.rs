@@ -2,7 +2,7 @@
 
 use super::credentials::Credentials;
 use super::revocation::{self, Crl};
-use duramen_model::strip_bom;
+use duramen_model::unmarked;
 use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -142,7 +142,7 @@ impl TlsFiles {
 /// would silently skip the second section.
 pub(super) fn normalize_pem(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
     const BEGIN: &[u8] = b"-----BEGIN ";
-    let pem = strip_bom(pem).map_err(|error| TlsError::content(file, error))?;
+    let pem = unmarked(pem).map_err(|error| TlsError::content(file, error))?;
     let mut lines = Vec::with_capacity(pem.len());
     let mut rest = &*pem;
     while let Some(at) = rest.windows(BEGIN.len()).position(|bytes| bytes == BEGIN) {

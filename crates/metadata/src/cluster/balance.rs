@@ -33,7 +33,7 @@ pub enum BalanceScope {
 
 /// The size and activity of a partition, which determine the cost of moving it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartitionUsage {
+pub struct Usage {
     /// The approximate size of a replica.
     pub bytes: u64,
     /// Whether no record was appended lately.
@@ -45,7 +45,7 @@ pub struct PartitionUsage {
 pub struct BalanceParameters {
     pub scope: BalanceScope,
     /// The usage of each partition. A partition that is missing here counts as busy.
-    pub usage: BTreeMap<GroupId, PartitionUsage>,
+    pub usage: BTreeMap<GroupId, Usage>,
 }
 
 impl From<BalanceScope> for BalanceParameters {

@@ -1,7 +1,7 @@
 //! Converts batches from another broker's log into the form that a node stores.
 
 use super::cursor::RecordCursor;
-use super::{BatchError, BatchHeader, BatchLimits, HEADER_BYTES, UnpackedBatch, verify_crc};
+use super::{BatchError, BatchHeader, BatchLimits, HEADER_BYTES, Unpacked, verify_crc};
 use crate::Offset;
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ const DELETE_HORIZON_BIT: u16 = 0b100_0000;
 ///
 /// # Errors
 /// Returns the first defect or exceeded limit.
-pub fn import_batch(
+pub fn imported(
     batch: &Bytes,
     from: Offset,
     limits: &BatchLimits,
@@ -46,5 +46,5 @@ pub fn import_batch(
     if header == found && is_dense && header.base_offset >= from {
         return Ok(Some(batch.clone()));
     }
-    UnpackedBatch::new(&header, batch)?.starting_at(from)
+    Unpacked::new(&header, batch)?.starting_at(from)
 }

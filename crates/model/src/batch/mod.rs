@@ -34,14 +34,14 @@ pub use compression::{Compression, UnknownCompressionName};
 pub use error::BatchError;
 pub use header::{BatchHeader, Batches, batches, stamp, verify_crc};
 #[doc(hidden)]
-pub use imported::import_batch;
-pub use producer::{BatchFacts, BatchProducerIter, producers_of, sequence_after};
+pub use imported::imported;
+pub use producer::{BatchFacts, Producers, producers_of, sequence_after};
 pub use records::{Records, records};
 #[doc(hidden)]
 #[doc(hidden)]
 pub use shape::{RecordShape, each_shape};
 #[doc(hidden)]
-pub use sieve::{RawRecord, UnpackedBatch};
+pub use sieve::{RawRecord, Unpacked};
 #[doc(hidden)]
 pub use transaction::{BatchKind, Marker, OpenTransaction, ProducerBatch, producer_batches};
 pub use valid::validate_transactional;

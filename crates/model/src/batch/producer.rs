@@ -47,19 +47,19 @@ pub const fn sequence_after(sequence: i32, count: u32) -> i32 {
 
 /// Returns the producer metadata of each batch from an idempotent producer, in order. Only the headers are read.
 /// `checked` must hold valid batches: a [`super::ValidBatches`], or the payload of a stored data entry.
-pub fn producers_of(checked: &Bytes) -> BatchProducerIter {
-    BatchProducerIter { batches: batches(checked), passed: 0 }
+pub fn producers_of(checked: &Bytes) -> Producers {
+    Producers { batches: batches(checked), passed: 0 }
 }
 
 /// An iterator over the producer metadata of batches, created by [`producers_of`].
 #[derive(Debug, Clone)]
-pub struct BatchProducerIter {
+pub struct Producers {
     batches: Batches,
     /// The number of records in the batches scanned so far.
     passed: u64,
 }
 
-impl Iterator for BatchProducerIter {
+impl Iterator for Producers {
     type Item = BatchFacts;
 
     fn next(&mut self) -> Option<BatchFacts> {

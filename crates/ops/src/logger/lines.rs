@@ -3,7 +3,7 @@
 //! No value can break a line in two: control characters are escaped.
 
 use duramen_model::Timestamp;
-use duramen_model::escape::{needs_escaping, one_line};
+use duramen_model::escape::{is_odd, one_line};
 use slog::{
     Drain, FnValue, KV, Key, OwnedKVList, PushFnValue, PushFnValueSerializer, Record, Serializer, o,
 };
@@ -107,7 +107,7 @@ fn push_pairs(line: &mut String, pairs: &[(Key, String)]) {
 
 /// Writes a value bare if its end is unambiguous, else in quotes.
 fn push_value(line: &mut String, value: &str) {
-    let plain = |c: char| !c.is_whitespace() && !needs_escaping(c) && c != '"' && c != '=';
+    let plain = |c: char| !c.is_whitespace() && !is_odd(c) && c != '"' && c != '=';
     if !value.is_empty() && value.chars().all(plain) {
         line.push_str(value);
     } else {

@@ -1,6 +1,6 @@
 //! Types of settings that only clusters need: hosts by name, lists of them, labels, and the key that protects gossip.
 
-use super::value::{SettingValue, TomlKind};
+use super::value::{TomlKind, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-impl SettingValue for HostPort {
+impl Value for HostPort {
     const EXPECTED: &'static str =
         "a host with a port, such as \"10.0.0.7:8401\" or \"node-2.example.net:8401\"";
 
@@ -63,7 +63,7 @@ impl SettingValue for HostPort {
     }
 }
 
-impl SettingValue for Vec<HostPort> {
+impl Value for Vec<HostPort> {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "a list of at most 64 hosts with ports, such as \
         [\"10.0.0.7:8401\", \"node-2.example.net:8401\"]";
@@ -82,7 +82,7 @@ impl SettingValue for Vec<HostPort> {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Labels(pub BTreeMap<String, String>);
 
-impl SettingValue for Labels {
+impl Value for Labels {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "at most 8 labels, each of at most 32 letters, digits, '.', '_' \
         and '-' on both sides, such as [\"rack=a\", \"zone=eu-1\"]";
@@ -127,7 +127,7 @@ impl fmt::Debug for GossipKey {
     }
 }
 
-impl SettingValue for Option<GossipKey> {
+impl Value for Option<GossipKey> {
     const EXPECTED: &'static str = "\"none\", or 32 bytes as 64 hexadecimal digits or as base64; \
         make one with: openssl rand -base64 32";
 

@@ -9,7 +9,7 @@
 //! after a restart. If it applies earlier, the declaration ends with `applies` and a variant of
 //! [`Applies`](super::fields::Applies).
 
-use super::SettingValue;
+use super::Value;
 use std::ops::RangeInclusive;
 
 macro_rules! settings {
@@ -80,8 +80,8 @@ macro_rules! field {
         Field {
             key: $key,
             sentence: concat!($($doc),+).trim_ascii(),
-            toml: <$type as SettingValue>::TOML,
-            expected: <$type as SettingValue>::EXPECTED,
+            toml: <$type as Value>::TOML,
+            expected: <$type as Value>::EXPECTED,
             applies: last!(Applies::AfterRestart $(, Applies::$applies)?),
             limits: last!(|| None $(, || Some(show_limits($limits)))?),
             show: |$settings| $value.show(),
@@ -101,11 +101,11 @@ macro_rules! last {
     };
 }
 
-pub(super) fn set<V: SettingValue>(setting: &mut V, text: &str) -> bool {
+pub(super) fn set<V: Value>(setting: &mut V, text: &str) -> bool {
     V::read(text).map(|value| *setting = value).is_some()
 }
 
-pub(super) fn show_limits<V: SettingValue>(limits: RangeInclusive<V>) -> String {
+pub(super) fn show_limits<V: Value>(limits: RangeInclusive<V>) -> String {
     format!("{} to {}", limits.start().show(), limits.end().show())
 }
 

@@ -1,6 +1,6 @@
 //! The settings of the port for Kafka's clients.
 
-use super::value::{SettingValue, TomlKind};
+use super::value::{TomlKind, Value};
 use super::{HostPort, KafkaSettings, cluster};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -39,7 +39,7 @@ impl KafkaAddr {
         SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9092);
 
     /// Returns the address to bind first, or `None` if the front end is off.
-    pub fn preferred_address(self) -> Option<SocketAddr> {
+    pub fn wanted(self) -> Option<SocketAddr> {
         match self {
             Self::Auto => Some(Self::DEFAULT),
             Self::At(addr) => Some(addr),
@@ -52,14 +52,14 @@ impl KafkaSettings {
     /// Returns whether topics are created automatically when a producer first requests them.
     pub fn creates_topics(&self) -> bool {
         let is_local = || {
-            self.addr.preferred_address().is_some_and(|addr| addr.ip().is_loopback())
+            self.addr.wanted().is_some_and(|addr| addr.ip().is_loopback())
                 && self.listeners.iter().all(|listener| listener.addr.ip().is_loopback())
         };
         self.auto_create_topics.unwrap_or_else(is_local)
     }
 }
 
-impl SettingValue for KafkaAddr {
+impl Value for KafkaAddr {
     const EXPECTED: &'static str =
         "auto, none, or an address with a port, such as \"127.0.0.1:9092\"";
 
@@ -99,7 +99,7 @@ impl KafkaListener {
     }
 }
 
-impl SettingValue for Vec<KafkaListener> {
+impl Value for Vec<KafkaListener> {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "at most 4 listeners, each as NAME=ADDRESS or \
         NAME=ADDRESS@ADVERTISED with a name of up to 26 lower-case letters, digits, '-' and '_', such \
@@ -143,7 +143,7 @@ pub(super) fn check_listeners(
     }
 }
 
-impl SettingValue for Option<bool> {
+impl Value for Option<bool> {
     const EXPECTED: &'static str = "auto, true or false";
 
     fn read(text: &str) -> Option<Self> {
@@ -172,7 +172,7 @@ mod tests {
         let listed = ["a=127.0.0.1:9093", "b-2=[::]:0@n1.example.net:19092"];
         let loaded = read(&format!("insecure_listen = true\nkafka.listeners = {listed:?}"));
         let kafka = loaded.unwrap().settings.kafka;
-        assert_eq!(super::SettingValue::show(&kafka.listeners), listed.join(","));
+        assert_eq!(super::Value::show(&kafka.listeners), listed.join(","));
         assert!(!kafka.creates_topics());
     }
 

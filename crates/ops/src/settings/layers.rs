@@ -7,7 +7,7 @@ use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};
 use super::file::{self, FileEntry, FileValue};
 use super::value::TomlKind;
-use super::{HostPort, SettingValue, Settings, home, proglog, rules};
+use super::{HostPort, Settings, Value, home, proglog, rules};
 use crate::suggest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;

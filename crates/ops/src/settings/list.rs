@@ -3,7 +3,7 @@
 
 use super::{
     ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, KafkaListener,
-    Labels, LogFormat, PluginsByName, SettingValue, StoreEndpoint, UnavailablePluginPolicy, Url,
+    Labels, LogFormat, Named, StoreEndpoint, Url, Value, WhenUnavailable,
 };
 use crate::logger::LevelSpec;
 use duramen_model::Durability;
@@ -248,7 +248,7 @@ settings! {
         plugin_deadline: Duration = secs(5), in ms(1)..=hours(1);
         /// Handling of records while a plugin is unavailable. reject: the producer gets a retriable error. skip: the
         /// records are stored without passing through that plugin.
-        plugin_unavailable: UnavailablePluginPolicy = UnavailablePluginPolicy::Reject;
+        plugin_unavailable: WhenUnavailable = WhenUnavailable::Reject;
     }
 
     /// Tables: topics with key_index=true.
@@ -264,9 +264,9 @@ settings! {
     #[derive(Eq)]
     plugins: PluginSettings {
         /// Plugins that the node starts, restarts and stops, each as `NAME=PROGRAM ARGUMENTS`.
-        programs: PluginsByName<CommandLine> = PluginsByName::default();
+        programs: Named<CommandLine> = Named::default();
         /// Plugins that run as external servers, each as `NAME=HOST:PORT`. The connection is not encrypted.
-        servers: PluginsByName<HostPort> = PluginsByName::default();
+        servers: Named<HostPort> = Named::default();
         /// Maximum time for a plugin program to print its address after it starts.
         start_timeout: Duration = secs(10), in ms(100)..=hours(1);
         /// Maximum number of restarts of a plugin program within supervision.window. If it exits again, it is taken out

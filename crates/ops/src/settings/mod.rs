@@ -31,11 +31,11 @@ pub use error::{SettingProblem, SettingsError};
 pub use kafka::{KafkaAddr, KafkaListener};
 pub use layers::{CLIENTS_VARIABLE, Loaded, Origin, SERVERS_VARIABLE, SettingFlag, SettingSources};
 pub use list::*;
-pub use plugins::{CommandLine, PluginsByName, UnavailablePluginPolicy};
+pub use plugins::{CommandLine, Named, WhenUnavailable};
 pub use sample::sample_file;
 pub use store::StoreEndpoint;
 pub use tls::ClientCertificates;
-pub use value::{ByteSize, LogFormat, SettingValue, Url, parse_duration, show_duration};
+pub use value::{ByteSize, LogFormat, Url, Value, parse_duration, show_duration};
 
 impl NodeSettings {
     /// Returns the node's display name: `name`, or else the host name.

@@ -1,19 +1,19 @@
 //! Types of the settings of plugins.
 
-use super::value::{SettingValue, TomlKind};
+use super::value::{TomlKind, Value};
 use std::collections::BTreeMap;
 
 /// Plugins by name, each written as `NAME=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PluginsByName<V>(pub BTreeMap<String, V>);
+pub struct Named<V>(pub BTreeMap<String, V>);
 
-impl<V> Default for PluginsByName<V> {
+impl<V> Default for Named<V> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<V: SettingValue> SettingValue for PluginsByName<V> {
+impl<V: Value> Value for Named<V> {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "a list of plugins with different names and without commas, such as \
         [\"schema=python3 validate.py\"] for programs or [\"schema=127.0.0.1:50051\"] for servers";
@@ -45,7 +45,7 @@ impl CommandLine {
     }
 }
 
-impl SettingValue for CommandLine {
+impl Value for CommandLine {
     const EXPECTED: &'static str = "a program and its arguments";
 
     fn read(text: &str) -> Option<Self> {
@@ -60,14 +60,14 @@ impl SettingValue for CommandLine {
 
 /// The handling of records while one of their plugins is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnavailablePluginPolicy {
+pub enum WhenUnavailable {
     /// The producer gets an error that it can retry.
     Reject,
     /// The records are stored without that plugin.
     Skip,
 }
 
-impl SettingValue for UnavailablePluginPolicy {
+impl Value for WhenUnavailable {
     const EXPECTED: &'static str = "\"reject\" or \"skip\"";
 
     fn read(text: &str) -> Option<Self> {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn commands_are_split_as_a_shell_does_and_read_back_the_same() {
-        let read = PluginsByName::<CommandLine>::read;
+        let read = Named::<CommandLine>::read;
         let all = read("b = ./check --dir='my files' $HOME, a=greeter").unwrap();
         assert_eq!(all.0["b"].words(), ["./check", "--dir=my files", "$HOME"]);
         assert_eq!(read(&all.show()), Some(all));

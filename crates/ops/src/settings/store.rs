@@ -1,6 +1,6 @@
 //! The settings of the object store: their types, their rules, and the store that they describe.
 
-use super::{SettingValue, Settings, StoreSettings};
+use super::{Settings, StoreSettings, Value};
 use duramen_store::{Location, Secret, Store, StoreError, StoreOptions, is_endpoint};
 use std::path::Path;
 
@@ -51,7 +51,7 @@ pub(super) fn check_store(store: &StoreSettings, broken: &mut Vec<(&'static str,
     }
 }
 
-impl SettingValue for Option<Location> {
+impl Value for Option<Location> {
     const EXPECTED: &'static str =
         "\"none\", a directory, or \"s3://BUCKET/PREFIX\" without user and password";
 
@@ -68,7 +68,7 @@ impl SettingValue for Option<Location> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEndpoint(String);
 
-impl SettingValue for Option<StoreEndpoint> {
+impl Value for Option<StoreEndpoint> {
     const EXPECTED: &'static str = "\"none\", or an address without user and password, such as \
         \"https://s3.example.com\"";
 
@@ -84,7 +84,7 @@ impl SettingValue for Option<StoreEndpoint> {
     }
 }
 
-impl SettingValue for Option<Secret> {
+impl Value for Option<Secret> {
     const EXPECTED: &'static str = "\"none\", or a key as text without spaces";
 
     fn read(text: &str) -> Option<Self> {

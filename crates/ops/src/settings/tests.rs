@@ -1,7 +1,7 @@
 //! Tests of settings: layers for each key, errors with their origin and the most similar name, units.
 
 use super::fields::FIELDS;
-use super::value::SettingValue;
+use super::value::Value;
 use super::*;
 use duramen_model::Durability;
 use proptest::prelude::*;

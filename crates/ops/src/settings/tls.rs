@@ -1,6 +1,6 @@
 //! Whether clients of a TLS port need a certificate.
 
-use super::value::SettingValue;
+use super::value::Value;
 
 /// The values of `tls.client_certificates`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub enum ClientCertificates {
     Optional,
 }
 
-impl SettingValue for ClientCertificates {
+impl Value for ClientCertificates {
     const EXPECTED: &'static str = "required or optional";
 
     fn read(text: &str) -> Option<Self> {

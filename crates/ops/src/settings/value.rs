@@ -28,7 +28,7 @@ pub enum TomlKind {
 
 /// A type that a setting can have. Its values are parsed from text, and formatted as text that parses back to the same
 /// value.
-pub trait SettingValue: Sized {
+pub trait Value: Sized {
     /// The value's type in a TOML file.
     const TOML: TomlKind = TomlKind::Text;
     /// A description of the accepted values, with an example, for error messages.
@@ -42,16 +42,16 @@ pub trait SettingValue: Sized {
 /// Makes values of these types optional: a missing one is written as `none`.
 macro_rules! optional {
     ($($type:ty: $expected:literal;)*) => {$(
-        impl SettingValue for Option<$type> {
-            const TOML: TomlKind = <$type as SettingValue>::TOML;
+        impl Value for Option<$type> {
+            const TOML: TomlKind = <$type as Value>::TOML;
             const EXPECTED: &'static str = concat!("\"none\", or ", $expected);
 
             fn read(text: &str) -> Option<Self> {
-                if text == "none" { Some(None) } else { SettingValue::read(text).map(Some) }
+                if text == "none" { Some(None) } else { Value::read(text).map(Some) }
             }
 
             fn show(&self) -> String {
-                self.as_ref().map_or_else(|| "none".into(), SettingValue::show)
+                self.as_ref().map_or_else(|| "none".into(), Value::show)
             }
         }
     )*};
@@ -165,7 +165,7 @@ fn scale(whole: u64, fraction: &str, unit: u64) -> Option<u64> {
     whole.checked_mul(unit)?.checked_add(u64::try_from(below_one).ok()?)
 }
 
-impl SettingValue for ByteSize {
+impl Value for ByteSize {
     const EXPECTED: &'static str =
         "a size with its unit, such as \"64KiB\", \"16MiB\" or \"1.5GiB\"";
 
@@ -206,7 +206,7 @@ pub fn show_duration(duration: Duration) -> String {
     }
 }
 
-impl SettingValue for Duration {
+impl Value for Duration {
     const EXPECTED: &'static str =
         "a duration with its unit, such as \"500ms\", \"10s\", \"1h30m\" or \"7d\"";
 
@@ -219,7 +219,7 @@ impl SettingValue for Duration {
     }
 }
 
-impl SettingValue for u32 {
+impl Value for u32 {
     const TOML: TomlKind = TomlKind::Integer;
     const EXPECTED: &'static str = "a whole number";
 
@@ -232,7 +232,7 @@ impl SettingValue for u32 {
     }
 }
 
-impl SettingValue for f64 {
+impl Value for f64 {
     const TOML: TomlKind = TomlKind::Number;
     const EXPECTED: &'static str = "a number";
 
@@ -245,7 +245,7 @@ impl SettingValue for f64 {
     }
 }
 
-impl SettingValue for bool {
+impl Value for bool {
     const TOML: TomlKind = TomlKind::Boolean;
     const EXPECTED: &'static str = "true or false";
 
@@ -262,7 +262,7 @@ impl SettingValue for bool {
     }
 }
 
-impl SettingValue for PathBuf {
+impl Value for PathBuf {
     const TOML: TomlKind = TomlKind::Path;
     const EXPECTED: &'static str = "a path";
 
@@ -286,7 +286,7 @@ impl Url {
     }
 }
 
-impl SettingValue for Option<Url> {
+impl Value for Option<Url> {
     const EXPECTED: &'static str = "\"none\", or an address without user and password, such as \
         \"http://127.0.0.1:4317\"";
 
@@ -307,7 +307,7 @@ impl SettingValue for Option<Url> {
     }
 }
 
-impl SettingValue for String {
+impl Value for String {
     const EXPECTED: &'static str = "a text that is not empty";
 
     fn read(text: &str) -> Option<Self> {
@@ -320,7 +320,7 @@ impl SettingValue for String {
 }
 
 /// A list of names, whose text form separates them with commas.
-impl SettingValue for Vec<String> {
+impl Value for Vec<String> {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "a list of names";
 
@@ -335,7 +335,7 @@ impl SettingValue for Vec<String> {
     }
 }
 
-impl SettingValue for Option<String> {
+impl Value for Option<String> {
     const EXPECTED: &'static str = "\"none\", or a name of letters, digits, '.', '_' and '-'";
 
     fn read(text: &str) -> Option<Self> {
@@ -353,7 +353,7 @@ impl SettingValue for Option<String> {
     }
 }
 
-impl SettingValue for SocketAddr {
+impl Value for SocketAddr {
     const EXPECTED: &'static str =
         "an address with a port, such as \"127.0.0.1:8400\", \"[::1]:8400\" or \"localhost:0\"";
 
@@ -369,7 +369,7 @@ impl SettingValue for SocketAddr {
     }
 }
 
-impl SettingValue for Durability {
+impl Value for Durability {
     const EXPECTED: &'static str = "fsync, interval or os";
 
     fn read(text: &str) -> Option<Self> {
@@ -394,7 +394,7 @@ pub enum LogFormat {
     Logfmt,
 }
 
-impl SettingValue for LogFormat {
+impl Value for LogFormat {
     const EXPECTED: &'static str = "auto, text, json or logfmt";
 
     fn read(text: &str) -> Option<Self> {
@@ -418,7 +418,7 @@ impl SettingValue for LogFormat {
     }
 }
 
-impl SettingValue for LevelSpec {
+impl Value for LevelSpec {
     const EXPECTED: &'static str = "a level and patterns, such as \"info\" or \
         \"info,partitions/*/log:trace\" (levels: trace, debug, info, warning, error, critical, off)";
 

@@ -1,7 +1,7 @@
 //! Tests of Avro records, names and equivalent schema texts.
 
 use super::{obstacles, schema, with_imports};
-use crate::SchemaFormat::Avro;
+use crate::Format::Avro;
 use crate::limits::DEPTH_MAX;
 
 fn quoted(short: &str) -> String {

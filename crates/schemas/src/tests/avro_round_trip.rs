@@ -1,7 +1,7 @@
 //! Random Avro schemas and data. The data is written here, without the encoder, and its values are chosen to look like
 //! those of other types. Encoding what was decoded must give the same bytes, and so the same values and branches.
 
-use crate::{Schema, SchemaFormat, without_comments};
+use crate::{Format, Schema, without_comments};
 use duramen_model::Chance;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -204,7 +204,7 @@ fn block(items: Vec<Vec<u8>>) -> Vec<u8> {
 }
 
 fn parsed(schema: &Value) -> Schema {
-    Schema::parse(SchemaFormat::Avro, &schema.to_string(), &[])
+    Schema::parse(Format::Avro, &schema.to_string(), &[])
         .unwrap_or_else(|error| panic!("{schema}: {error}"))
 }
 
@@ -276,7 +276,7 @@ fn comments_between_the_lines_of_a_schema_change_nothing() {
             commented += generator.pick(&["\n", "\r\n", "// end\r\n"]);
         }
         assert_eq!(without_comments(&commented).len(), commented.len());
-        let schema = Schema::parse(SchemaFormat::Avro, &commented, &[]).unwrap();
+        let schema = Schema::parse(Format::Avro, &commented, &[]).unwrap();
         assert_eq!(schema.text, source.to_string(), "seed {seed}");
     }
 }

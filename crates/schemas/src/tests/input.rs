@@ -1,7 +1,7 @@
 //! Tests of encoding lines with unquoted strings, and CSV rows.
 
 use super::schema;
-use crate::SchemaFormat::{Avro, Json, Protobuf};
+use crate::Format::{Avro, Json, Protobuf};
 
 fn quoted(short: &str) -> String {
     short.replace('\'', "\"")

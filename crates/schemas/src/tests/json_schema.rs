@@ -1,13 +1,13 @@
 //! Validation and comparison of JSON Schemas.
 
 use super::{obstacles, schema};
-use crate::{Schema, SchemaFormat};
+use crate::{Format, Schema};
 use duramen_model::Chance;
 use serde_json::{Value, json};
 
 #[track_caller]
 fn assert_validates(short: &str, valid: &str, invalid: &str) {
-    let schema = schema(SchemaFormat::Json, short);
+    let schema = schema(Format::Json, short);
     let encode = |json: &str| schema.encode(1, json.replace('\'', "\"").as_bytes()).map(drop);
     assert_eq!(encode(valid), Ok(()), "{short}");
     assert!(encode(invalid).is_err_and(|error| !error.is_limit()), "{short}");
@@ -101,7 +101,7 @@ fn a_changed_title_is_compatible_whatever_keywords_stand_together() {
         let mut source = random_schema(&mut Chance::new(seed), 2);
         let [old, new] = ["old", "new"].map(|title| {
             source["title"] = title.into();
-            Schema::parse(SchemaFormat::Json, &source.to_string(), &[]).unwrap()
+            Schema::parse(Format::Json, &source.to_string(), &[]).unwrap()
         });
         assert_eq!(obstacles(&new, &old), "", "seed {seed}: {source}");
     }
@@ -112,7 +112,7 @@ fn a_narrower_branch_is_an_obstacle_when_one_of_stands_beside_any_of() {
     let with = |second: &str| {
         let one_of = "[{'required':['a']},{'required':['b']}]";
         schema(
-            SchemaFormat::Json,
+            Format::Json,
             &format!(
                 "{{'oneOf':{one_of},'anyOf':[{{'required':['c']}},{{'required':[{second}]}}]}}"
             ),

@@ -1,9 +1,9 @@
 //! Input at and beyond each limit.
 
 use super::{obstacles, schema, with_imports};
-use crate::SchemaFormat::{Avro, Json, Protobuf};
+use crate::Format::{Avro, Json, Protobuf};
 use crate::limits::{DEPTH_MAX, IMPORTS_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX, STACK_BYTES};
-use crate::{Error, Import, Schema, SchemaDefinition, SchemaReference, imports};
+use crate::{Definition, Error, Import, Reference, Schema, imports};
 use prost::encoding::encode_varint;
 
 fn nested(open: &str, inner: &str, close: &str, levels: usize) -> String {
@@ -41,14 +41,14 @@ fn schemas_that_are_too_large_or_too_deep_are_rejected() {
 fn chains_of_references_end() {
     let referring = |to: i32| {
         let reference =
-            SchemaReference { name: format!("{to}.proto"), subject: String::new(), version: to };
+            Reference { name: format!("{to}.proto"), subject: String::new(), version: to };
         let text = format!(r#"syntax = "proto3"; import "{to}.proto";"#);
-        SchemaDefinition { format: Protobuf, text, references: vec![reference] }
+        Definition { format: Protobuf, text, references: vec![reference] }
     };
     let chain = |length: usize| {
         imports::<Error>(&referring(1), &mut |it| {
             if it.version == length as i32 {
-                Ok(SchemaDefinition { format: Protobuf, ..SchemaDefinition::default() })
+                Ok(Definition { format: Protobuf, ..Definition::default() })
             } else {
                 Ok(referring(it.version + 1))
             }

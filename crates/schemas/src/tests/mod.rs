@@ -10,11 +10,11 @@ mod random_protobuf;
 mod records;
 mod released;
 
-use crate::{Import, Schema, SchemaFormat, SchemaWorkBudget};
+use crate::{Format, Import, Schema, SchemaWorkBudget};
 use regex::{Captures, Regex};
 
 /// Expands the short forms of `pairs.txt`.
-fn expanded(format: SchemaFormat, short: &str) -> String {
+fn expanded(format: Format, short: &str) -> String {
     let replace = |text: &str, pattern: &str, with: &dyn Fn(&str) -> String| {
         Regex::new(pattern)
             .unwrap()
@@ -25,16 +25,16 @@ fn expanded(format: SchemaFormat, short: &str) -> String {
         field.split_once('=').map(|(name, of)| format!("{{'name':'{name}','type':{of}}}"))
     };
     let text = match format {
-        SchemaFormat::Avro => replace(short, r"\bR\((.*)\)", &|fields| {
+        Format::Avro => replace(short, r"\bR\((.*)\)", &|fields| {
             let fields: Vec<_> = fields.split("; ").filter_map(field).collect();
             format!("{{'type':'record','name':'R','fields':[{}]}}", fields.join(","))
         }),
-        SchemaFormat::Protobuf => {
+        Format::Protobuf => {
             let syntax = if short.starts_with("syntax") { "" } else { "syntax = 'proto3'; " };
             syntax.to_owned()
                 + &replace(short, r"\bM\((.*?)\)", &|body| format!("message M {{ {body} }}"))
         }
-        SchemaFormat::Json => {
+        Format::Json => {
             let object = |properties: &str, rest| {
                 format!("{{'type':'object','properties':{{{properties}}}{rest}}}")
             };
@@ -47,18 +47,14 @@ fn expanded(format: SchemaFormat, short: &str) -> String {
     text.replace('\'', "\"")
 }
 
-fn with_imports(
-    format: SchemaFormat,
-    short: &str,
-    imports: &[(&str, &str)],
-) -> Result<Schema, String> {
+fn with_imports(format: Format, short: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
     let import =
         |(name, text): &(&str, &str)| Import { name: (*name).into(), text: expanded(format, text) };
     let imports: Vec<_> = imports.iter().map(import).collect();
     Schema::parse(format, &expanded(format, short), &imports).map_err(|error| error.to_string())
 }
 
-fn schema(format: SchemaFormat, short: &str) -> Schema {
+fn schema(format: Format, short: &str) -> Schema {
     with_imports(format, short, &[]).unwrap_or_else(|error| panic!("{short}: {error}"))
 }
 
@@ -74,15 +70,14 @@ fn obstacles(reader: &Schema, writer: &Schema) -> String {
 
 #[test]
 fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
-    let mut format = SchemaFormat::Avro;
+    let mut format = Format::Avro;
     let mut pairs = 0;
     let mut wrong = Vec::new();
     for line in
         include_str!("pairs.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
         let [reader, writer, verdict] = line.split(" | ").collect::<Vec<_>>()[..] else {
-            format =
-                SchemaFormat::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
+            format = Format::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
             continue;
         };
         let reader = schema(format, reader);
@@ -102,15 +97,15 @@ fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
 #[test]
 fn a_change_in_a_reference_or_of_the_format_is_an_obstacle() {
     for (format, root, name, [old, new]) in [
-        (SchemaFormat::Avro, "['null','R']", "R", ["R(x='long')", "R(x='int')"]),
+        (Format::Avro, "['null','R']", "R", ["R(x='long')", "R(x='int')"]),
         (
-            SchemaFormat::Protobuf,
+            Format::Protobuf,
             "import 'm.proto'; message N { M m = 1; }",
             "m.proto",
             ["M(int32 x = 1;)", "M(string x = 1;)"],
         ),
         (
-            SchemaFormat::Json,
+            Format::Json,
             "{'$ref':'m.json'}",
             "m.json",
             ["OPEN('x':{'type':'number'})", "OPEN('x':{'type':'integer'})"],
@@ -122,7 +117,7 @@ fn a_change_in_a_reference_or_of_the_format_is_an_obstacle() {
         assert!(with_imports(format, root, &[]).unwrap_err().contains("reference"), "{format}");
     }
     assert_eq!(
-        obstacles(&schema(SchemaFormat::Json, "{}"), &schema(SchemaFormat::Avro, "'int'")),
+        obstacles(&schema(Format::Json, "{}"), &schema(Format::Avro, "'int'")),
         "JSON cannot read AVRO"
     );
 }

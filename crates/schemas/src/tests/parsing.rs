@@ -1,6 +1,6 @@
 use super::{schema, with_imports};
+use crate::Format::{Avro, Json, Protobuf};
 use crate::Schema;
-use crate::SchemaFormat::{Avro, Json, Protobuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;

@@ -1,8 +1,8 @@
 //! Tests of Protobuf message indexes, map entries and equivalent schema texts.
 
 use super::{schema, with_imports};
+use crate::Format::Protobuf;
 use crate::Schema;
-use crate::SchemaFormat::Protobuf;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;

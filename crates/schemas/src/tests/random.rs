@@ -2,7 +2,7 @@
 //! `apache-avro`, which the comparison does not use, must read the data. `.ci/check schema-clients` does the same with fastavro.
 
 use super::obstacles;
-use crate::{Schema, SchemaFormat};
+use crate::{Format, Schema};
 use apache_avro::reader::datum::GenericDatumReader;
 use duramen_model::Chance;
 use serde_json::{Value, json};
@@ -90,8 +90,8 @@ fn another_implementation_reads_whatever_counts_as_compatible() {
     for seed in 0..SEEDS {
         let [wrote, reads] = [None, Some(Chance::new(!seed))]
             .map(|change| Generator { shape: Chance::new(seed), change, names: 0 }.of(3));
-        let [writer, reader] = [&wrote, &reads]
-            .map(|it| Schema::parse(SchemaFormat::Avro, &it.to_string(), &[]).unwrap());
+        let [writer, reader] =
+            [&wrote, &reads].map(|it| Schema::parse(Format::Avro, &it.to_string(), &[]).unwrap());
         let is_compatible = obstacles(&reader, &writer).is_empty();
         let theirs = [&wrote, &reads].map(|it| apache_avro::Schema::parse(it.clone()).unwrap());
         let resolver =

@@ -1,6 +1,6 @@
 //! Generated Protobuf schemas with maps, oneofs and nested messages, and generated values for them.
 
-use crate::{Schema, SchemaFormat};
+use crate::{Format, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::Chance;
@@ -185,7 +185,7 @@ fn encoding_a_decoded_record_gives_the_same_message_and_value() {
     let mut schemas_with_message_after_map = 0;
     for seed in 0..SEEDS {
         let FileGenerator { mut chance, text, messages, .. } = FileGenerator::generate(seed);
-        let mut schema = Schema::parse(SchemaFormat::Protobuf, &text, &[]).unwrap();
+        let mut schema = Schema::parse(Format::Protobuf, &text, &[]).unwrap();
         schemas_with_message_after_map += u64::from(schema.has_message_after_map());
         let file = served_file(&schema);
         for Declaration { name, indexes } in messages {
@@ -216,8 +216,8 @@ fn encoding_a_decoded_record_gives_the_same_message_and_value() {
 fn the_served_descriptor_is_a_spelling_of_the_same_schema() {
     for seed in 0..SEEDS {
         let text = FileGenerator::generate(seed).text;
-        let source = Schema::parse(SchemaFormat::Protobuf, &text, &[]).unwrap();
-        let descriptor = Schema::parse(SchemaFormat::Protobuf, &source.serialized().unwrap(), &[]);
+        let source = Schema::parse(Format::Protobuf, &text, &[]).unwrap();
+        let descriptor = Schema::parse(Format::Protobuf, &source.serialized().unwrap(), &[]);
         let descriptor = descriptor.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert_eq!(descriptor.lookup_form(false), source.lookup_form(false), "seed {seed}");
     }

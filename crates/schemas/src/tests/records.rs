@@ -1,8 +1,8 @@
 use super::schema;
-use crate::SchemaFormat::{self, Avro, Json, Protobuf};
+use crate::Format::{self, Avro, Json, Protobuf};
 use crate::{Decoder, Error, schema_id};
 
-fn body(format: SchemaFormat, short: &str, json: &str) -> Result<Vec<u8>, String> {
+fn body(format: Format, short: &str, json: &str) -> Result<Vec<u8>, String> {
     let record = schema(format, short).encode(7, json.replace('\'', "\"").as_bytes());
     record.map(|record| record[5..].into()).map_err(|error| error.to_string())
 }
@@ -13,7 +13,7 @@ const EVENTS: &str = "['null',R(a='int'),{'type':'map','values':'int'}]";
 /// The expected bytes are derived from the specifications.
 #[test]
 fn json_and_bytes_stand_for_each_other() {
-    let table: &[(SchemaFormat, &str, &str, &[u8])] = &[
+    let table: &[(Format, &str, &str, &[u8])] = &[
         (Avro, "R(z='long'; a='string')", "{'z':-65,'a':'é'}", b"\x81\x01\x04\xc3\xa9"),
         (
             Avro,

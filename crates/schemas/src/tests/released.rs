@@ -2,7 +2,7 @@
 //! schema would get a second id. Add rows; never edit one.
 
 use super::with_imports;
-use crate::SchemaFormat::{Avro, Json};
+use crate::Format::{Avro, Json};
 
 #[test]
 fn normal_forms_are_as_released() {

@@ -1,7 +1,7 @@
 //! Finds keys without an index, by reading the partition from its end in ranges that double.
 
 use super::{KeyError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::log::batch::{self, BatchError, UnpackedBatch};
+use crate::log::batch::{self, BatchError, Unpacked};
 use bytes::Bytes;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
 use duramen_model::Offset;
@@ -149,7 +149,7 @@ fn find_newest_hits(
         if header.is_control() || header.base_offset >= offsets.end {
             continue;
         }
-        UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
+        Unpacked::new(&header, &bytes)?.each(&mut |record| {
             if let Some(place) = record.key.and_then(place_of)
                 && offsets.contains(&record.offset)
             {

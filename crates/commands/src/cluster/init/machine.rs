@@ -4,7 +4,7 @@ use super::ADMIN_DIR;
 use crate::{Failure, FailureClass};
 use duramen_guards::tls::Host;
 use duramen_ops::lookup::HostAddresses;
-use duramen_ops::settings::{HostPort, SettingValue};
+use duramen_ops::settings::{HostPort, Value};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// A node, and the host at which it is reached.

@@ -7,7 +7,7 @@
 use super::note;
 use crate::schema::registry::{RegistryClient, escaped};
 use crate::{Failure, FailureClass};
-use duramen_schemas::{SchemaFormat, SchemaReference};
+use duramen_schemas::{Format, Reference};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -41,7 +41,7 @@ pub struct SourceVersion {
     id: u32,
     schema: String,
     schema_type: Option<String>,
-    references: Option<Vec<SchemaReference>>,
+    references: Option<Vec<Reference>>,
     #[serde(skip_deserializing)]
     pub deleted: bool,
     #[serde(skip_deserializing)]
@@ -303,7 +303,7 @@ impl Reader<'_> {
             return Ok(has_uses);
         }
         let name = schema.schema_type.as_deref().unwrap_or_default();
-        if name.is_empty() || SchemaFormat::ALL.iter().any(|format| format.to_string() == name) {
+        if name.is_empty() || Format::ALL.iter().any(|format| format.to_string() == name) {
             note(&format!(
                 "the source has the id {id} without a subject; it is kept in the deleted subject {UNLISTED_SUBJECT}"
             ));

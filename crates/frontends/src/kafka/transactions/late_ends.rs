@@ -26,7 +26,7 @@ impl LateEndTxnCheck {
     }
 
     pub(super) fn note_rejection(&self, id: &str, client: &str, peer: SocketAddr) {
-        if self.logged.lock().try_report(self.clock.monotonic(), LOG_INTERVAL) {
+        if self.logged.lock().take(self.clock.monotonic(), LOG_INTERVAL) {
             info!(self.logger,
                 "an EndTxn came on a connection that was not used in its transaction, and has to be repeated; \
                  for a client that fails instead, such as KafkaJS, set kafka.reject_late_end_txn = false";

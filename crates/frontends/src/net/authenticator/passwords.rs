@@ -131,7 +131,7 @@ impl PasswordVerifier {
         if logged.len() >= 2 * USERS_MAX {
             logged.clear();
         }
-        logged.entry(Arc::clone(user)).or_default().try_report(now, LOG_INTERVAL)
+        logged.entry(Arc::clone(user)).or_default().take(now, LOG_INTERVAL)
     }
 
     /// Runs password hashing work, one job at a time. Work that has begun runs to completion even if the future is

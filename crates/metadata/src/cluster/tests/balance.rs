@@ -7,7 +7,7 @@ use std::time::Duration;
 struct Controller {
     world: CatalogueHarness,
     balancer: Balancer,
-    usage: BTreeMap<GroupId, PartitionUsage>,
+    usage: BTreeMap<GroupId, Usage>,
     now: Duration,
 }
 
@@ -46,7 +46,7 @@ impl Controller {
 
     fn uses(&mut self, name: &str, bytes: u64, is_idle: bool) {
         let own = self.world.catalogue.partitions().filter(|(_, of, ..)| of.as_str() == name);
-        self.usage.extend(own.map(|(group, ..)| (group, PartitionUsage { bytes, is_idle })));
+        self.usage.extend(own.map(|(group, ..)| (group, Usage { bytes, is_idle })));
     }
 
     /// Returns the topics that these steps affect, in order and without consecutive duplicates.
