@@ -8,6 +8,7 @@ mod library;
 mod library_0_3_0;
 mod library_765f2046;
 mod paths;
+mod reexports;
 mod schemas;
 mod storage;
 mod writer;
