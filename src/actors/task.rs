@@ -35,7 +35,8 @@ pub type DrainSignal = watch::Receiver<bool>;
 /// A running front end. It completes when it has drained, or with the reason why it cannot continue.
 pub type ServeFuture = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
-/// Starts a front end, again at each restart.
+/// Creates the future that a task actor runs: a front end or a background task. It is called each time the actor starts
+/// or restarts.
 #[derive(Clone)]
 pub struct TaskFactory {
     serve: Arc<dyn Fn(DrainSignal) -> ServeFuture + Send + Sync>,

@@ -1,4 +1,5 @@
-//! The background check: one round over all files in each `check.interval`, resumed after a restart.
+//! Scans the files of all replicas for damage in the background, once per `check.interval`. A scan that a restart
+//! interrupts resumes from its saved position.
 
 use super::record::{CheckRoundCursor, PersistedCheckState};
 use super::{IntegrityCheckTarget, IntegrityChecker};

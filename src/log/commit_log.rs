@@ -265,7 +265,8 @@ impl Log {
     /// Syncs, and writes a checkpoint, so that the next start needs no scan. Blocks.
     ///
     /// # Errors
-    /// As [`Log::sync`] and [`Log::checkpoint`]; then the next start recovers the log.
+    /// Returns the same errors as [`Log::sync`] and [`Log::checkpoint`]. After an error, the next start has to scan the
+    /// log to recover it.
     pub fn close(mut self) -> Result<(), LogError> {
         let _ = self.sync()?; // nobody waits for an acknowledgement any more
         self.drop_spare()?;

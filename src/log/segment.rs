@@ -151,7 +151,7 @@ impl Segment {
         }
     }
 
-    /// The published extent.
+    /// Returns how much of the segment is visible to readers: its entry count, size in bytes and next offset.
     pub fn extent(&self) -> SegmentExtent {
         self.published.load()
     }

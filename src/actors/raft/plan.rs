@@ -71,8 +71,9 @@ pub struct RaftPlan {
     pub leadership: Arc<Leadership>,
     /// The replicas that the group should have.
     pub wanted: Wanted,
-    /// The newest replica incarnation in the catalogue that `wanted` comes from. A partition's replica with a higher
-    /// incarnation is newer than `wanted`.
+    /// The highest replica incarnation that the catalogue had assigned when `wanted` was last updated. A member of a
+    /// partition's group with a higher incarnation was added later, so it must not be removed for being absent from
+    /// `wanted`.
     pub planned_incarnation: Arc<AtomicU32>,
     /// Sends messages to the replica's peers.
     pub post: Arc<dyn PeerPost>,

@@ -1,4 +1,5 @@
-//! The journal, open for writing. Any thread stages copies; one at a time writes and syncs them as a round.
+//! Writes the journal. Any thread can stage copies of log entries. One thread at a time writes everything that is staged
+//! and syncs it once; this is called a round.
 
 use super::ages::JournalFileAges;
 use super::files::{JournalFiles, OpenJournalFile};

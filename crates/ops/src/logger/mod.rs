@@ -173,8 +173,8 @@ impl LogControl {
         self.0.set_spec(spec);
     }
 
-    /// Lets the libraries of this process log through `logger`, at the levels of this
-    /// control. Returns false if the process already has another `tracing` subscriber.
+    /// Installs a global `tracing` subscriber that forwards the events of dependencies to `logger`, filtered by the
+    /// levels of this `LogControl`. Returns false if the process already has a global subscriber.
     pub fn install_for_libraries(&self, logger: Logger) -> bool {
         library::install(self, logger)
     }

@@ -1,4 +1,5 @@
-//! Corrects the floating-point numbers that `prost-reflect` does not convert to JSON and back.
+//! Works around two bugs in `prost-reflect`'s JSON conversion of floats: it prints a non-finite `FloatValue` or
+//! `DoubleValue` as null, and it rejects the printed form of the largest `float`.
 
 use prost_reflect::{DynamicMessage, Kind, ReflectMessage, Value};
 use serde_json::Value as Json;

@@ -33,8 +33,8 @@ const SEQUENCES: u64 = 1 << 31;
 const EPOCHS: u32 = 1 << 15;
 /// The approximate memory of a result, excluding its key, value and client name, in bytes.
 const OVERHEAD_BYTES: usize = 256;
-/// The maximum size in bytes that [`Outbox::rewrite`] stores in its single step. It is well below the maximum batch
-/// size.
+/// The maximum total size in bytes of a partition's pending results that [`Outbox::rewrite`] stores again. They are
+/// written together, so this is well below the maximum batch size.
 const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
 /// A topic id and a partition index.

@@ -179,9 +179,9 @@ impl KafkaSession {
         }
     }
 
-    /// Fetches records, unless the client is over its quota. The quota only delays when the connection next acquires
-    /// records. Pausing the whole connection, as after other requests, would hold acknowledgements back until their
-    /// locks expire.
+    /// Waits for the end of any quota pause, and then fetches records. If the pause exceeds `QUOTA_WAIT_MAX`, waits
+    /// that long and fetches nothing. Only the acquisition of records is throttled: pausing the whole connection, as
+    /// for other requests, would hold acknowledgements back until their locks expire.
     async fn fetch_within_quota(
         &mut self,
         fetch: &mut ShareFetchState<'_>,
