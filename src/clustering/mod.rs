@@ -22,7 +22,7 @@ use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptio
 use crate::partition::groups::Groups;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::files::CONTROLLER;
-use crate::replicas::partition::{PartitionContext, PartitionPlan, RunningReplica};
+use crate::replicas::partition::{PartitionPlan, RunningReplica, SharedReplicaContext};
 use crate::tree::{supervisor, task};
 use calls::ControllerPeerClient;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
@@ -66,12 +66,12 @@ impl ClusterComponents {
     /// Adds the controller, the replicators and gossip below the root.
     pub fn spawn(
         root: &Supervisor,
-        context: &PartitionContext,
+        context: &SharedReplicaContext,
         data_dir: &Arc<DataDir>,
         peers: Arc<Peers>,
         rpc_addr: SocketAddr,
     ) -> Self {
-        let PartitionContext { settings, clock, logger, groups, leadership, .. } = context;
+        let SharedReplicaContext { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
         let meter = Arc::<OnceLock<UsageMeter>>::default();
         let acts: Arc<dyn ReplicaControl> =
@@ -134,7 +134,7 @@ impl ClusterComponents {
     }
 
     /// Creates the components for a node outside any cluster, whose catalogue comes from `control`.
-    pub fn none(context: &PartitionContext, control: Arc<dyn ControlApi>) -> Self {
+    pub fn none(context: &SharedReplicaContext, control: Arc<dyn ControlApi>) -> Self {
         context.leadership.names().follow(control.watch());
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
@@ -176,7 +176,7 @@ fn own_node_report(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
 
 /// The node-side state that changes when the node becomes a cluster member.
 pub(crate) struct NodeFormationHost {
-    context: PartitionContext,
+    context: SharedReplicaContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     pub(crate) group: Mutex<Option<RunningReplica>>,
@@ -231,7 +231,7 @@ impl NodeFormationHost {
         if self.identity.set(me.clone()).is_err() {
             return;
         }
-        let PartitionContext { settings, logger, leadership, groups, shard, seed, tls, .. } =
+        let SharedReplicaContext { settings, logger, leadership, groups, shard, seed, tls, .. } =
             &self.context;
         let Replicators { peers, root, parent, addresses, known } = &self.replicators;
         let logger = logger.new(o!("actor" => parent.path().to_string()));

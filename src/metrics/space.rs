@@ -1,7 +1,7 @@
 //! Measures the free space of the node's disk, also while nobody appends.
 
 use crate::log::disk::Disk;
-use crate::replicas::partition::PartitionContext;
+use crate::replicas::partition::SharedReplicaContext;
 use crate::tree::task;
 use duramen_api::observe::DiskUsage;
 use duramen_observe::alerts::SpaceTrend;
@@ -22,7 +22,7 @@ pub(crate) struct DiskSpaceMonitor {
 }
 
 impl DiskSpaceMonitor {
-    pub fn new(PartitionContext { settings, disk, .. }: &PartitionContext) -> Arc<Self> {
+    pub fn new(SharedReplicaContext { settings, disk, .. }: &SharedReplicaContext) -> Arc<Self> {
         Arc::new(Self {
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),

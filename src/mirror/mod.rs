@@ -14,7 +14,7 @@ pub(crate) use control::MirrorControl;
 use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::log::{Log, ResetTo};
 use crate::replicas::files::{self, ReplicaDirectoryMarker};
-use crate::replicas::partition::{PartitionContext, PartitionPlan, log_options};
+use crate::replicas::partition::{PartitionPlan, SharedReplicaContext, log_options};
 use crate::replicas::{LocalReplicaRegistry, plan_from};
 use crate::tree::task::{blocking, until_stopped};
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -167,7 +167,7 @@ impl MirrorProgressTracker {
 #[derive(Debug)]
 pub(crate) struct Mirror {
     pub plan: MirrorPlan,
-    pub context: PartitionContext,
+    pub context: SharedReplicaContext,
     pub data_dir: Arc<DataDir>,
     pub registry: LocalReplicaRegistry,
     pub control: Arc<MirrorControl>,
@@ -178,7 +178,7 @@ pub(crate) struct Mirror {
 impl Mirror {
     pub fn new(
         plan: MirrorPlan,
-        context: PartitionContext,
+        context: SharedReplicaContext,
         data_dir: Arc<DataDir>,
         registry: LocalReplicaRegistry,
         control: Arc<MirrorControl>,
@@ -466,7 +466,11 @@ struct SourceTopicDescription {
 
 /// Creates the log of a new partition so that its first record gets the offset `start`. The replica's marker file is
 /// written last, because a log without that file is created again. Blocks on disk I/O.
-fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> Result<(), String> {
+fn begin_at(
+    context: &SharedReplicaContext,
+    plan: &PartitionPlan,
+    start: Offset,
+) -> Result<(), String> {
     let disk = &*context.disk;
     let directory = plan.directory(&context.settings);
     let failed = |error: &dyn std::error::Error| {

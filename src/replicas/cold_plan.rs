@@ -1,7 +1,7 @@
 //! Derives a replica's log configuration from its topic's settings: the handling of old records, and the sizes of
 //! files.
 
-use super::partition::{PartitionContext, PartitionPlan, frame_bytes_max, log_options};
+use super::partition::{PartitionPlan, SharedReplicaContext, frame_bytes_max, log_options};
 use crate::actors::log::LogConfig;
 use crate::history::HistoryPolicy;
 use crate::log::compact::{Mode, Rules};
@@ -26,7 +26,7 @@ const SHORT: Duration = Duration::from_secs(600);
 pub(super) fn log_config(
     wanted: &PartitionPlan,
     settings: &LogSettings,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
 ) -> LogConfig {
     let mut options = log_options(settings);
     let early_roll_bytes = early_roll_bytes(&wanted.settings, &options);
@@ -67,7 +67,7 @@ fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> 
 fn tier(
     PartitionPlan { group, place, settings, .. }: &PartitionPlan,
     options: &mut LogOptions,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
 ) -> Option<Arc<TierConfig>> {
     if !settings.is_tiered() {
         return None;

@@ -42,7 +42,7 @@ use duramen_supervision::{
 };
 use files::ReplicaDirectoryMarker;
 use futures_util::future::join_all;
-use partition::{PartitionContext, PartitionPlan};
+use partition::{PartitionPlan, SharedReplicaContext};
 pub(crate) use plans::plan_from;
 use plans::{plan_of, record_of};
 use reconfigure::ReplicaSettingsChange;
@@ -104,7 +104,7 @@ pub struct Partitions(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    context: PartitionContext,
+    context: SharedReplicaContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     registry: LocalReplicaRegistry,
@@ -121,7 +121,7 @@ impl Partitions {
     /// Fails if the record of replicas cannot be read.
     pub(crate) fn start_recorded(
         root: &Supervisor,
-        context: PartitionContext,
+        context: SharedReplicaContext,
         data_dir: Arc<DataDir>,
     ) -> Result<Self, DataDirError> {
         let record = data_dir.replicas()?;
@@ -474,7 +474,7 @@ impl Partitions {
 fn delete(
     plans: &[PartitionPlan],
     registry: &LocalReplicaRegistry,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     data_dir: &DataDir,
 ) -> Result<(), ReconcileError> {
     let with_files = twins::with_own_directory(plans, registry, context);

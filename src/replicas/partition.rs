@@ -60,7 +60,7 @@ const TAIL_BYTES_MAX: u64 = 2 << 20;
 
 /// The dependencies that all replicas of a node share.
 #[derive(Debug, Clone)]
-pub(crate) struct PartitionContext {
+pub(crate) struct SharedReplicaContext {
     pub settings: Arc<Settings>,
     pub disk: Arc<dyn Disk>,
     pub space: Arc<SpaceAccount>,
@@ -153,7 +153,7 @@ impl PartitionPlan {
 
     /// Writes a new replica's marker file into its directory, after deleting any files that another replica left there.
     /// Blocks on disk I/O.
-    pub fn prepare(&self, context: &PartitionContext) -> io::Result<()> {
+    pub fn prepare(&self, context: &SharedReplicaContext) -> io::Result<()> {
         let disk = &*context.disk;
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
@@ -170,7 +170,7 @@ impl PartitionPlan {
 
     /// Deletes the files of a replica that leaves this node, before the removal is recorded in `replicas.json`. Blocks
     /// on disk I/O.
-    pub fn drop_files(&self, context: &PartitionContext) -> io::Result<()> {
+    pub fn drop_files(&self, context: &SharedReplicaContext) -> io::Result<()> {
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
         files::drop_files(&*context.disk, &directory)?;
@@ -181,14 +181,14 @@ impl PartitionPlan {
 
     /// Deletes the replica's directory, after its removal is recorded in `replicas.json`. A leftover marker file does
     /// no harm. Blocks on disk I/O.
-    pub fn remove_directory(&self, context: &PartitionContext) {
+    pub fn remove_directory(&self, context: &SharedReplicaContext) {
         let directory = self.directory(&context.settings);
         let _ = files::wipe(&*context.disk, &directory);
         remove_empty(&directory);
     }
 
     /// Returns whether [`PartitionPlan::drop_files`] was begun before the node's last restart. Blocks on disk I/O.
-    pub fn is_dropped(&self, context: &PartitionContext) -> bool {
+    pub fn is_dropped(&self, context: &SharedReplicaContext) -> bool {
         let directory = self.directory(&context.settings);
         ReplicaDirectoryMarker::new(self.group, self.me).is_dropped(&*context.disk, &directory)
     }
@@ -214,10 +214,11 @@ impl RunningReplica {
     /// messages from peers.
     pub fn start(
         parent: &Supervisor,
-        context: &PartitionContext,
+        context: &SharedReplicaContext,
         wanted: &PartitionPlan,
     ) -> Result<Self, TreeError> {
-        let PartitionContext { settings, disk, clock, logger, instruments, shards, .. } = context;
+        let SharedReplicaContext { settings, disk, clock, logger, instruments, shards, .. } =
+            context;
         // One-for-all: a Raft core must never restart on a log that was not recovered with it.
         let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, settings);
         let supervisor = parent.try_supervisor(spec.named(wanted.name()))?;
@@ -304,7 +305,7 @@ impl RunningReplica {
     /// Gives the running replica new settings. No actor restarts, and nothing has to be written first.
     pub async fn reconfigure(
         &self,
-        context: &PartitionContext,
+        context: &SharedReplicaContext,
         wanted: &PartitionPlan,
     ) -> Result<(), TreeError> {
         let log_settings = wanted.log_settings(&context.settings, &self.plan.logger);
@@ -325,7 +326,7 @@ impl RunningReplica {
     /// limits.
     fn configure_appends(
         &self,
-        context: &PartitionContext,
+        context: &SharedReplicaContext,
         wanted: &PartitionPlan,
         log: &LogSettings,
     ) -> Result<(), TreeError> {
@@ -339,7 +340,7 @@ impl RunningReplica {
 
 fn spawn_log(
     supervisor: &Supervisor,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     plan: &Arc<LogPlan>,
     shard: ActorThread,
 ) -> Result<ActorRef<LogActor>, TreeError> {

@@ -1,6 +1,6 @@
 //! Adds plugins to the supervision tree: one actor for each configured plugin, and one in each partition that uses any.
 
-use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
+use super::partition::{PartitionPlan, SharedReplicaContext, admission, batch_limits};
 use crate::actors::plugins::{Chain, PluginProgram, PluginQueue, Plugins};
 use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::partition::handle::PartitionHandle;
@@ -59,7 +59,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
 pub(crate) fn attach_plugins(
     partition: &PartitionHandle,
     parent: &Supervisor,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     plan: &PartitionPlan,
     log: &LogSettings,
 ) -> Result<(), TreeError> {

@@ -1,7 +1,7 @@
 //! Starts a replica, or a placeholder actor that reports why the replica was not started.
 
 use super::files::{self, ReplicaDirectoryMarker};
-use super::partition::{PartitionContext, PartitionPlan, RunningReplica};
+use super::partition::{PartitionPlan, RunningReplica, SharedReplicaContext};
 use super::{LocalReplica, ReplicaSlot};
 use crate::actors::absent::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
@@ -14,7 +14,7 @@ const DROPPED: &str = "it has left this node, which records that as soon as the 
 /// Starts a recorded replica, if its files are there. Blocks.
 pub(super) fn recover(
     parent: &Supervisor,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     plan: PartitionPlan,
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
@@ -48,7 +48,7 @@ pub(super) fn recover(
 
 fn spawn_absent(
     parent: &Supervisor,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     plan: &PartitionPlan,
     reason: String,
 ) -> ActorPath {
@@ -64,7 +64,7 @@ fn spawn_absent(
 
 pub(super) fn start(
     parent: &Supervisor,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     plan: PartitionPlan,
 ) -> Arc<LocalReplica> {
     let slot = match RunningReplica::start(parent, context, &plan) {

@@ -1,6 +1,6 @@
 //! The actor that keeps the index of a table's replica.
 
-use super::partition::{PartitionContext, PartitionPlan};
+use super::partition::{PartitionPlan, SharedReplicaContext};
 use crate::partition::handle::PartitionHandle;
 use crate::partition::table::{Placement, Table, follow};
 use crate::tree::task::try_spawn;
@@ -13,7 +13,7 @@ const ACTOR: &str = "index";
 pub(super) fn begin(
     partition: &PartitionHandle,
     parent: &Supervisor,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
     plan: &PartitionPlan,
 ) -> Result<(), TreeError> {
     let Some(placement) = placement_of(plan) else { return Ok(()) };

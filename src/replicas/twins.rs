@@ -4,7 +4,7 @@
 
 use super::LocalReplicaRegistry;
 use super::files::ReplicaDirectoryMarker;
-use super::partition::{PartitionContext, PartitionPlan};
+use super::partition::{PartitionPlan, SharedReplicaContext};
 use duramen_model::TopicName;
 
 /// Returns whether one of `names` differs from the name of the replica's topic only in case.
@@ -19,7 +19,7 @@ pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> b
 pub(super) fn with_own_directory(
     plans: &[PartitionPlan],
     registry: &LocalReplicaRegistry,
-    context: &PartitionContext,
+    context: &SharedReplicaContext,
 ) -> Vec<PartitionPlan> {
     let names = registry.topics();
     let belongs_to_twin = |plan: &PartitionPlan| {

@@ -3,7 +3,7 @@
 use crate::history::runner::BackupHoldCounter;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::replicas::partition::PartitionContext;
+use crate::replicas::partition::SharedReplicaContext;
 use duramen_model::{Clock, Timestamp};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
@@ -26,7 +26,7 @@ pub(crate) struct LastBackup {
 
 impl LastBackup {
     /// Loads the time of the last backup. An unreadable file counts as no backup. This function blocks.
-    pub fn load(context: &PartitionContext, clock: &Arc<dyn Clock>) -> Arc<Self> {
+    pub fn load(context: &SharedReplicaContext, clock: &Arc<dyn Clock>) -> Arc<Self> {
         let disk = Arc::clone(&context.disk);
         let path = context.settings.data_dir.join(NAME);
         let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();

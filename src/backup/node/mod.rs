@@ -12,7 +12,7 @@ use crate::actors::log::Work;
 use crate::history::runner::{BackupHoldCounter, RecordsHold};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
-use crate::replicas::partition::PartitionContext;
+use crate::replicas::partition::SharedReplicaContext;
 use crate::replicas::topics::NodeTopics;
 use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::transactions::pause::CommitPauseGuard;
@@ -72,7 +72,7 @@ impl fmt::Debug for NodeBackups {
 
 impl NodeBackups {
     pub fn new(
-        PartitionContext { settings, disk, history, .. }: &PartitionContext,
+        SharedReplicaContext { settings, disk, history, .. }: &SharedReplicaContext,
         topics: NodeTopics,
         transactions: NodeTransactionCoordinators,
         last: Arc<LastBackup>,

@@ -9,7 +9,7 @@ use crate::log::disk::PendingWrites;
 use crate::metrics::NodeMetrics;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
-use crate::replicas::partition::PartitionContext;
+use crate::replicas::partition::SharedReplicaContext;
 use crate::tree::task::{self, TaskStep};
 use duramen_api::conditions::{Handicap, NodeCondition, NodeConditions};
 use duramen_api::control::ControlApi;
@@ -33,7 +33,7 @@ const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
 
 #[derive(Clone)]
 pub(crate) struct ConditionMonitor {
-    pub context: PartitionContext,
+    pub context: SharedReplicaContext,
     pub pending_writes: Arc<PendingWrites>,
     pub metrics: Arc<NodeMetrics>,
     pub control: Arc<dyn ControlApi>,

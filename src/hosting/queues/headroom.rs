@@ -2,7 +2,7 @@
 //! has filled the disk could never be emptied.
 
 use crate::log::disk::Disk;
-use crate::replicas::partition::PartitionContext;
+use crate::replicas::partition::SharedReplicaContext;
 use crate::tree::task;
 use duramen_api::queue::{NewMessage, QueueError};
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub(crate) struct QueueDiskReserve {
 }
 
 impl QueueDiskReserve {
-    pub fn new(PartitionContext { settings, disk, .. }: &PartitionContext) -> Self {
+    pub fn new(SharedReplicaContext { settings, disk, .. }: &SharedReplicaContext) -> Self {
         Self {
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),

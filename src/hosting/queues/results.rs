@@ -17,8 +17,8 @@ use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
-    OutboxProgress, OutgoingResult, QueueShard, QueueShardRequest, QueueShardResponse,
-    RejectedResult, ResultPartition, ResultRejectionCause,
+    OutboxProgress, OutgoingJobResult, QueueShard, QueueShardRequest, QueueShardResponse,
+    RejectedJobResult, ResultPartition, ResultRejectionCause,
 };
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -201,8 +201,11 @@ impl QueueResultAppender {
                 sleep(LOOK_INTERVAL).await;
             }
             is_renumbered = renumbers;
-            refused =
-                cause.map(|cause| RejectedResult { id: first.id.xid, epoch: first.epoch, cause });
+            refused = cause.map(|cause| RejectedJobResult {
+                id: first.id.xid,
+                epoch: first.epoch,
+                cause,
+            });
         }
     }
 
@@ -211,8 +214,8 @@ impl QueueResultAppender {
     async fn advance(
         &self,
         appended: Vec<Xid>,
-        refused: Option<RejectedResult>,
-    ) -> Option<Vec<OutgoingResult>> {
+        refused: Option<RejectedJobResult>,
+    ) -> Option<Vec<OutgoingJobResult>> {
         let _permit = self.asking.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
         let progress = OutboxProgress { target: self.target, appended, refused, is_upgraded };
@@ -228,7 +231,7 @@ impl QueueResultAppender {
 
     /// Appends results, and returns the length of the prefix that was stored. An error applies only to the first
     /// result. The others may have been stored or may have failed because of it, and are handled when their turn comes.
-    async fn append_some(&self, next: &[OutgoingResult]) -> Result<usize, ResultAppendError> {
+    async fn append_some(&self, next: &[OutgoingJobResult]) -> Result<usize, ResultAppendError> {
         let mut outcome = self.append_together(next).await;
         let mut next = Cow::Borrowed(next);
         // The results are older than the topic allows, so retry with the current time. A result that is already stored
@@ -251,7 +254,10 @@ impl QueueResultAppender {
         }
     }
 
-    async fn append_together(&self, next: &[OutgoingResult]) -> Result<usize, ResultAppendError> {
+    async fn append_together(
+        &self,
+        next: &[OutgoingJobResult],
+    ) -> Result<usize, ResultAppendError> {
         let topic = self.topic()?;
         let mut pending = Vec::new();
         for outgoing in next {
@@ -275,9 +281,9 @@ impl QueueResultAppender {
     fn begin(
         &self,
         topic: &TopicName,
-        outgoing: &OutgoingResult,
+        outgoing: &OutgoingJobResult,
     ) -> Result<PendingAck, ResultAppendError> {
-        let OutgoingResult { id, produce, at, sequence, .. } = outgoing;
+        let OutgoingJobResult { id, produce, at, sequence, .. } = outgoing;
         let (number, epoch) = outgoing.producer();
         let seed = PRODUCERS ^ u64::from(id.shard) ^ (u64::from(number) << 32);
         let producer = (Chance::new(seed).next_u64() >> 1) as i64;

@@ -36,7 +36,7 @@ use crate::partition::table::IndexMemory;
 use crate::ports::limits::SharedLimits;
 use crate::ports::{FrontendContext, Port, Ports, RequestedFaults, UnservedPortSockets};
 use crate::replicas::group_health::RaftGroupHealth;
-use crate::replicas::partition::{PartitionContext, log_options};
+use crate::replicas::partition::{SharedReplicaContext, log_options};
 use crate::replicas::shards::NodeShardThreads;
 use crate::replicas::topics::NodeTopics;
 use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile};
@@ -85,7 +85,7 @@ struct NodeStartContext {
     services: std::sync::OnceLock<Supervisor>,
     peers: Arc<Peers>,
     links: NodeLinks,
-    partition_context: PartitionContext,
+    partition_context: SharedReplicaContext,
     pending_writes: Arc<PendingWrites>,
     ports: Ports,
     limits: SharedLimits,
@@ -246,7 +246,7 @@ impl NodeStartContext {
         let peers = Arc::<Peers>::default();
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let compactor = Compactor::spawn(&root);
-        let partition_context = PartitionContext {
+        let partition_context = SharedReplicaContext {
             settings: Arc::clone(&settings),
             uploads: Arc::new(Uploads::new(Arc::clone(&disk), Arc::clone(&space), &settings)),
             space,
@@ -575,7 +575,7 @@ impl NodeStartContext {
     }
 }
 
-fn node_links(PartitionContext { tls, settings, .. }: &PartitionContext) -> NodeLinks {
+fn node_links(SharedReplicaContext { tls, settings, .. }: &SharedReplicaContext) -> NodeLinks {
     NodeLinks::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
 }
 

@@ -12,7 +12,7 @@ use crate::hosting::schemas::NodeSchemaRegistry;
 use crate::log::LogError;
 use crate::metrics::NodeMetrics;
 use crate::replicas::LocalReplicaRegistry;
-use crate::replicas::partition::PartitionContext;
+use crate::replicas::partition::SharedReplicaContext;
 use crate::replicas::topics::NodeTopics;
 use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -45,7 +45,7 @@ impl NodeStartContext {
         partitions: &LocalReplicaRegistry,
         control: &Arc<dyn ControlApi>,
     ) {
-        let PartitionContext { store: access, history, .. } = &self.partition_context;
+        let SharedReplicaContext { store: access, history, .. } = &self.partition_context;
         let Some((store, access)) = store.zip(access.clone()) else { return };
         let partitions = partitions.clone();
         let replicas = move || {
@@ -89,7 +89,7 @@ impl NodeStartContext {
         if topics.read_only.is_some() {
             return None;
         }
-        let PartitionContext { seed, shard, .. } = &self.partition_context;
+        let SharedReplicaContext { seed, shard, .. } = &self.partition_context;
         let headroom = QueueDiskReserve::new(&self.partition_context);
         let queue_metrics = Arc::clone(&metrics.queue);
         let queues = NodeQueues::new(

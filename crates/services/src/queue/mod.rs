@@ -29,7 +29,7 @@ mod tests;
 mod unique;
 
 pub use outbox::{
-    OutboxProgress, OutgoingResult, RejectedResult, ResultPartition, ResultRejectionCause,
+    OutboxProgress, OutgoingJobResult, RejectedJobResult, ResultPartition, ResultRejectionCause,
 };
 pub use recent::RecentMessageCache;
 pub use request::{QueueShardRequest, QueueShardResponse, ShardLeasedMessage};

@@ -42,7 +42,7 @@ pub type ResultPartition = (u32, u32);
 
 /// A result to append.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OutgoingResult {
+pub struct OutgoingJobResult {
     /// The id of the message that produced the result.
     pub id: MessageId,
     /// The record to append, and its destination.
@@ -55,7 +55,7 @@ pub struct OutgoingResult {
     pub sequence: i32,
 }
 
-impl OutgoingResult {
+impl OutgoingJobResult {
     /// Returns the index of the shard's producer that sends the result, and that producer's epoch.
     pub fn producer(&self) -> (u32, i16) {
         (self.epoch / EPOCHS, (self.epoch % EPOCHS) as i16)
@@ -70,14 +70,14 @@ pub struct OutboxProgress {
     /// The messages whose results the partition has stored.
     pub appended: Vec<Xid>,
     /// The first pending result, if the partition rejected it.
-    pub refused: Option<RejectedResult>,
+    pub refused: Option<RejectedJobResult>,
     /// Whether all nodes can read sequence records in which an epoch begins at a result number other than 0.
     pub is_upgraded: bool,
 }
 
 /// A result that its partition does not accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RejectedResult {
+pub struct RejectedJobResult {
     /// The id of the result's message.
     pub id: Xid,
     /// The epoch in which the result was sent.
@@ -203,7 +203,7 @@ impl Outbox {
     }
 
     /// Returns the results to append to a partition next, in order. `shard` is the shard of their messages.
-    pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingResult> {
+    pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingJobResult> {
         let StoredSequenceNumbers { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
             let produce = JobResultRecord {
@@ -216,7 +216,7 @@ impl Outbox {
             let sequence = (result.number.wrapping_sub(first) % SEQUENCES) as i32;
             let id = MessageId { shard, xid: *id };
             let at = Timestamp(result.at);
-            OutgoingResult { id, produce, at, epoch, sequence }
+            OutgoingJobResult { id, produce, at, epoch, sequence }
         });
         next.collect()
     }
@@ -227,7 +227,7 @@ impl Outbox {
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;
         let numbers = self.numbers(progress.target);
-        let Some(RejectedResult { id, epoch, cause }) = progress.refused else { return };
+        let Some(RejectedJobResult { id, epoch, cause }) = progress.refused else { return };
         // Another leader may have made progress since, and the results that it sent must keep their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);
         let Some((_, first)) = first else { return };

@@ -1,7 +1,7 @@
 //! The requests and responses of a shard.
 
 use super::stored::{DeliveryHeader, StoredMessage};
-use super::{OutboxProgress, OutgoingResult, ResultPartition, SweepCursor};
+use super::{OutboxProgress, OutgoingJobResult, ResultPartition, SweepCursor};
 use bytes::Bytes;
 use duramen_api::queue::{
     Delivery, DeliveryPreviewRequest, EnqueueOutcome, LeaseMessagesRequest, ListCursor,
@@ -63,7 +63,7 @@ pub enum QueueShardResponse {
     /// The shard's number, as in [`MessageId::shard`], and the partitions that have pending results.
     Targets(u32, Vec<ResultPartition>),
     /// The next results to append to the partition, in order.
-    Outgoing(Vec<OutgoingResult>),
+    Outgoing(Vec<OutgoingJobResult>),
     /// Whether the shard was empty, and is therefore sealed now.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::queue::{
-    OutboxProgress, OutgoingResult, QueueShardRequest, QueueShardResponse, RejectedResult,
+    OutboxProgress, OutgoingJobResult, QueueShardRequest, QueueShardResponse, RejectedJobResult,
     ResultPartition, ResultRejectionCause,
 };
 use duramen_api::queue::*;
@@ -47,29 +47,32 @@ fn with_results(count: usize, bytes: usize) -> (QueueShardHarness, Vec<MessageId
     (world, ids)
 }
 
-fn advance(world: &mut QueueShardHarness, progress: OutboxProgress) -> Vec<OutgoingResult> {
+fn advance(world: &mut QueueShardHarness, progress: OutboxProgress) -> Vec<OutgoingJobResult> {
     match world.ask(QueueShardRequest::Appended(OutboxProgress { target: TARGET, ..progress })) {
         QueueShardResponse::Outgoing(next) => next,
         other => panic!("{other:?}"),
     }
 }
 
-fn appended(world: &mut QueueShardHarness, results: &[OutgoingResult]) -> Vec<OutgoingResult> {
+fn appended(
+    world: &mut QueueShardHarness,
+    results: &[OutgoingJobResult],
+) -> Vec<OutgoingJobResult> {
     let appended = results.iter().map(|one| one.id.xid).collect();
     advance(world, OutboxProgress { appended, is_upgraded: true, ..OutboxProgress::default() })
 }
 
 fn refused(
     world: &mut QueueShardHarness,
-    result: &OutgoingResult,
+    result: &OutgoingJobResult,
     cause: ResultRejectionCause,
     is_upgraded: bool,
-) -> Vec<OutgoingResult> {
-    let refused = Some(RejectedResult { id: result.id.xid, epoch: result.epoch, cause });
+) -> Vec<OutgoingJobResult> {
+    let refused = Some(RejectedJobResult { id: result.id.xid, epoch: result.epoch, cause });
     advance(world, OutboxProgress { refused, is_upgraded, ..OutboxProgress::default() })
 }
 
-fn numbers(next: &[OutgoingResult]) -> Vec<(u32, i32)> {
+fn numbers(next: &[OutgoingJobResult]) -> Vec<(u32, i32)> {
     next.iter().map(|one| (one.epoch, one.sequence)).collect()
 }
 
