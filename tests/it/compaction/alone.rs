@@ -156,13 +156,19 @@ fn a_fixed_length_topic_accepts_only_its_length_and_reads_the_same_from_rows() {
 
 #[test]
 fn a_compacted_file_beyond_retention_bytes_stays_while_it_has_all_records() {
-    let node = TestNode::start();
-    try_create(&node, 1, "cleanup=compact,delete").unwrap();
-    write_keys(&node, 200, &"x".repeat(1000));
-    alter(&node, "retention_bytes=100KiB").unwrap();
-    // Each request ends with a round of retention. In the first, the log still has the segment that the file covers.
-    for _ in 0..2 {
-        compact(&node);
-        assert_eq!(offsets(&node).len(), 200);
-    }
+    // Compaction first closes the segment. Until a file covers it, any round of retention removes it for its size. So
+    // the round for the new limit must be over, and simulated time keeps the periodic rounds away.
+    duramen_sim::simulate(|| {
+        let node = TestNode::start();
+        try_create(&node, 1, "cleanup=compact,delete").unwrap();
+        write_keys(&node, 200, &"x".repeat(1000));
+        alter(&node, "retention_bytes=100KiB").unwrap();
+        node.await_message("node/partitions/t/0/raft", "Tended", duramen::observe::Outcome::Done);
+        // Each request ends with a round of retention. In the first, the log still has the segment that the file
+        // covers.
+        for _ in 0..2 {
+            compact(&node);
+            assert_eq!(offsets(&node).len(), 200);
+        }
+    });
 }
