@@ -324,6 +324,7 @@ fn a_mirror_copies_up_to_a_hole_and_says_why_it_stops() {
     let source = TestNode::start();
     let directory = TempDir::new().unwrap();
     holes::done(&source, "topic alter log --set cleanup=compact", "");
+    source.until("the replica has the new settings", |node| node.log().compaction().is_some());
     holes::done(&source, "produce log -k a 0", "");
     holes::done(&source, "produce log -k b 1 2", "");
     holes::done(&source, "topic compact log", "");
