@@ -5,7 +5,8 @@ use std::process::Command;
 
 fn main() -> Result<(), VarError> {
     println!("cargo:rerun-if-env-changed=DURAMEN_COMMIT");
-    // `deploy/release` names the commit. Asking git would recompile the node after every commit.
+    // The scripts in `deploy/release` pass the commit in this variable. Reading it from git instead would recompile
+    // the binary after every commit.
     let commit = var("DURAMEN_COMMIT").ok();
     // Cargo also sets these variables for programs that it runs. They must not start with `DURAMEN_`, or a node would
     // read them as settings.

@@ -31,7 +31,9 @@ impl Notifier {
         // The service manager treats a reload as failed unless the notification includes the reload's start time.
         match NotifyState::monotonic_usec_now() {
             Ok(now) => self.send(&[NotifyState::Reloading, now]),
-            Err(error) => warn!(self.logger, "no time for a reload notice"; "error" => %error),
+            Err(error) => {
+                warn!(self.logger, "cannot read the clock to report the reload"; "error" => %error)
+            }
         }
     }
 
@@ -70,7 +72,7 @@ impl Notifier {
             if round_trip().await {
                 self.send(&[NotifyState::Watchdog]);
             } else {
-                warn!(self.logger, "the watchdog is not fed: the node did not answer itself");
+                warn!(self.logger, "skipped a watchdog notification: the node's self-check failed");
             }
         }
     }

@@ -9,7 +9,7 @@ const COPIED: &str = "copied";
 
 /// Returns the number of the last audit log line that was copied to the topic. Returns 0 if the progress file is
 /// missing or invalid. All lines are then copied again, which is harmless.
-#[allow(clippy::disallowed_methods, reason = "the edge where it is kept what was copied")]
+#[allow(clippy::disallowed_methods, reason = "reads the progress file")]
 pub fn last_copied_line(directory: &Path) -> u64 {
     let text = fs::read_to_string(directory.join(COPIED)).ok();
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)

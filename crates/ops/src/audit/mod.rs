@@ -1,12 +1,14 @@
 //! The audit log, which records denied requests and administrative actions as hash-chained JSON lines in `audit/` below
 //! the data directory. Start reading at `AuditLog`.
 //!
-//! Lines go to files of the node first, as refusals must be recorded even while no group has a leader. They are then
-//! copied to a topic ([`AuditTail`]), so that an attacker who controls a node's disk cannot rewrite its history.
+//! Lines are written to local files first, because denials must be recorded even while no Raft group has a leader.
+//! They are then copied to a topic ([`AuditTail`]), so that an attacker who controls a node's disk cannot rewrite its
+//! history.
 //!
-//! Repeats within a short time are folded into one line with a count. So are the denials of one source beyond its
-//! share, which keeps room for lines about other sources. The writer thread exists only while there is something to
-//! write. Events that do not fit its queue are counted, and the count gets its own line.
+//! Identical events within a short time are merged into one line with a count. Each source (a client's name and
+//! address) is rate limited, so that it cannot crowd out the others: its events above the limit are only counted. The
+//! writer thread exists only while there is something to write. If its queue is full, events are dropped, and a later
+//! line reports how many.
 
 mod copied;
 mod read;
@@ -38,12 +40,13 @@ pub const DIRECTORY: &str = "audit";
 const CURRENT: &str = "current.jsonl";
 /// The maximum number of distinct events that wait to be written.
 const NOTES_MAX: usize = 1024;
-/// The length at which the texts of a line are truncated.
+/// The length at which each text field of a line is truncated.
 const TEXT_BYTES_MAX: usize = 2048;
-/// The maximum number of distinct denials and changes of one source within a window. The rest share one line.
+/// The rate limit for each source (a client's name and address): the maximum number of distinct denial and change
+/// events per window. Further events are only counted, without their details.
 const SHARE_MAX: u32 = 20;
 const SHARE_WINDOW_MS: i64 = 1_000;
-/// The text that replaces the request in the line for a source that exceeded its share.
+/// The text that replaces the request's details when a source exceeds its rate limit.
 const BEYOND_SHARE: &str = "more than its share of lines: what it asked for is only counted";
 /// The time during which repeats of an audit event are merged into one line.
 const FOLD: Duration = Duration::from_millis(100);
@@ -87,7 +90,7 @@ struct PendingAuditEvents {
 }
 
 impl PendingAuditEvents {
-    /// Whether this source may have another line now.
+    /// Counts an event against its source's rate limit, and returns whether it is within the limit.
     fn try_admit(&mut self, note: &AuditNote, now: i64) -> bool {
         let (since, given) = &mut self.shares;
         if !(0..SHARE_WINDOW_MS).contains(&(now - *since)) {
@@ -208,7 +211,8 @@ impl AuditSink for AuditLog {
             let thread = std::thread::Builder::new().name("duramen-audit".into());
             if let Err(error) = thread.spawn(move || shared.write()) {
                 waiting.is_writing = false;
-                error!(self.0.logger, "the audit log has no thread"; "error" => %error);
+                error!(self.0.logger, "cannot start the audit log's writer thread";
+                    "error" => %error);
             }
         }
         drop(waiting);
@@ -321,7 +325,7 @@ impl AuditWriterState {
     }
 
     /// Opens the current file and removes an incomplete last line, which was being written when the machine stopped.
-    #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is written")]
+    #[allow(clippy::disallowed_methods, reason = "writes the audit log")]
     fn open(&self) -> io::Result<(File, AuditHashChain, u64)> {
         fs::create_dir_all(&self.directory)?;
         let path = self.directory.join(CURRENT);
@@ -350,7 +354,7 @@ impl AuditWriterState {
         Ok((file, chain.unwrap_or_default(), whole as u64))
     }
 
-    #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is written")]
+    #[allow(clippy::disallowed_methods, reason = "writes the audit log")]
     fn close(&self, last: u64) -> io::Result<()> {
         let closed = self.directory.join(closed_name(last));
         fs::rename(self.directory.join(CURRENT), closed)?;
@@ -362,7 +366,7 @@ impl AuditWriterState {
     }
 }
 
-/// Converts an event into an entry. The chain fills in the number and the previous hash later.
+/// Converts an event into a log entry. `AuditHashChain` fills in the line number and the previous line's hash later.
 fn entry_of(note: AuditNote) -> AuditEntry {
     let AuditNote { kind, subject, peer, call, what, outcome } = note;
     let kind = kind.into();

@@ -50,8 +50,8 @@ impl AuditTail {
                 }
                 break;
             }
-            // Sync before copying: a line that was copied and then lost in a power cut would look as if it had been
-            // removed.
+            // Sync before the lines are copied to the audit topic. If a power cut lost a line locally after it was
+            // copied, the file would appear to have been tampered with.
             duramen_model::sync_data(file)?;
             *place += whole as u64;
             for line in String::from_utf8_lossy(&bytes[..whole]).lines() {
@@ -70,7 +70,7 @@ impl AuditTail {
     }
 
     /// Opens the first file that has lines after `after`.
-    #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+    #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
     fn open(&self) -> io::Result<Option<(File, u64, bool)>> {
         let all = match files(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -93,7 +93,7 @@ fn last_of(path: &Path) -> u64 {
 }
 
 /// The last line of a file; in the current file, the last complete one.
-#[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 pub(super) fn last_line(file: &Path) -> Option<String> {
     let text = String::from_utf8_lossy(&fs::read(file).ok()?).into_owned();
     let whole = if file.ends_with(CURRENT) { text.rfind('\n')? } else { text.len() };
@@ -116,7 +116,7 @@ pub fn end(directory: &Path) -> io::Result<u64> {
 
 /// Returns whether the audit log has reached its maximum number of files, so that rotation may have removed older
 /// files. Otherwise, the oldest file must begin with line number 1.
-#[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 fn may_have_removed_files(all: &[PathBuf], file_bytes_max: u64, files_max: usize) -> bool {
     let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
     let first = all.first().and_then(|path| fs::metadata(path).ok());
@@ -155,7 +155,7 @@ pub fn read(
 }
 
 /// Like `read`, for a log with the given limits on the size and number of its files.
-#[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 pub(super) fn read_kept(
     directory: &Path,
     limits: (u64, usize),

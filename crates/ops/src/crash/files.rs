@@ -1,7 +1,7 @@
 //! The files of crash reports: their names, their list, and the limits on their number and size.
 //!
-//! A name consists of letters, digits, `.`, `_` and `-`, so
-//! that a name from outside cannot lead to another directory.
+//! A report's name may contain only letters, digits, `.`, `_` and `-`, which prevents path traversal through a name
+//! that a client supplies.
 
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -33,7 +33,7 @@ pub enum CrashFileError {
         name: String,
     },
     /// The report does not exist.
-    #[error("there is no crash report {name} in {}; `duramen crash list` shows what there is",
+    #[error("there is no crash report {name} in {}; `duramen crash list` shows all reports",
         directory.display())]
     Missing {
         /// The given name.
@@ -49,7 +49,7 @@ pub enum CrashFileError {
         directory: PathBuf,
     },
     /// The report alone exceeds the limit for all reports together.
-    #[error("the report takes {bytes} bytes, more than crash.bytes_max; allow more there")]
+    #[error("the report takes {bytes} bytes, more than crash.bytes_max; raise that setting")]
     TooLarge {
         /// The report's size.
         bytes: u64,
@@ -78,7 +78,7 @@ pub struct CrashReportSummary {
     pub name: String,
     /// The file's size.
     pub bytes: u64,
-    /// When the crash happened (RFC 3339).
+    /// The time of the crash, in RFC 3339 format.
     pub at: String,
     /// The path of the actor that crashed.
     pub path: String,
@@ -90,7 +90,7 @@ pub struct CrashReportSummary {
     pub kind: String,
     /// The human-readable reason.
     pub reason: String,
-    /// Earlier crashes of the same path that have no report of their own.
+    /// The number of earlier crashes of the same actor whose reports were suppressed by throttling.
     pub suppressed: u64,
 }
 
@@ -203,7 +203,7 @@ fn summary(directory: &Path, name: String, bytes: u64) -> CrashReportSummary {
             suppressed,
         },
         Ok(_) => {
-            let reason = "cannot be read as a report: a part of it is missing".into();
+            let reason = "cannot be read as a report: it is incomplete".into();
             CrashReportSummary { name, bytes, reason, ..CrashReportSummary::default() }
         }
         Err(error) => {
@@ -214,7 +214,7 @@ fn summary(directory: &Path, name: String, bytes: u64) -> CrashReportSummary {
 }
 
 impl CrashReportHeader {
-    /// Reads only the head of a report, which comes first. The rest is long.
+    /// Parses only the leading fields of a report, and skips the much larger remainder.
     fn read(report: impl Read) -> Result<Self, serde_json::Error> {
         let mut head = Self::default();
         let mut report = serde_json::Deserializer::from_reader(report);
@@ -256,7 +256,7 @@ impl<'de> Visitor<'de> for &mut CrashReportHeader {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the files of crash reports")]
 fn open(path: &Path) -> io::Result<io::Take<File>> {
     if !fs::symlink_metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a file"));
@@ -274,7 +274,7 @@ fn read_text(path: &Path) -> io::Result<String> {
 ///
 /// # Errors
 /// The directory cannot be read, or a file cannot be removed.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the files of crash reports")]
 pub(super) fn evict_oldest_reports(
     directory: &Path,
     reports_max: usize,
@@ -295,7 +295,7 @@ pub(super) fn evict_oldest_reports(
     Ok(())
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the files of crash reports")]
 fn remove(path: &Path) -> Result<(), CrashFileError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -309,7 +309,7 @@ fn remove(path: &Path) -> Result<(), CrashFileError> {
 ///
 /// # Errors
 /// The file cannot be written.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the files of crash reports")]
 pub(super) fn write(
     directory: &Path,
     at: &str,

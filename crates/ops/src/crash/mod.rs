@@ -1,9 +1,9 @@
 //! Stores crash reports as `DATA/crash/<time>-<number>-<path>.json`, limited in number and size. Start reading at
 //! `CrashStore`.
 //!
-//! Reports come from the control thread, which must not wait for a disk or for symbolizing a backtrace. They therefore
-//! go into a short queue, and are written by a thread that exists only while the queue has entries. In a series of
-//! crashes, each path and event gets one report per second; the others are counted.
+//! Reports come from the control thread, which runs the supervisors and must not wait for a disk or for symbolizing a
+//! backtrace. They therefore go into a short queue, and are written by a thread that exists only while the queue has
+//! entries. Reports are throttled to one per second for each actor and kind of event; further crashes are only counted.
 
 mod files;
 #[cfg(test)]
@@ -25,9 +25,9 @@ use std::time::Duration;
 
 /// The maximum number of reports that wait to be written.
 const QUEUE_MAX: usize = 16;
-/// The shortest time between two reports of the same path and event.
+/// The minimum time between two reports for the same actor and kind of event (exit or quarantine).
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of paths that are tracked for throttling.
+/// The maximum number of actor paths that are tracked for throttling.
 const PATHS_MAX: usize = 1024;
 
 /// The version of a report's layout. It increases when a field changes its meaning.
@@ -38,9 +38,9 @@ const LAYOUT_VERSION: u32 = 1;
 pub struct CrashCounts {
     /// Reports written.
     pub written: u64,
-    /// Crashes without a report because the same path had one just before.
+    /// The number of reports that were throttled, because the same actor had a report less than a second earlier.
     pub suppressed: u64,
-    /// Crashes without a report because too many were waiting to be written, or too many paths crashed.
+    /// The number of reports that were dropped, because the write queue or the table of throttled actors was full.
     pub dropped: u64,
     /// Reports that could not be written.
     pub failed: u64,
@@ -76,7 +76,7 @@ struct CrashStoreState {
 
 #[derive(Debug)]
 struct CrashThrottle {
-    /// When the last report was made; `None` if there was none yet.
+    /// The time of the last report, or `None` if there was none yet.
     at: Option<Duration>,
     suppressed: u64,
 }
@@ -167,7 +167,7 @@ impl CrashStore {
                     continue;
                 }
                 Ok(Err(error)) => duramen_model::with_causes(&error),
-                Err(_) => "making it panicked".to_owned(),
+                Err(_) => "formatting the report panicked".to_owned(),
             };
             self.state().counts.failed += 1;
             warn!(self.logger, "a crash report cannot be written"; "actor" => path,
@@ -203,7 +203,7 @@ impl CrashStore {
             build: BUILD,
             config: &self.config,
         };
-        let mut bytes = serde_json::to_vec(&document).expect("plain values with text keys");
+        let mut bytes = serde_json::to_vec(&document).expect("a crash report serializes to JSON");
         bytes.push(b'\n');
         bytes
     }
@@ -211,7 +211,7 @@ impl CrashStore {
     fn log_dropped(&self) {
         let unreported = std::mem::take(&mut self.state().unreported);
         if unreported > 0 {
-            warn!(self.logger, "crashes came too fast: not every one has a report";
+            warn!(self.logger, "too many crashes at once: some crash reports were dropped";
                 "without_report" => unreported);
         }
     }
@@ -258,7 +258,7 @@ impl CrashSink for CrashStore {
         if is_writing {
             return;
         }
-        let store = self.me.upgrade().expect("called through an Arc, which lives");
+        let store = self.me.upgrade().expect("the caller holds an Arc of the store");
         let thread = std::thread::Builder::new().name("duramen-crash".into());
         if let Err(error) = thread.spawn(move || store.write_all()) {
             let mut state = self.state();

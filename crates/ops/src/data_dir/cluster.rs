@@ -36,7 +36,7 @@ pub(super) fn read_cluster_identity(path: &Path) -> Result<Option<Cluster>, Data
     let cluster: Option<Cluster> = serde_json::from_str(&text).ok();
     let is_sound = |known: &Cluster| !known.cluster_id.is_empty() && known.node.0 > 0;
     let cluster = cluster.filter(is_sound);
-    cluster.map(Some).ok_or(DataDirError::Damaged { file, holds: "a cluster and a node's number" })
+    cluster.map(Some).ok_or(DataDirError::Damaged { file, holds: "a cluster id and a node id" })
 }
 
 /// Reads the mirrored topic from a data directory's `MIRROR` file, if there is one.
@@ -45,11 +45,11 @@ pub(super) fn read_mirrored_topic(path: &Path) -> Result<Option<MirrorOf>, DataD
     let text = read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
     let Some(text) = text else { return Ok(None) };
     let known = serde_json::from_str(&text);
-    known.map(Some).map_err(|_| DataDirError::Damaged { file, holds: "what a mirror copies" })
+    known.map(Some).map_err(|_| DataDirError::Damaged { file, holds: "a mirror's source topic" })
 }
 
 impl Cluster {
-    /// Returns the error for a member's directory that lacks a file which must never be lost.
+    /// Returns the error for a cluster member whose data directory has lost essential state, named by `missing`.
     pub fn wiped(&self, path: &Path, missing: &str) -> DataDirError {
         let Self { cluster_id, node } = self.clone();
         DataDirError::Wiped { path: path.to_owned(), cluster_id, node, missing: missing.into() }
@@ -79,14 +79,14 @@ impl DataDir {
                 asked: format!("node {} of cluster {}", cluster.node, cluster.cluster_id),
             });
         }
-        // A member's other files are written before `CLUSTER`, so a file that is missing while `CLUSTER` exists was
-        // lost.
+        // Write the files that a cluster member needs before `CLUSTER`. If `CLUSTER` exists on startup and one of them
+        // is missing, the node then knows that the file was lost.
         self.rewrite_replicas()?;
         self.raise_format(MEMBER_VERSION)?;
-        let text = serde_json::to_vec(cluster).expect("names and numbers");
+        let text = serde_json::to_vec(cluster).expect("the value serializes to JSON");
         write_atomically(self.path(), CLUSTER, &text)
             .map_err(|source| DataDirError::at(self.path().join(CLUSTER), source))?;
-        // Only the startup of this node sets the cell, and only once.
+        // The result can be ignored, because the `OnceLock` is set only once, during this node's startup.
         let _ = self.cluster.set(cluster.clone());
         Ok(())
     }
@@ -104,14 +104,14 @@ impl DataDir {
     /// # Errors
     /// The file cannot be written.
     pub fn set_mirror(&self, of: &MirrorOf) -> Result<(), DataDirError> {
-        let text = serde_json::to_vec(of).expect("names and numbers");
+        let text = serde_json::to_vec(of).expect("the value serializes to JSON");
         write_atomically(self.path(), MIRROR, &text)
             .map_err(|source| DataDirError::at(self.path().join(MIRROR), source))
     }
 }
 
 /// Removes a partition's directory if it is empty, and then its topic's directory if that is empty too. Blocks.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 pub fn remove_empty(partition: &Path) {
     // A directory that is not empty stays. An empty one that remains does no harm.
     for directory in partition.ancestors().take(2) {

@@ -32,8 +32,8 @@ pub enum DataDirError {
     },
     /// The directory contains files that no node wrote.
     #[error(
-        "the directory {} is not empty and no duramen data directory: it holds \"{example}\" and \
-         no VERSION", path.display()
+        "the directory {} is not empty and is not a duramen data directory: it holds \"{example}\" \
+         and no VERSION", path.display()
     )]
     Foreign {
         /// The directory.
@@ -78,7 +78,7 @@ pub enum DataDirError {
     /// The directory belongs to a cluster, but files that a member must never lose are missing.
     #[error(
         "the data directory {} belongs to node {node} of cluster {cluster_id}, but {missing} is \
-         gone: a node that lost what it voted must not vote again", path.display()
+         gone: a node that has lost its Raft state must not vote again", path.display()
     )]
     Wiped {
         /// The directory.
@@ -92,7 +92,7 @@ pub enum DataDirError {
     },
     /// The directory holds a mirror of another cluster's topic.
     #[error(
-        "the data directory {} is that of a mirror of the topic {topic}", path.display()
+        "the data directory {} belongs to a mirror of the topic {topic}", path.display()
     )]
     OfAMirror {
         /// The directory.
@@ -100,7 +100,7 @@ pub enum DataDirError {
         topic: String,
     },
     /// The directory belongs to an ordinary node, so a mirror cannot use it.
-    #[error("the data directory {} belongs to a node of its own", path.display())]
+    #[error("the data directory {} belongs to a regular node, not to a mirror", path.display())]
     OfANode {
         /// The directory.
         path: PathBuf,
@@ -163,7 +163,7 @@ impl DataDirError {
                 "choose an empty or a new directory with --data-dir; nothing was changed".into()
             }
             Self::Link { .. } => {
-                "move what it points to here, or mount it; nothing was changed".into()
+                "replace the link with its target, or use a mount; nothing was changed".into()
             }
             Self::NotADirectory { .. } => "choose another path with --data-dir".into(),
             Self::Damaged { file, .. } => {
@@ -174,11 +174,11 @@ impl DataDirError {
                  this one"
             ),
             Self::Wiped { node, .. } => format!(
-                "put the files back if you have them; else type `duramen node replace {node}` at \
-                 another node, and start here with an empty --data-dir"
+                "put the files back if you have them; otherwise run `duramen node replace {node}` \
+                 on another node, and start here with an empty --data-dir"
             ),
             Self::OfAMirror { topic, .. } => format!(
-                "type `duramen mirror --topic {topic}` to go on with it, or choose another \
+                "run `duramen mirror --topic {topic}` to resume mirroring, or choose another \
                  directory with --data-dir"
             ),
             Self::OfANode { .. } => "give the mirror a directory of its own with --data-dir".into(),
@@ -186,11 +186,11 @@ impl DataDirError {
                 "run as the directory's owner, or choose another one with --data-dir".into()
             }
             Self::NotWritable { .. } => {
-                "mount the file system writable, make room on it, or choose another directory \
+                "mount the file system writable, free space on it, or choose another directory \
                  with --data-dir"
                     .into()
             }
-            Self::Io { .. } => "look at the disk and the system's log (dmesg)".into(),
+            Self::Io { .. } => "check the disk and the kernel log (dmesg)".into(),
         }
     }
 

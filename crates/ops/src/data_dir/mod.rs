@@ -2,21 +2,21 @@
 //! time. Start reading at `DataDir::open`.
 //!
 //! ```text
-//! LOCK           locked while a node runs (flock); holds `pid host` of the last one; never removed
+//! LOCK           locked while a node runs (flock); holds `pid host` of the last lock holder; never removed
 //! VERSION        the format version, in decimal; written after NODE; raised before CLUSTER, and by an upgrade
 //! NODE           the node's id, written once
-//! CLUSTER        the node's cluster and its number there; written once, after all that a member needs
-//! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
+//! CLUSTER        the cluster id and the node's id in it; written once, after all other files that a member needs
+//! MIRROR         a mirror's source topic, written once; a mirror has no CLUSTER
 //! ACCESS         exists while access control is on (security/)
-//! BALLAST        holds disk space for the day when another program fills the disk (log/space/)
+//! BALLAST        reserves disk space, which is released if another program fills the disk (log/space/)
 //! REVOKED        a copy of the revocation lists in force, if there are any (security/)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)
 //! ```
 //!
-//! A rejected directory is not changed: everything is checked before anything
-//! is written. This module uses the machine's files directly, and blocks.
+//! A directory is fully validated before anything is written, so a rejected directory stays unchanged. This module
+//! does blocking I/O on the real file system.
 
 mod cluster;
 mod error;
@@ -41,9 +41,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// The newest format that this build reads. A directory is raised to it with cluster protocol 7, because an older
-/// program would reject that protocol's commands when it replays them, and then delete the replicas and records that
-/// they protect.
+/// The newest data directory format that this build reads. A directory is upgraded to it when the cluster moves to
+/// protocol version 7, which locks out older binaries. They would reject that protocol's metadata commands on replay,
+/// and then delete replicas and records that those commands keep.
 pub const FORMAT_VERSION: u32 = 3;
 /// The format of a new directory. A directory of version 1 belongs to no cluster, and is raised to this version before
 /// it joins one, because a program that knows only version 1 would ignore the cluster and run alone.
@@ -58,8 +58,8 @@ const LOCK: &str = "LOCK";
 const VERSION: &str = "VERSION";
 const NODE: &str = "NODE";
 const PORTS: &str = "ports.json";
-/// Files that a node may leave behind if it dies before its
-/// directory is complete, and what file systems create themselves.
+/// The entries that a directory may contain and still count as empty: leftovers of an interrupted initialisation, and
+/// entries that file systems create themselves.
 const HARMLESS: [&str; 7] =
     [LOCK, NODE, "NODE.new", "VERSION.new", PORTS, "ports.json.new", "lost+found"];
 
@@ -143,8 +143,8 @@ impl DataDir {
         &self.node_id
     }
 
-    /// Raises the format version to `wanted`, which locks out programs that cannot read it. Never lowers the version.
-    /// Blocks, but only the first time.
+    /// Raises the format version to `wanted`, which locks out binaries that cannot read that format. Never lowers the
+    /// version. Blocks on disk I/O, unless the version is already known to be high enough.
     pub fn raise_format(&self, wanted: u32) -> Result<(), DataDirError> {
         let mut known = self.version.lock();
         if *known < wanted {
@@ -177,7 +177,7 @@ impl DataDir {
         let pid = std::process::id();
         let node_id = &*self.node_id;
         let ports = PortsFile { pid, node_id, addresses };
-        let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
+        let mut text = serde_json::to_vec_pretty(&ports).expect("addresses serialize to JSON");
         text.push(b'\n');
         // The write is not synced, because `ports.json` is meaningless after a power cut, and clients are waiting for
         // it to appear.
@@ -187,7 +187,7 @@ impl DataDir {
 
     /// Whether the file system can sync a directory. If not, files that were
     /// just created or renamed may be lost in a power cut. Blocks briefly.
-    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+    #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
     pub fn keeps_names(&self) -> bool {
         let synced =
             File::open(&self.path).and_then(|directory| duramen_model::sync_all(&directory));
@@ -195,7 +195,7 @@ impl DataDir {
     }
 
     /// Removes `ports.json`, as the node no longer listens. Blocks.
-    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+    #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
     pub fn remove_ports(&self) {
         // The file may be missing, or the disk may accept no more changes. Neither does harm.
         let _ = fs::remove_file(self.path.join(PORTS));
@@ -300,14 +300,14 @@ const OWN_MODE: u32 = 0o700;
 /// The mode of new parent directories, which the process's umask restricts.
 const PARENT_MODE: u32 = 0o777;
 
-/// Creates the directory and missing parents, and syncs their names so
-/// that they survive a power cut. An existing directory is not changed.
+/// Creates the directory and missing parents, and syncs their directory entries so that they survive a power cut. An
+/// existing directory is not changed.
 fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
     let parent = path.parent().unwrap_or(Path::new(""));
     let sync_name = || sync_directory(&Path::new(".").join(parent));
     if path.as_os_str().is_empty() || path.exists() {
-        // An empty directory may come from a node that was killed before it synced the name. Errors are ignored: if
-        // someone else created the directory, its parent may be unreadable.
+        // An empty directory may have been created by a node that was killed before it synced the parent directory.
+        // Errors are ignored: if someone else created the directory, its parent may be unreadable.
         if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
             let _ = sync_name();
         }
@@ -322,7 +322,7 @@ fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 fn take_lock(path: &Path) -> Result<DataDirLock, DataDirError> {
     let file = path.join(LOCK);
     let failed = |source| DataDirError::at(file.clone(), source);
@@ -374,7 +374,7 @@ fn stored_node_id(path: &Path) -> Result<Option<String>, DataDirError> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 fn open_existing(file: &Path) -> io::Result<Option<File>> {
     match File::open(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -384,7 +384,7 @@ fn open_existing(file: &Path) -> io::Result<Option<File>> {
 
 /// Opens the lock file to check whether it is locked. Over NFS, only a file open for
 /// writing can be locked. Nothing is written, and a read-only directory can be checked too.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 fn open_lock(file: &Path) -> io::Result<Option<File>> {
     let writable = OpenOptions::new().read(true).write(true).open(file);
     writable.map_or_else(|_| open_existing(file), |lock| Ok(Some(lock)))
@@ -399,7 +399,7 @@ fn read_small(file: &Path) -> io::Result<Option<String>> {
 }
 
 /// Like [`write_atomically`], but atomic only for concurrent readers. After a power cut, the file may be empty.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));
     fs::write(&new, bytes)?;
@@ -407,7 +407,7 @@ pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::
 }
 
 /// Writes a file atomically and durably. After a power cut, the file has either its old or its new content.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 pub fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));
     let mut file = File::create(&new)?;
@@ -421,7 +421,7 @@ pub fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Resul
 }
 
 /// Syncs the entries of a directory, if its file system supports that.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     match duramen_model::sync_all(&File::open(directory)?) {
         Err(error) if offers_no_directory_sync(&error) => Ok(()),

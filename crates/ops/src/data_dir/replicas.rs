@@ -15,9 +15,10 @@ use std::path::Path;
 const REPLICAS: &str = "replicas.json";
 /// The maximum number of bytes read from the file. A node holds thousands of replicas, not millions.
 const REPLICAS_BYTES_MAX: u64 = 16 << 20;
-/// The first format of a directory in which changes are appended.
+/// The first data directory format version in which changes are appended to the file instead of rewriting it.
 const APPENDED_SINCE: u32 = 3;
-/// The file is rewritten when its appended changes are larger than both its list and this size.
+/// The file is compacted (rewritten as a single list) once the appended changes are larger than both the initial list
+/// and this size.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
 
 /// A replica assigned to the node. The record is written after the replica's directory has been marked as belonging to
@@ -41,8 +42,9 @@ pub struct ReplicaRecord {
 /// All replicas assigned to the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Replicas {
-    /// The highest replica incarnation that the cluster had assigned when the list was written. An unlisted replica
-    /// with this incarnation or a lower one was dropped, and must not be created again from an outdated catalogue.
+    /// The highest replica incarnation (a cluster-wide counter of replica assignments) that the node had seen when it
+    /// wrote the list. A replica at or below this value that is not listed has been removed from this node, and must
+    /// not be recreated from outdated cluster metadata.
     pub seen_incarnation: u32,
     pub replicas: Vec<ReplicaRecord>,
 }
@@ -125,8 +127,8 @@ impl Replicas {
 impl ReplicaFile {
     /// Reads the file of a locked directory. Errors are ignored here, and reported by [`DataDir::replicas`].
     pub(super) fn open(path: &Path, cluster: Option<&Cluster>) -> Self {
-        // The previous process may have been killed before it synced its last line break. Sync it now, because this
-        // process acts on that line.
+        // An appended change is committed by its trailing line break, which the previous process may not have synced
+        // before it was killed. Sync the file now, because this process will act on that change.
         if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
             let _ = duramen_model::sync_data(&file);
         }
@@ -140,7 +142,7 @@ fn group_to_number<S: Serializer>(group: &GroupId, to: S) -> Result<S::Ok, S::Er
 
 fn group_from_number<'de, D: Deserializer<'de>>(from: D) -> Result<GroupId, D::Error> {
     let group = GroupId::from_raw(u64::deserialize(from)?);
-    group.ok_or_else(|| serde::de::Error::custom("no group has this number"))
+    group.ok_or_else(|| serde::de::Error::custom("invalid Raft group id"))
 }
 
 /// The replicas assigned to the node of a directory.
@@ -186,7 +188,7 @@ impl DataDir {
     /// The file cannot be written. After a restart, the change may or may not be present.
     pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
         let mut file = self.replica_file.lock();
-        let line = serde_json::to_vec(&change).expect("names and numbers");
+        let line = serde_json::to_vec(&change).expect("the value serializes to JSON");
         let may_append = *self.version.lock() >= APPENDED_SINCE;
         // After a failed append, the whole file is rewritten, because a second sync of the same file would not prove
         // that the data is durable.
@@ -214,7 +216,7 @@ impl DataDir {
     }
 
     fn write_replicas(&self, file: &mut ReplicaFile, list: Replicas) -> Result<(), DataDirError> {
-        let mut text = serde_json::to_vec_pretty(&list).expect("names and numbers");
+        let mut text = serde_json::to_vec_pretty(&list).expect("the value serializes to JSON");
         text.push(b'\n');
         file.end = None;
         write_atomically(self.path(), REPLICAS, &text)
@@ -230,7 +232,7 @@ impl DataDir {
 }
 
 /// Appends a line, after checking that the file is `bytes` long.
-#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+#[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 fn append(path: &Path, bytes: u64, line: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().append(true).open(path)?;
     if file.metadata()?.len() != bytes {

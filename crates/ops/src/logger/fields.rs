@@ -96,8 +96,8 @@ impl Serializer for LineFields {
     }
 }
 
-/// The fields that a log line inherits from its thread, unless it sets them itself. A line that names an actor message
-/// inherits none, because it may be about a message other than the one being handled.
+/// The context fields that a log line inherits from its thread, unless it sets them itself. A line with an explicit
+/// `message` field inherits nothing, because it may describe another actor message than the one being handled.
 pub struct InheritedFields<'a> {
     /// The context of the line's thread.
     pub scope: &'a WorkScope,

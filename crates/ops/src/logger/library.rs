@@ -53,8 +53,9 @@ fn path(target: &str) -> String {
     format!("{LIBRARY}/{}", target.replace("::", "/"))
 }
 
-/// The target under which memberlist reports that nothing waits for the completion of a broadcast any more. That is
-/// expected, because a node that updates its metadata waits only for a limited time, which is short during shutdown.
+/// The `tracing` target under which the memberlist crate reports that a gossip broadcast completed after its caller
+/// stopped waiting. That is harmless and expected: a node waits for its metadata updates with a timeout, which is short
+/// during shutdown.
 const UNHEARD: &str = "memberlist_core::broadcast";
 
 fn level(metadata: &Metadata<'_>) -> slog::Level {

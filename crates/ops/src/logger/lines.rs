@@ -14,7 +14,7 @@ use std::io::{self, Write};
 /// The key for the time of a line, which comes first.
 pub const TIME_KEY: &str = "ts";
 
-/// Formats the time of a line, which its tag carries in milliseconds.
+/// Formats a log line's timestamp, which `FilteringDrain` stores in the slog record's tag as Unix milliseconds.
 fn time_of(record: &Record<'_>) -> String {
     record.tag().parse().map(|ms| rfc3339(Timestamp(ms))).unwrap_or_default()
 }

@@ -223,9 +223,10 @@ struct LoggerState {
     /// The spec's most detailed level, as a number. A more detailed line is discarded after comparing with this value
     /// alone.
     most_detailed: AtomicUsize,
-    /// Informs the recorders that the spec has changed.
+    /// Notifies the actors' message recorders when the log levels change, so that they recheck which messages to log.
     attention: Arc<Attention>,
-    /// Libraries log through this logger. They cache their levels, so they must be informed of changes.
+    /// Whether `tracing` events of dependencies are forwarded to this logger. `tracing` caches which call sites are
+    /// enabled, so that cache must then be rebuilt when the levels change.
     has_library: AtomicBool,
     dropped: AtomicU64,
 }
@@ -248,7 +249,7 @@ impl FilteringDrain {
         values: &OwnedKVList,
         added: Option<InheritedFields<'_>>,
     ) -> bool {
-        // The tag is the only unused field of a record, so it carries the time.
+        // A slog record has no timestamp field, so pass the time to the writer thread in the otherwise unused tag.
         let time = self.clock.wall().0.to_string();
         let fixed = RecordStatic { location: record.location(), tag: &time, level: record.level() };
         let sent = match added {

@@ -1,4 +1,4 @@
-//! Log levels: a default, and levels for actors and messages that match a pattern. Pure.
+//! Parses and evaluates log level specifications: a default level, and overrides for actors and messages by pattern.
 
 use duramen_model::Disposition;
 use duramen_observe::Pattern;

@@ -66,9 +66,9 @@ pub enum SettingProblem {
     },
     /// `DURAMEN_RPC_ADDR` names nodes to connect to, as for client commands, instead of an address to listen on.
     #[error(
-        "DURAMEN_RPC_ADDR is \"{value}\": that names nodes for commands to connect to, and a node \
-         listens at one address, given by number; say where with --rpc-addr, and to commands which \
-         nodes there are with DURAMEN_ADDR"
+        "DURAMEN_RPC_ADDR is \"{value}\": that names nodes for commands to connect to, but a node \
+         listens on a single IP address; set the listen address with --rpc-addr, and list the \
+         nodes for commands in DURAMEN_ADDR"
     )]
     ForClients {
         /// The value of the variable.

@@ -18,7 +18,7 @@ pub struct Field {
     pub toml: TomlKind,
     /// A description of the accepted values, with examples, for error messages.
     pub expected: &'static str,
-    /// When a change applies.
+    /// The point at which a changed value takes effect.
     pub applies: Applies,
     /// The smallest and largest value allowed, if there are limits.
     pub limits: fn() -> Option<String>,
@@ -30,7 +30,7 @@ pub struct Field {
     pub within_limits: fn(&Settings) -> bool,
 }
 
-/// When a change of a setting applies.
+/// The point at which a changed setting takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applies {
     /// The change takes effect after the node restarts.
@@ -38,7 +38,7 @@ pub enum Applies {
     /// A changed value takes effect after a restart, but new content in the files that the setting names takes effect
     /// at once.
     OnFileChange,
-    /// When the node receives SIGHUP: `cli/serve/reload.rs` applies it.
+    /// The change takes effect when the node receives SIGHUP. `cli/serve/reload.rs` applies it.
     OnSighup,
 }
 

@@ -109,7 +109,7 @@ fn from_yaml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
         [] => {}
         [document] => flatten_yaml("", document, &mut found)?,
         [_, second, ..] => {
-            return Err((second.span.start.line(), "a second document: one is read".into()));
+            return Err((second.span.start.line(), "a second document is not allowed".into()));
         }
     }
     Ok(found)
@@ -129,7 +129,7 @@ fn flatten_yaml(
     for (name, value) in mapping {
         let line = name.span.start.line();
         let YamlData::Value(Scalar::String(name)) = &name.data else {
-            return Err((line, "a key must be a text".into()));
+            return Err((line, "a key must be a string".into()));
         };
         let key = dotted(prefix, name);
         let value = match &value.data {

@@ -4,16 +4,17 @@
 use std::path::{Path, PathBuf};
 
 /// The error for a `~` if the home directory is unknown.
-pub const HOMELESS: &str = "~ stands for the home directory, and HOME does not say which that is; \
-    write the whole path";
+pub const HOMELESS: &str =
+    "~ stands for the home directory, but HOME does not name one; write the full path";
 
 /// The home directory of the user that runs this process.
 pub fn home_dir() -> Option<PathBuf> {
     std::env::home_dir().filter(|home| home.is_absolute())
 }
 
-/// Replaces a leading `~` in `path` with `home`, or returns `None` if that is needed but unknown. `./~` names a file
-/// called `~`. Version 0.1.0 also took a bare `~` literally, so a data directory that it created there stays in use.
+/// Replaces a leading `~` in `path` with `home`. Returns `None` if the home directory is needed but unknown. `./~`
+/// names a file called `~`. Version 0.1.0 did not expand `~`, so a data directory that it created under a directory
+/// literally named `~` stays in use.
 pub fn resolved(path: &Path, home: Option<&Path>) -> Option<PathBuf> {
     match path.strip_prefix("~") {
         Err(_) => Some(path.to_owned()),

@@ -4,10 +4,11 @@ use super::value::{TomlKind, Value};
 use super::{HostPort, KafkaSettings, cluster};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The maximum number of listeners in addition to `kafka.addr`. Each uses one of the labels that the catalogue allows a
-/// node.
+/// The maximum number of listeners in addition to `kafka.addr`. Each listener is announced to the cluster as a node
+/// label, and a node can have only a limited number of labels.
 const LISTENERS_MAX: usize = 4;
-/// The maximum length of a listener's name. Like the advertised address, it is part of the listener's label.
+/// The maximum length of a listener's name. The name and the advertised address must fit into the node label that
+/// announces the listener to the cluster.
 const NAME_BYTES_MAX: usize = 26;
 const ADVERTISED_BYTES_MAX: usize = 255;
 
@@ -137,7 +138,8 @@ pub(super) fn check_listeners(
         let advertised = advertised.as_ref().and_then(|at| at.as_str().parse::<SocketAddr>().ok());
         if advertised.is_some_and(|advertised| advertised.ip().is_unspecified()) {
             needs(format!(
-                "no client can connect to what {name} advertises: name a host after the @"
+                "no client can connect to the address that {name} advertises: name a host after \
+                 the @"
             ));
         }
     }

@@ -32,9 +32,9 @@ const CLIENT_VARIABLES: [&str; 8] = [
     "DURAMEN_URL",
     "DURAMEN_REGISTRY_AUTH",
 ];
-/// The variable that makes unknown variables an error. Test fixtures set it, because all their nodes' variables are
-/// intentional and nobody reads warnings in those nodes' logs. Unlike a new flag, it does not keep an earlier release
-/// from starting.
+/// The variable that turns unknown `DURAMEN_*` variables from a warning into an error. Test fixtures set it, because
+/// nobody reads the warnings in their logs. It is a variable rather than a flag, because older releases would refuse to
+/// start with an unknown flag.
 const STRICT_VARIABLE: &str = "DURAMEN_REJECT_UNKNOWN_VARIABLES";
 /// The environment variable for `tls.dir`. Client commands also use it to find their own certificates.
 const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
@@ -218,7 +218,7 @@ fn is_for_clients(value: &str) -> bool {
     SocketAddr::read(value).is_none() && !nodes.is_empty()
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge where the configuration file is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the configuration file")]
 fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
     match std::fs::read(path).and_then(duramen_model::text_of) {
         Ok(text) => Ok((path.to_owned(), text)),
@@ -302,8 +302,8 @@ impl SettingsMerger {
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
             return self.faults.push(SettingProblem::ForClients { value: value.into() });
         }
-        // When the file also sets `tls.cert_file`, `tls.dir` only supplies the node's CAs and revocation list. A
-        // variable meant for clients must not replace those.
+        // `DURAMEN_TLS_DIR` may be set only for client commands. If the configuration file sets both `tls.dir` and
+        // `tls.cert_file`, ignore the variable, which would otherwise replace the node's CAs and revocation list.
         let is_in_file = |key: &str| matches!(self.origins.get(key), Some(Origin::File { .. }));
         if variable == TLS_DIR_VARIABLE && is_in_file("tls.dir") && is_in_file("tls.cert_file") {
             return self.warnings.push(format!(
@@ -403,7 +403,7 @@ impl SettingsMerger {
 
 /// Resolves a path relative to the directory of `file`.
 fn resolve_relative_to(file: &Path, relative: &Path) -> PathBuf {
-    // With `./`, the result is neither empty nor `none`, and does not begin with `~`.
+    // Prefix the path with `./`, so that it is never empty and is not later parsed as `none` or as starting with `~`.
     let directory = Path::new(".").join(file.parent().unwrap_or(file));
     directory.components().chain(relative.components()).collect()
 }

@@ -44,8 +44,8 @@ impl NodeSettings {
         self.name.clone().or_else(host).unwrap_or_else(|| "unnamed".into())
     }
 
-    /// Returns the number of shard threads: `shards`, or else half of the processors, at most 8. A cgroup's CPU limit
-    /// is respected.
+    /// Returns the number of shard threads: `shards`, or else half of the CPU cores, at most 8. A cgroup's CPU limit is
+    /// respected.
     pub fn shard_count(&self) -> usize {
         const BY_DEFAULT_MAX: usize = 8;
         let processors = || std::thread::available_parallelism().map_or(1, usize::from);
@@ -63,7 +63,7 @@ impl TlsSettings {
 }
 
 impl GossipSettings {
-    /// Whether the node looks for a cluster to join. If not, an empty directory founds a new one.
+    /// Whether the node looks for a cluster to join. If not, a node with an empty data directory bootstraps a new one.
     pub fn joins(&self) -> bool {
         !self.join.is_empty() || self.multicast.is_some()
     }

@@ -1,4 +1,5 @@
-//! Translates proglog's configuration keys into duramen's, so that its configuration files can start a node.
+//! Translates the configuration keys of proglog, the commit log from "Distributed Services with Go", into duramen's,
+//! so that a proglog configuration file can start a node.
 
 use super::Origin;
 use super::error::SettingProblem;

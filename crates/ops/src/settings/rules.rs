@@ -16,7 +16,9 @@ pub fn find_violations(settings: &Settings) -> Vec<(&'static str, String)> {
     let mut broken: Vec<(&'static str, String)> = FIELDS
         .iter()
         .filter(|field| !(field.within_limits)(settings))
-        .map(|field| (field.key, format!("allowed is {}", (field.limits)().unwrap_or_default())))
+        .map(|field| {
+            (field.key, format!("the allowed range is {}", (field.limits)().unwrap_or_default()))
+        })
         .collect();
     check_sizes(settings, &mut broken);
     check_addresses(settings, &mut broken);
@@ -102,10 +104,10 @@ fn check_addresses(settings: &Settings, broken: &mut Vec<(&'static str, String)>
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if let Some(name) = settings.http.host_names.iter().find(|name| !name.chars().all(is_of_name)) {
         let needed = "write each name in full, as in duramen.example.net, without http:// and port";
-        broken.push(("http.host_names", format!("{name:?} is no host name: {needed}")));
+        broken.push(("http.host_names", format!("{name:?} is not a host name: {needed}")));
     }
     if dns.addr.is_some() && dns.upstream == dns.addr {
-        broken.push(("dns.upstream", "it is dns.addr: the node would ask itself".into()));
+        broken.push(("dns.upstream", "it is dns.addr: the node would query itself".into()));
     }
 }
 
@@ -129,7 +131,8 @@ fn check_cluster(settings: &Settings, broken: &mut Vec<(&'static str, String)>) 
         broken.push(("gossip.multicast_rounds", group.into()));
     }
     if !cluster.founders.is_empty() && !gossip.joins() {
-        let needed = "needs gossip.join or gossip.multicast, by which the founders find each other";
+        let needed =
+            "needs gossip.join or gossip.multicast, so that the initial nodes can find each other";
         broken.push(("cluster.founders", needed.into()));
     }
     if gossip.advertise.is_some_and(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
@@ -152,17 +155,17 @@ fn check_certificates(settings: &Settings, broken: &mut Vec<(&'static str, Strin
         }
     }
     if tls.cert_file.is_some() != tls.key_file.is_some() && tls.dir.is_some() {
-        broken.push(("tls.key_file", "a certificate goes with its key: give both".into()));
+        broken.push(("tls.key_file", "a certificate requires its key: set both".into()));
     }
     if tls.peer_cert_file.is_some() != tls.peer_key_file.is_some() {
-        broken.push(("tls.peer_key_file", "a certificate goes with its key: give both".into()));
+        broken.push(("tls.peer_key_file", "a certificate requires its key: set both".into()));
     }
     if tls.client_certificates == ClientCertificates::Optional {
         let needed = match (tls.is_on(), settings.access.enabled) {
             (false, _) => Some("it needs TLS: set tls.dir (duramen tls init)"),
             (true, false) => Some(
                 "anyone could use the node while access control is off: set access.enabled = true, \
-                 and on a new cluster access.admins = [\"root\"] to write the first rules",
+                 and on a new cluster access.admins = [\"root\"] to write the first ACLs",
             ),
             (true, true) => None,
         };
@@ -187,12 +190,12 @@ fn check_access(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
             Some(_) => ("access.model_file", "access.policy_file"),
             None => ("access.policy_file", "access.model_file"),
         };
-        broken.push((key, format!("goes together with {other}: set both, or neither")));
+        broken.push((key, format!("requires {other}: set both, or neither")));
     }
     // Reject an invalid name in `access.admins`, or the operator would wrongly believe that it grants access.
     if let Some(nobody) = access.admins.iter().find(|subject| !is_subject(subject)) {
         let needed = format!(
-            "{nobody:?} is no name that anybody proves: name each subject by itself, without * and \
+            "{nobody:?} is not a valid client name: list each client individually, without * and \
              role:NAME"
         );
         broken.push(("access.admins", needed));

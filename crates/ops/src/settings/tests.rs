@@ -158,8 +158,8 @@ fn values_outside_their_limits_and_values_that_do_not_fit_together_are_refused_t
     let text = faults(&file(
         "[log]\nrecord_bytes_max = \"32MiB\"\ngather_fraction = 1.5\n[rpc]\nstreams_max = 0\n",
     ));
-    assert!(text.contains("log.gather_fraction is 1.5: allowed is 0.0 to 1.0"), "{text}");
-    assert!(text.contains("rpc.streams_max is 0: allowed is 1 to 65536"), "{text}");
+    assert!(text.contains("log.gather_fraction is 1.5: the allowed range is 0.0 to 1.0"), "{text}");
+    assert!(text.contains("rpc.streams_max is 0: the allowed range is 1 to 65536"), "{text}");
     assert!(text.contains("log.batch_bytes_max is 16MiB: must be at least"), "{text}");
 }
 
@@ -214,7 +214,10 @@ fn a_collector_is_named_by_an_address_that_can_be_reached_without_tls() {
     let text = faults(&of("http://me:pass@host:4317"));
     assert!(text.contains("http://(not shown)@host:4317") && !text.contains("pass@"), "{text}");
     let text = faults(&file("[telemetry]\ntraces_ratio = 1.5\n"));
-    assert!(text.contains("telemetry.traces_ratio is 1.5: allowed is 0.0 to 1.0"), "{text}");
+    assert!(
+        text.contains("telemetry.traces_ratio is 1.5: the allowed range is 0.0 to 1.0"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -404,7 +407,7 @@ fn the_books_access_files_are_read_under_both_of_its_spellings() {
     assert_eq!(none.settings.access, AccessSettings::default());
     // A casbin model without a policy, or the reverse, would protect nothing but look as if it did.
     for half in ["acl-model-file: /etc/model.conf\n", "acl-policy-file: /etc/policy.csv\n"] {
-        assert!(faults(&yaml(half)).contains("goes together with"), "{half}");
+        assert!(faults(&yaml(half)).contains("requires access."), "{half}");
     }
 }
 
@@ -429,7 +432,10 @@ fn a_path_in_the_file_can_begin_at_the_directory_of_that_file() {
 fn an_administrator_that_no_client_can_be_is_refused() {
     for nobody in ["*", "role:ops", "a#b"] {
         let text = faults(&file(&format!("[access]\nadmins = [\"root\", \"{nobody}\"]\n")));
-        assert!(text.contains("access.admins") && text.contains("is no name"), "{text}");
+        assert!(
+            text.contains("access.admins") && text.contains("is not a valid client name"),
+            "{text}"
+        );
     }
     let loaded = file("[access]\nadmins = [\"root\", \"rööt\"]\n").merge_and_validate().unwrap();
     assert_eq!(loaded.settings.access.admins, ["root", "rööt"]);

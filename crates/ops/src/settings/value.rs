@@ -308,7 +308,7 @@ impl Value for Option<Url> {
 }
 
 impl Value for String {
-    const EXPECTED: &'static str = "a text that is not empty";
+    const EXPECTED: &'static str = "a non-empty string";
 
     fn read(text: &str) -> Option<Self> {
         (!text.is_empty() && !text.contains(char::is_control)).then(|| text.to_owned())

@@ -28,7 +28,7 @@ pub(super) enum CollectorError {
     Away { endpoint: String, cause: String },
     #[error("{endpoint} refused: {cause}")]
     Refused { endpoint: String, cause: String },
-    #[error("{endpoint} did not answer within {after:?}")]
+    #[error("{endpoint} did not respond within {after:?}")]
     Late { endpoint: String, after: Duration },
 }
 

@@ -1,6 +1,6 @@
 //! The resources that this process uses, from `/proc/self`.
 
-#[allow(clippy::disallowed_methods, reason = "the edge where the system's own files are read")]
+#[allow(clippy::disallowed_methods, reason = "reads procfs")]
 fn read(name: &str) -> Option<String> {
     std::fs::read_to_string(format!("/proc/self/{name}")).ok()
 }
