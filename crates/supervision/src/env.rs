@@ -95,8 +95,9 @@ impl<A: Child> ActorEnv<A> {
 
     /// Records the reason for this instance's exit. The caller must then stop its context.
     ///
-    /// Only the first reason is kept. With [`Disposition::Quarantine`] there is no restart: the fault domain is
-    /// quarantined, or its supervisor escalates. Any other disposition counts as a crash.
+    /// Only the first reason is kept. With [`Disposition::Quarantine`] there is no restart: the actor and any siblings
+    /// that restart with it are taken out of service, or its supervisor escalates. Any other disposition counts as a
+    /// crash.
     pub fn fail(&self, reason: impl Into<String>, disposition: Disposition) {
         self.state.set_reason(ExitReason::Failed { reason: reason.into(), disposition });
     }

@@ -40,7 +40,7 @@ pub enum Refused {
     },
     /// The actor has too many requests in progress.
     #[error(
-        "{path} is overloaded: too many {what} under way; nothing was done, slow down and try \
+        "{path} is overloaded: too many {what} in progress; nothing was done, slow down and try \
          again in {retry_after:?}"
     )]
     Overloaded {
@@ -59,7 +59,7 @@ pub enum Refused {
     },
     /// The actor is quarantined until an operator releases it.
     #[error(
-        "{path} is quarantined: {reason}; nothing was done; mend the cause, then \
+        "{path} is quarantined: {reason}; nothing was done; fix the cause, then run \
          `duramen actor release {path}`"
     )]
     Quarantined {
@@ -106,13 +106,13 @@ pub enum AskError {
     #[error(transparent)]
     Refused(#[from] Refused),
     /// The request was delivered, but the actor died or dropped it before replying.
-    #[error("{path} died before it answered; the outcome is unknown, look before trying again")]
+    #[error("{path} died before it responded; the outcome is unknown, check it before retrying")]
     Died {
         /// The receiver of the message.
         path: ActorPath,
     },
     /// The request was delivered, but the actor did not reply in time.
-    #[error("{path} did not answer within {after:?}; the outcome is unknown")]
+    #[error("{path} did not respond within {after:?}; the outcome is unknown")]
     Deadline {
         /// The receiver of the message.
         path: ActorPath,
@@ -137,13 +137,13 @@ impl AskError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     /// No actor or supervisor exists at this path.
-    #[error("there is no {path} in the tree; `duramen ps` lists what there is")]
+    #[error("there is no {path} in the tree; `duramen ps` lists all actors")]
     Unknown {
         /// The requested path.
         path: ActorPath,
     },
     /// A child with this name already exists.
-    #[error("{path} exists already; remove it first")]
+    #[error("{path} already exists; remove it first")]
     Exists {
         /// The requested path.
         path: ActorPath,
@@ -159,7 +159,7 @@ pub enum TreeError {
         state: String,
     },
     /// The tree has stopped.
-    #[error("the tree has ended")]
+    #[error("the supervision tree has stopped")]
     Ended,
 }
 
@@ -172,7 +172,7 @@ impl TreeError {
 
 /// A failure that the root supervisor gave up on. The process then exits with a dedicated exit code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{path} failed beyond what its supervisors put up with: {reason}")]
+#[error("{path} failed, and its supervisors could not recover it: {reason}")]
 pub struct Escalation {
     /// The child whose exit caused the escalation.
     pub path: ActorPath,

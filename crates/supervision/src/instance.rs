@@ -243,7 +243,8 @@ impl<A: Child> InstanceInit<A> {
     /// Runs the instance. `self` is boxed and consumed first because a task reserves space for its arguments until it
     /// completes.
     async fn run(self: Box<Self>) {
-        // Use `let ... else` rather than `if let`, with which each actor's task would reserve space for two instances.
+        // Use `let ... else` rather than `if let`. With `if let`, the compiler would reserve space for two `Instance`
+        // values in this future, which wastes memory for every actor.
         let Some(instance) = self.begin() else { return };
         instance.await;
     }
@@ -356,8 +357,8 @@ fn apply<A: Child>(
 
 /// The future that drives an actor. It completes once the actor has been dropped.
 struct Instance<A: Child> {
-    /// The actor with its context. It is boxed because the instance is moved, so its task would otherwise reserve space
-    /// for the actor twice.
+    /// The actor with its context. It is boxed because moving an `Instance` within an async function can make the
+    /// compiler reserve space for it twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
     progress: Arc<ProgressCounters>,

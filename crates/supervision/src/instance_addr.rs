@@ -21,8 +21,8 @@ impl<A: Child> InstanceAddr<A> {
         Self { addr, mailbox }
     }
 
-    /// Delivers a completion. The message is never rejected because of load, but it is dropped if the instance has
-    /// exited.
+    /// Delivers the result of background work that the instance started. The message is never rejected because of load,
+    /// but it is dropped if the instance has exited.
     #[allow(
         clippy::disallowed_methods,
         reason = "completions are bounded by the work under way, and losing one would hang it"

@@ -69,6 +69,15 @@
 //! - An actor that may block belongs on a [`Shard`], whose thread is replaced if it hangs.
 //! - A [`TreeHandle`] inspects and controls the running tree.
 //!
+//! This crate uses these terms:
+//!
+//! - An *instance* is one run of an actor, from its start to its exit. Its *generation* increases with each restart.
+//! - A *quarantined* actor is stopped and rejects all requests until an operator releases it.
+//! - A *fault domain* is quarantined as a unit: one independent actor, or all children of a supervisor whose children
+//!   depend on one another.
+//! - A *completion* is a message that reports the result of background work that the actor started itself.
+//! - The *control thread* is the thread that runs the supervisors.
+//!
 //! The first [`Supervisor::start`] installs a panic hook for the process. It records
 //! panics of supervised actors, and passes all others to the previous hook.
 

@@ -125,8 +125,8 @@ impl<A: Child> ActorRef<A> {
         }
     }
 
-    /// Returns whether messages of type `M` are being observed, so that bypassing the actor would be noticed. See
-    /// `Recorder::is_watched`.
+    /// Returns whether this actor's messages of type `M` are being tapped or logged. If so, callers must not use a fast
+    /// path that bypasses the mailbox, or the observer would miss messages. See `Recorder::is_watched`.
     pub fn is_watched<M: Mail>(&self) -> bool {
         let watched = |live: &LiveInstance<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
         self.slot.with_instance(false, watched).unwrap_or(true)

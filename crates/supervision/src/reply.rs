@@ -60,7 +60,7 @@ impl<R> fmt::Debug for Reply<R> {
 
 /// A future that waits for a reply, without a timeout. It resolves to [`AskError::Died`] if the actor dies, or its
 /// thread is abandoned, before it replies.
-#[must_use = "an answer that nobody awaits is lost"]
+#[must_use = "the reply is lost unless this future is awaited"]
 pub struct Pending<R> {
     path: ActorPath,
     account: Arc<InFlightAccount>,

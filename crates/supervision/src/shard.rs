@@ -163,7 +163,8 @@ impl ShardThreadTracker {
 }
 
 impl ShardThreads {
-    /// Returns the number of threads that are still running. A thread holds its fence flag until it exits.
+    /// Returns the number of threads that are still running. Each thread holds an `Arc` until it exits, so this counts
+    /// the weak references that are still alive.
     pub fn alive(&self) -> usize {
         self.0.iter().map(|threads| threads.alive()).sum()
     }

@@ -15,7 +15,7 @@ pub enum Restart {
     Temporary,
 }
 
-/// Which siblings are restarted when a child crashes.
+/// The restart strategy, which selects the siblings that are restarted when a child crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
     /// Restart no siblings, because the children are independent.
@@ -26,7 +26,7 @@ pub enum Strategy {
     OneForAll,
 }
 
-/// How a supervisor starts and stops children that do not depend on one another.
+/// The order in which a supervisor starts and stops children that do not depend on one another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// Start the children one at a time, and stop them in reverse order.
@@ -88,7 +88,7 @@ pub struct ChildSpec {
     pub hang_after: Duration,
     /// The limit for requests in progress.
     pub admission: Admission,
-    /// The mailbox capacity, beyond which `tell` fails. Completions are exempt from this limit.
+    /// The mailbox capacity, beyond which `tell` fails. Messages sent with `complete` are exempt from this limit.
     pub mailbox_len_max: usize,
 }
 
@@ -130,13 +130,13 @@ pub enum Exhausted {
 pub struct SupervisorSpec {
     /// The last segment of the supervisor's path.
     pub name: Cow<'static, str>,
-    /// Which siblings restart when a child crashes.
+    /// The restart strategy, which selects the siblings that restart when a child crashes.
     pub strategy: Strategy,
     /// The restart limit.
     pub intensity: Intensity,
     /// The action to take when the restart limit is exceeded.
     pub exhausted: Exhausted,
-    /// How children start and stop.
+    /// Whether children start and stop sequentially or concurrently.
     pub order: Order,
     /// The delay before the parent restarts this supervisor after an escalation.
     pub backoff: Backoff,

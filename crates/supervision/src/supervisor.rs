@@ -78,7 +78,7 @@ impl Supervisor {
     /// # Panics
     /// Panics if this supervisor already has a child with that name. See [`Supervisor::try_supervisor`].
     pub fn supervisor(&self, spec: SupervisorSpec) -> Self {
-        self.try_supervisor(spec).expect("names below one supervisor differ")
+        self.try_supervisor(spec).expect("a supervisor's children have unique names")
     }
 
     /// Adds a supervisor below this one.
@@ -112,7 +112,7 @@ impl Supervisor {
         thread: ActorThread,
         factory: impl Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync + 'static,
     ) -> ActorRef<A> {
-        self.try_child(spec, thread, factory).expect("names below one supervisor differ")
+        self.try_child(spec, thread, factory).expect("a supervisor's children have unique names")
     }
 
     /// Adds an actor like [`Supervisor::child`], but returns an error instead of panicking.

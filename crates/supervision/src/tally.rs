@@ -3,8 +3,8 @@
 use super::{ActorPath, ExitReason};
 use std::collections::BTreeMap;
 
-/// Exit and restart counts by kind of actor. The kind is the last segment of an actor's path, so the program has a
-/// fixed number of kinds.
+/// Exit and restart counts by kind of actor. The kind is the last segment of an actor's path, such as `raft`, so the
+/// number of counters does not grow with the number of partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tally {
     exits: BTreeMap<String, [u64; ExitReason::KINDS.len()]>,

@@ -313,14 +313,14 @@ impl TreeHandle {
     pub async fn outcome(&self) -> Result<(), Escalation> {
         match self.wait_for_phase(|stage| matches!(stage, TreePhase::Over(_))).await {
             TreePhase::Over(outcome) => outcome,
-            TreePhase::Starting | TreePhase::Up => unreachable!("waited until it was over"),
+            TreePhase::Starting | TreePhase::Up => unreachable!("the tree has stopped"),
         }
     }
 
     async fn wait_for_phase(&self, is_it: impl FnMut(&TreePhase) -> bool) -> TreePhase {
         let mut stages = self.shared.stage.subscribe();
         let stage = stages.wait_for(is_it).await;
-        stage.expect("the sender lives in what this handle holds").clone()
+        stage.expect("this handle keeps the sender alive").clone()
     }
 
     async fn command(

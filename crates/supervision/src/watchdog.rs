@@ -20,8 +20,8 @@ use std::time::Duration;
 /// watchdog itself may have been delayed.
 pub(super) const CHECKS: u32 = 4;
 
-/// The number of checks between pings of an actor that has been idle since its last ping. Idle actors are pinged at
-/// different checks. Only a blocked thread can hang an idle actor, and pings of other actors detect that.
+/// An idle actor is pinged only once in this many watchdog checks. That is enough because an idle actor can only hang
+/// if its thread is blocked, which the staggered pings of the thread's other actors also detect.
 const IDLE_CHECKS: u64 = 8;
 /// The number of polls that an actor's task needs to reply to a ping.
 const PING_POLLS: u64 = 2;
@@ -176,7 +176,7 @@ impl ControlThreadWatchdog {
             while ended.recv_timeout(CONTROL_SILENT_MAX) == Err(RecvTimeoutError::Timeout) {
                 let beats = seen.load(Ordering::Acquire);
                 if beats == last {
-                    slog::crit!(logger, "the control thread hangs; health and restarts wait for it";
+                    slog::crit!(logger, "the control thread hangs; health checks and restarts wait";
                         "silent_ms_min" => CONTROL_SILENT_MAX.as_millis());
                 }
                 last = beats;

@@ -156,7 +156,7 @@ impl Policy {
         } else if record.restart == Restart::Temporary {
             record.state = ChildPhase::Finished;
         } else if asked || going_down {
-            // The child was told to stop, or exited with its group. Count each incident only once.
+            // The exit was requested, or is part of a group restart or stop, so it does not count as another crash.
         } else if record.restart == Restart::Transient && !reason.is_crash() {
             record.state = ChildPhase::Finished;
         } else {
@@ -413,8 +413,8 @@ impl Policy {
             AfterStopAction::Escalate { child, reason } => {
                 self.out.push(SupervisorDecision::Escalate { child, reason });
             }
-            // A quarantined supervisor counts as up for its parent, because it responds, if only with rejections.
-            // Report `Up` now: the parent is waiting for that, and there may be no later event.
+            // A quarantined supervisor counts as started, because callers get a response (a rejection). Report `Up`
+            // now: the parent is waiting for it, and no later event may arrive to trigger it.
             AfterStopAction::Quarantine => {
                 self.goal = SupervisorGoal::Up;
                 self.advance_startup(now);
@@ -514,7 +514,7 @@ impl Policy {
             | ChildPhase::Waiting { .. }
             | ChildPhase::Finished => true,
         });
-        assert!(counted.is_none_or(|counted| counted == is_settled), "the sums are wrong");
+        assert!(counted.is_none_or(|counted| counted == is_settled), "the cached totals are wrong");
         is_settled
     }
 }

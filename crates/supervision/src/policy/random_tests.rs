@@ -74,7 +74,10 @@ impl SupervisorModel {
                 SupervisorDecision::Start { child, generation } => {
                     assert!(!self.instances.contains_key(&child), "two instances of {child}");
                     let newest = self.newest.insert(child, generation);
-                    assert!(newest.is_none_or(|newest| generation > newest), "{child} goes back");
+                    assert!(
+                        newest.is_none_or(|newest| generation > newest),
+                        "{child} reuses a generation"
+                    );
                     assert!(
                         !matches!(self.policy.view(child), VisibleChildState::Quarantined { .. }),
                         "{child} starts in quarantine"
@@ -104,7 +107,7 @@ impl SupervisorModel {
                     self.timers.push(until);
                 }
                 SupervisorDecision::Done | SupervisorDecision::Escalate { .. } => {
-                    assert!(self.instances.is_empty(), "down, and a child runs");
+                    assert!(self.instances.is_empty(), "a child outlives its supervisor");
                     self.granted.clear();
                 }
                 SupervisorDecision::Quarantine { .. }
@@ -177,7 +180,7 @@ impl SupervisorModel {
                 (None, None, true) => return,
             }
         }
-        panic!("never comes to rest");
+        panic!("the state never becomes stable");
     }
 }
 

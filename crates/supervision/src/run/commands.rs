@@ -158,8 +158,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Returns the fault domain of `id`: the responsible supervisor and the affected child, or `None` for all of its
-    /// children.
+    /// Returns the fault domain of `id`, which is the unit that is quarantined together with it. The result is a
+    /// supervisor and one of its children, or `None` for all of its children.
     fn domain_of(&self, id: u64) -> Option<(u64, Option<u64>)> {
         let node = self.nodes.get(id)?;
         match (&node.body, node.parent) {
@@ -178,7 +178,7 @@ impl Tree {
         let above = self.nodes.get(supervisor).and_then(|node| node.parent);
         let mut released = self.try_release(supervisor, child);
         if !released && child.is_none() {
-            // A supervisor may have been quarantined by its parent, as a single child.
+            // The supervisor's own policy has no quarantine, but its parent may have quarantined it as a child.
             released = above.is_some_and(|above| self.try_release(above, Some(supervisor)));
         }
         if !released {
@@ -205,7 +205,8 @@ impl Tree {
         let Some(holder) = holder else { return self.not_now_error(id, "release") };
         let whole = &holder.slot_state.path;
         let state = format!(
-            "quarantined as a part of {whole} (`duramen actor release {whole}` brings all its parts back)"
+            "quarantined as a part of {whole} (`duramen actor release {whole}` releases all its \
+             actors)"
         );
         TreeError::NotNow { path: node.slot_state.path.clone(), verb: "release", state }
     }

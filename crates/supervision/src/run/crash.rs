@@ -99,8 +99,8 @@ impl Tree {
         (self.shared.environment.clock.wall(), at_ns)
     }
 
-    /// Returns the recorders of `id` and its descendants, followed by those of its siblings in the same fault domain,
-    /// and the number of recorders that were omitted.
+    /// Returns the recent message histories of `id` and its descendants, followed by those of the siblings that are
+    /// quarantined together with it, and the number of histories that were omitted.
     fn recorders_around(&self, id: u64, at: Timestamp, at_ns: u64) -> (Vec<RecorderDump>, usize) {
         let Some(node) = self.nodes.get(id) else { return (Vec::new(), 0) };
         let own = &node.slot_state.path;

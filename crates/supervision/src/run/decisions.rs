@@ -114,7 +114,7 @@ impl Tree {
             }
             None => {
                 slog::warn!(self.shared.environment.logger,
-                    "an actor of the control thread does not end";
+                    "an actor on the control thread does not stop";
                     "actor" => %slot_state.path, "generation" => generation);
                 self.arm(grace.max(CONTROL_BEAT), Timer::Overdue { id, generation, aborted: true });
             }
@@ -197,7 +197,7 @@ impl Tree {
             }
             there.push((id, handle.generation));
         }
-        slog::error!(self.shared.environment.logger, "a hung thread is given up and replaced";
+        slog::error!(self.shared.environment.logger, "abandoned and replaced a hung thread";
             "shard" => shard.name(), "actors" => there.len(), "because" => %reason);
         // Report the exits of the oldest actors first, so that the exits of later actors in the same restart group do
         // not count as crashes.

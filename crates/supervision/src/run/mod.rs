@@ -143,7 +143,7 @@ pub(super) struct Tree {
     timers: BinaryHeap<Reverse<(Duration, Timer)>>,
     chance: Chance,
     /// The highest generation of any removed child. A child that is added again under the same path continues from this
-    /// value, because a fence must never see a generation twice.
+    /// value, because generations serve as fencing tokens for disk writes and must never be reused.
     generation_floor: u64,
     removals: HashMap<u64, Vec<CommandReplySender>>,
     todo: VecDeque<(u64, SupervisorDecision)>,
@@ -163,7 +163,7 @@ struct OutcomeGuard {
 impl OutcomeGuard {
     fn new(shared: Arc<SharedTreeState>) -> Self {
         let path = ActorPath::root("tree");
-        let reason = "the task that runs the tree ended".to_owned();
+        let reason = "the supervision tree's task exited".to_owned();
         Self { shared, outcome: Err(Escalation { path, reason }) }
     }
 }
@@ -343,8 +343,8 @@ impl Tree {
             VisibleChildState::Restarting { until } => State::Restarting { until },
             VisibleChildState::Quarantined { reason } => State::Quarantined { reason, since },
             VisibleChildState::Stopped if policy.is_down() => match mine {
-                // A supervisor can be down because it has not started yet, so its children inherit its state unless
-                // that is `Running`.
+                // The policy also reports children as stopped while their supervisor has yet to start. They therefore
+                // inherit the supervisor's state, and show as `Stopped` if the supervisor is running.
                 State::Running => State::Stopped,
                 other => other,
             },

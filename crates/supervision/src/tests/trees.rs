@@ -374,7 +374,7 @@ fn a_tree_whose_own_task_dies_says_so() {
         // The tree dies while handling this command, whether or not it replies.
         watched.tree.inject(actor.path(), Fault::Exit).await.ok();
         let escalation = watched.tree.outcome().await.unwrap_err();
-        assert!(escalation.reason.contains("the task that runs the tree ended"), "{escalation}");
+        assert!(escalation.reason.contains("the supervision tree's task exited"), "{escalation}");
         assert_eq!(actor.state(), State::Stopped);
         let refused = watched.tree.inject(actor.path(), Fault::Exit).await;
         assert_eq!(refused, Err(TreeError::Ended));
