@@ -126,8 +126,8 @@ impl Schema {
         Some(schema.serialized())
     }
 
-    /// Returns whether a nested Protobuf message follows a `map<K, V>` field. Such a field takes no message index,
-    /// but clients that count the messages of a descriptor give it one.
+    /// Returns whether a nested Protobuf message is declared after a `map<K, V>` field. Clients disagree on such a
+    /// message's index in Confluent's wire format, because some also count the map's implicit entry message.
     pub fn has_message_after_map(&self) -> bool {
         matches!(&self.parsed, ParsedSchemaBody::Protobuf(schema) if schema.has_message_after_map())
     }

@@ -132,7 +132,7 @@ impl Printer<'_> {
                 let text = of.logical.and_then(|logical| logical.bytes_text(bytes));
                 self.json(text.unwrap_or_else(|| STANDARD.encode(bytes)))
             }
-            _ => Err(Error::new("the datum has another type than its schema")),
+            _ => Err(Error::new("the datum's type does not match its schema")),
         }
     }
 

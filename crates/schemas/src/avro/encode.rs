@@ -16,7 +16,8 @@ const EXACT_DIGITS_MAX: usize = 15;
 
 /// The magnitude from which a number that is written with a fraction or an exponent may have lost digits.
 const EXACT_FLOAT_LIMIT: f64 = (1_u64 << 53) as f64;
-/// The budget cost of trying a union branch that does not fit. Most of the cost is formatting the error.
+/// The work budget that is charged for each union branch that a value fails to match. Most of that work is formatting
+/// the error.
 const MISFIT_STEPS: usize = 4;
 /// The maximum number of symbols or branches that an error lists.
 const LISTED_MAX: usize = 100;
@@ -183,7 +184,7 @@ impl Writer<'_> {
             (AvroTypeKind::Enum { symbols, .. }, Value::String(symbol)) => {
                 self.budget.spend(symbols.len() / 64)?;
                 let unknown =
-                    || Error::new(format!("{symbol:?} is none of {}", join_names(symbols)));
+                    || Error::new(format!("{symbol:?} is not one of {}", join_names(symbols)));
                 self.long(
                     symbols.iter().position(|known| known == symbol).ok_or_else(unknown)? as i64
                 );
@@ -242,7 +243,7 @@ impl Writer<'_> {
                 Ok(text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>()?)
             }
             (Value::String(text), None) => {
-                STANDARD.decode(text).map_err(|_| Error::new("bytes are written in base64"))
+                STANDARD.decode(text).map_err(|_| Error::new("bytes must be in base64"))
             }
             _ => return None,
         })
@@ -378,7 +379,8 @@ fn join_names<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
 
 /// Converts a number that the JSON parser has read as a double to a float. Returns `None` if it is too large.
 fn narrow_to_f32(number: f64) -> Option<f32> {
-    // Rounding the decimal digits gives back the float that was printed. Rounding the double may give its neighbour.
+    // Parse the decimal text instead of casting. A cast rounds twice (text to `f64` to `f32`), which can yield a
+    // neighbour of the original `f32`.
     let float: f32 = format!("{number:e}").parse().ok()?;
     (float.is_finite() == number.is_finite()).then_some(float)
 }

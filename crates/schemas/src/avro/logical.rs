@@ -101,9 +101,10 @@ impl AvroLogicalType {
                 (local.map(|it| it.duration_since(EPOCH)), unit, "2026-12-18T22:00:00")
             }
             Self::Timestamp(unit) => (instant_since_epoch(text), unit, "2026-12-18T22:00:00Z"),
-            _ => return Err(Error::new("it is no time")),
+            _ => return Err(Error::new("it is not a date or time")),
         };
-        let wrong = || Error::new(format!("expected a text such as \"{example}\", found {text:?}"));
+        let wrong =
+            || Error::new(format!("expected a string such as \"{example}\", found {text:?}"));
         let nanos = since_epoch.ok_or_else(wrong)?.as_nanos();
         if nanos % unit != 0 {
             return Err(Error::new(format!("{text:?} has more digits than the type stores")));

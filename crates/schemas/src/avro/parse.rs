@@ -68,7 +68,7 @@ impl Parser {
                 }
                 Ok(id)
             }
-            other => Err(Error::new(format!("{} is no type", text::describe_value(other)))),
+            other => Err(Error::new(format!("{} is not a type", text::describe_value(other)))),
         }
     }
 
@@ -96,7 +96,7 @@ impl Parser {
             Some("fixed") => {
                 let size = required(object, "size")?.as_u64().and_then(|size| size.try_into().ok());
                 let size =
-                    size.ok_or_else(|| Error::new("the size of a fixed is a whole number"))?;
+                    size.ok_or_else(|| Error::new("the size of a fixed must be a whole number"))?;
                 self.define(AvroTypeKind::Fixed(size), object, scope)?
             }
             Some("array") => {
@@ -227,7 +227,7 @@ fn enumeration(object: &mut Object) -> Result<AvroTypeKind, Error> {
     let symbols = strings(required(object, "symbols")?, "symbols")?;
     let default = object.get("default");
     if let Some(default) = default.filter(|it| !symbols.iter().any(|symbol| *it == symbol)) {
-        return Err(Error::new(format!("the default {default} is no symbol of its enum")));
+        return Err(Error::new(format!("the default {default} is not a symbol of its enum")));
     }
     Ok(AvroTypeKind::Enum { symbols, has_default: default.is_some() })
 }

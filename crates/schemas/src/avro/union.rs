@@ -6,8 +6,8 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The cost of looking up one enum among a union's branches, expressed as the number of enums that could be skipped in
-/// the same time.
+/// The approximate number of enum branches that a linear scan checks in the time of one binary search. `candidates_for`
+/// uses this ratio to choose between the two.
 const ENUMS_PER_SEARCH: usize = 8;
 
 /// Maps each symbol to the schema's enums that contain it. One index serves all unions, which may share large enums.
@@ -133,7 +133,7 @@ impl Union {
         for &id in enums {
             let first =
                 self.by_name.partition_point(|it| types[self.branches[*it]].name < types[id].name);
-            // At most two branches have the same name.
+            // At most two branches have the same name: a record may be called `map` or `array`, like the built-in type.
             narrowed.extend(
                 self.by_name[first..].iter().take(2).filter(|it| self.branches[**it] == id),
             );

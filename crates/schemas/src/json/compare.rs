@@ -131,8 +131,9 @@ impl<'s> Comparison<'s> {
         shown
     }
 
-    /// Proves a claim from the writer's enumerated values, its branches or one of its `allOf` parts, any of which is
-    /// sufficient. Falls back to the writer's own keywords.
+    /// Proves compatibility by decomposing the writer's subschema. It is enough if the reader accepts all of its
+    /// `enum` values, all of its `anyOf` or `oneOf` branches, or any one of its `allOf` subschemas. Otherwise the
+    /// keywords of the two subschemas are compared.
     fn prove_by_writer(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reader, writer) = self.sides(claim);
         let (reads, wrote) = self.rules(claim);
@@ -177,7 +178,7 @@ impl<'s> Comparison<'s> {
         })
     }
 
-    /// Proves a claim by proving every assertion of the reader's subschema.
+    /// Proves compatibility by checking that the writer's values meet every constraint of the reader's subschema.
     fn prove_by_reader(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reads, wrote) = self.rules(claim);
         self.keywords(claim)?;
@@ -314,8 +315,8 @@ impl<'s> Comparison<'s> {
         for name in BTreeSet::from_iter(reads.properties.keys().chain(wrote.properties.keys())) {
             let written = wrote.of_property(name, self.budget)?;
             for read in reads.of_property(name, self.budget)? {
-                // A written value satisfies all of the writer's subschemas for the property, so a proof from any one of
-                // them is enough.
+                // A written value satisfies all of the writer's subschemas for this property, so it is enough if the
+                // reader is compatible with any one of them.
                 let mut shown = attempt(self.prove(claim.nested_claim(read, written[0])))?;
                 for other in &written[1..] {
                     if shown.is_err()

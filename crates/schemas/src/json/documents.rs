@@ -24,8 +24,8 @@ pub struct SchemaDocuments<'d> {
     locations: BTreeMap<*const Value, &'d str>,
     /// Anchors indexed by [`SubschemaScope::resource`], as the specification defines them.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
-    /// Anchors indexed by [`SubschemaRef::base`], for generated schemas whose ids are not meant to start a new
-    /// resource.
+    /// Anchors indexed by [`SubschemaRef::base`]. This is a fallback for schema generators that put an `$id` on every
+    /// property, but still expect anchors to be visible in the whole file.
     anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// The scope of each subschema that has a `$ref`.
     scopes: BTreeMap<*const Value, SubschemaScope<'d>>,

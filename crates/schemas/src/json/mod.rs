@@ -119,7 +119,7 @@ impl LazyRegex {
             })
         });
         let unusable = || {
-            let why = "it looks around, refers to a group, or is too large";
+            let why = "it uses lookaround or a backreference, or is too large";
             Error::limit(format!("the pattern {} cannot be checked: {why}", self.text))
         };
         Ok(compiled.as_ref().ok_or_else(unusable)?.is_match(text))

@@ -98,7 +98,7 @@ impl<'d> Parser<'d> {
                 return Err(Error::limit(format!("it has more than {RULES_MAX} subschemas")));
             }
             other => {
-                return Err(Error::new(format!("{} is no schema", text::describe_value(other))));
+                return Err(Error::new(format!("{} is not a schema", text::describe_value(other))));
             }
         }
         Ok(*self.ids.entry(place.value).or_insert_with(|| {

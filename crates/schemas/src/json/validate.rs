@@ -68,7 +68,7 @@ impl CompiledJsonSchema {
             }));
         }
         if rule.values.as_ref().is_some_and(|all| !all.iter().any(|one| is_equal(one, value))) {
-            return Err(Error::new(format!("{} is none of the permitted values", found())));
+            return Err(Error::new(format!("{} is not one of the permitted values", found())));
         }
         check_bounds(rule, value, budget)?;
         match value {

@@ -169,8 +169,8 @@ impl ProtobufSchema {
         let whole = self.file.encode_to_vec();
         let lean = reflected(&whole).map(|mut descriptor| {
             descriptor.clear_field_by_name("source_code_info");
-            // If the schema's id is ambiguous, clients that count all map entries have always received the messages in
-            // the compiler's order, so that order must be kept.
+            // If this schema id is also used by clients that count map entries in message indexes, keep the compiler's
+            // order of nested messages, because those clients have always received that order.
             if !self.is_ambiguous {
                 self.indexes.reorder(&mut descriptor);
             }

@@ -6,20 +6,21 @@ use prost_reflect::{DynamicMessage, Value};
 /// The maximum depth of brackets, and the maximum number of components in a name. `protoc` permits the same depth of
 /// messages.
 const LEVELS_MAX: usize = 32;
-/// The maximum length of a name. Each field and each type reference repeats the enclosing names.
+/// The maximum length of a name. It bounds memory, because the full name of each field and type repeats the names of
+/// all enclosing messages.
 const NAME_BYTES_MAX: usize = 512;
 /// The maximum total length of the names of all enclosing messages.
 const SCOPE_BYTES_MAX: usize = 768;
 
 fn too_deep() -> Error {
     Error::limit(format!(
-        "it nests more than {LEVELS_MAX} levels, or a name with those around it has more than \
+        "it nests more than {LEVELS_MAX} levels, or a fully qualified name has more than \
          {NAME_BYTES_MAX} bytes"
     ))
 }
 
 pub fn check(source: &str) -> Result<(), Error> {
-    // For each open bracket, `scopes` holds the total length of the names before it and before its enclosing brackets.
+    // `scopes` has one entry for each open bracket: the length of the qualified name of the scope that it opens.
     let mut rest = source.as_bytes();
     let mut scopes = Vec::new();
     let mut parts = 0;

@@ -49,7 +49,8 @@ impl ProtobufSchema {
         to_json(DynamicMessage::decode(message, bytes).map_err(Error::new)?)
     }
 
-    /// Returns the two messages that a record's indexes can mean, if the schema's id is ambiguous and they differ.
+    /// Returns both message types that a record's indexes can refer to, if this schema id is shared by clients that
+    /// count map entries differently and the two ways of counting give different messages.
     fn ambiguous_candidates<'b>(&self, body: &'b [u8]) -> Option<[CandidateMessage<'b>; 2]> {
         if !self.is_ambiguous {
             return None;

@@ -65,7 +65,7 @@ fn dates_and_times_are_text_up_to_the_end_of_9999() {
         instant("'9999-12-31T23:00:00+01:00'").unwrap(),
         instant("'9999-12-31T22:00:00Z'").unwrap()
     );
-    assert!(instant("'9999-12-31T23:00:00'").unwrap_err().contains("expected a text such as"));
+    assert!(instant("'9999-12-31T23:00:00'").unwrap_err().contains("expected a string such as"));
 }
 
 #[test]

@@ -20,11 +20,15 @@ fn schemas_that_are_too_large_or_too_deep_are_rejected() {
         (Avro, nested("{'type':'array','items':", "'int'", "}", DEPTH_MAX), "levels deep"),
         (Json, nested("{'not':", "{}", "}", 100_000), "recursion limit"),
         (Protobuf, nested("message M {", "", "}", 50_000), "nests more"),
-        (Protobuf, nested(&format!("message {} {{", "M".repeat(300)), "", "}", 3), "around it"),
+        (
+            Protobuf,
+            nested(&format!("message {} {{", "M".repeat(300)), "", "}", 3),
+            "qualified name",
+        ),
         (
             Protobuf,
             format!("package {}a;", "a23456789012345678901234567890 . ".repeat(30)),
-            "around it",
+            "qualified name",
         ),
         (Protobuf, option(&format!(" = {{{}}}", nested("a <", "", ">", 50_000))), "nests more"),
         (Protobuf, option(&format!("{} = 1", " . a".repeat(50_000))), "nests more"),

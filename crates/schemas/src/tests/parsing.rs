@@ -121,12 +121,12 @@ fn an_invalid_schema_is_rejected_with_its_place() {
         (Avro, "R(a=['R','R'])", "duplicate branch R"),
         (Avro, "['int','int']", "duplicate"),
         (Avro, "R(a={'type':'fixed','name':'R','size':1})", "defined twice"),
-        (Avro, "{'type':'enum','name':'E','symbols':['A'],'default':'B'}", "no symbol"),
+        (Avro, "{'type':'enum','name':'E','symbols':['A'],'default':'B'}", "not a symbol"),
         (Protobuf, "\nM(strin a = 1;)", "line 2:"),
         (Protobuf, "syntax = 'proto3'; M(int32 a = 1; int32 b = 1;)", "1"),
         (Json, "OPEN('a':{'type':'text'})", "field a: \"type\" must be"),
         (Json, "{'$ref':'#/nowhere'}", "is not found"),
-        (Json, "[]", "no schema"),
+        (Json, "[]", "not a schema"),
     ] {
         let error = with_imports(format, text, &[]).unwrap_err();
         assert!(error.contains(reason), "{text}: {error}");
