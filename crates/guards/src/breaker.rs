@@ -48,7 +48,7 @@ impl fmt::Display for BreakerState {
 
 /// The breaker rejected the call: nothing was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the circuit breaker is open after failures in a row; try again in {retry_after:?}")]
+#[error("the circuit breaker is open after consecutive failures; try again in {retry_after:?}")]
 pub struct BreakerOpen {
     /// The time until a call may be admitted. Zero means as soon as the current probe call completes.
     pub retry_after: Duration,

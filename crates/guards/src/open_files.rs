@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Client connections must leave one in `KEPT_SHARE` descriptors of the limit free.
+/// Client connections must leave the file descriptor limit divided by this number free.
 const KEPT_SHARE: usize = 8;
 /// The minimum number of file descriptors that client connections must leave free. `KEPT_MAX` is the maximum.
 const KEPT_MIN: usize = 16;

@@ -20,7 +20,7 @@ impl SlidingWindow {
     /// # Panics
     /// If `calls_max` is 0.
     pub fn new(calls_max: usize, window: Duration) -> Self {
-        assert!(calls_max > 0, "it would let nothing through");
+        assert!(calls_max > 0, "calls_max must be positive");
         Self { calls_max, window, calls: VecDeque::new() }
     }
 

@@ -37,7 +37,10 @@ impl TokenBucket {
     /// # Panics
     /// Panics if the capacity or the refill rate is 0.
     pub fn new(options: TokenBucketOptions, now: Duration) -> Self {
-        assert!(options.capacity > 0 && options.refill_per_second > 0, "it would give nothing");
+        assert!(
+            options.capacity > 0 && options.refill_per_second > 0,
+            "the capacity and the refill rate must be positive"
+        );
         Self { options, level: i128::from(options.capacity) * TOKEN, at: now }
     }
 

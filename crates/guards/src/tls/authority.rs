@@ -40,10 +40,10 @@ pub enum IssueError {
     #[error(transparent)]
     Given(#[from] TlsError),
     /// rcgen failed to generate the certificate, key or list.
-    #[error("it cannot be made: {0}")]
+    #[error("it cannot be generated: {0}")]
     Made(#[from] rcgen::Error),
     /// The name is not allowed: it might not be read back unchanged.
-    #[error("\"{}\" cannot be a name here: expected letters, digits, '.', '_', '-' and '@', at most 64", .0.escape_debug())]
+    #[error("\"{}\" is not a valid name: expected letters, digits, '.', '_', '-' and '@', at most 64", .0.escape_debug())]
     Name(String),
     /// The certificate belongs to a CA, which a revocation list cannot revoke.
     #[error("{}: it is the certificate of a CA; nothing was changed", .0.display())]
@@ -324,8 +324,8 @@ impl ExistingRevocationLists {
                 self.revoked.extend(read.serials);
             } else if parsed.issuer().as_raw() == own.subject().as_raw() {
                 let what = format!(
-                    "it holds a list of another CA of the same name ({}), and nodes cannot tell \
-                     them apart; take that list out",
+                    "it holds a revocation list of another CA of the same name ({}), and nodes \
+                     cannot tell them apart; remove that list",
                     read.issuer
                 );
                 return Err(TlsError::content(file.0, what).into());

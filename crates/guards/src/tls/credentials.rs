@@ -55,7 +55,7 @@ pub(super) fn parse_pem_sections<T: PemObject>(
 ) -> Result<Vec<T>, TlsError> {
     let parts: Result<Vec<T>, _> = T::pem_slice_iter(&normalize_pem(file, pem)?).collect();
     let parts = parts.map_err(|error| {
-        TlsError::content(file, format!("it is not sound PEM text: {error}; expected {what}"))
+        TlsError::content(file, format!("it is not valid PEM text: {error}; expected {what}"))
     })?;
     if parts.is_empty() {
         return Err(TlsError::content(file, format!("it does not hold {what} in PEM")));
@@ -68,7 +68,10 @@ pub(super) fn roots_of(file: &Path, all: &[CertificateDer<'_>]) -> Result<RootCe
     let mut roots = RootCertStore::empty();
     for authority in all {
         roots.add(authority.clone()).map_err(|error| {
-            TlsError::content(file, format!("it holds a certificate that is none of a CA: {error}"))
+            TlsError::content(
+                file,
+                format!("it holds a certificate that is not valid as a CA: {error}"),
+            )
         })?;
     }
     Ok(roots)
@@ -100,8 +103,8 @@ fn check_names_differ(file: &Path, authorities: &[CertificateDer<'_>]) -> Result
         let key = read.public_key().raw.to_vec();
         if *keys.entry(name).or_insert_with(|| key.clone()) != key {
             let what = format!(
-                "it holds two CAs of the name {}, and a list of revoked certificates cannot tell \
-                 which it is of; take one of them out, or the list (crl.pem)",
+                "it holds two CAs named {}, and a revocation list cannot tell them apart; remove \
+                 one of them, or the list (crl.pem)",
                 read.subject()
             );
             return Err(TlsError::content(file, what));
@@ -126,7 +129,9 @@ fn describe_own_certificate_error(error: &rustls::Error, side: &str) -> String {
         InvalidCertificate(C::InvalidPurpose | C::InvalidPurposeContext { .. }) => {
             format!("its extended key usage lacks {side}Auth")
         }
-        InvalidCertificate(C::UnknownIssuer) => "it is of a CA that is not in the CA's file".into(),
+        InvalidCertificate(C::UnknownIssuer) => {
+            "it was issued by a CA that is not in the CA file".into()
+        }
         other => in_words(other),
     }
 }
@@ -311,7 +316,7 @@ impl Credentials {
                 let hosts: Vec<ServerName<'_>> =
                     hosts.filter_map(|host| ServerName::try_from(host).ok()).collect();
                 if hosts.is_empty() {
-                    faults.push("it names no host, as a server's does".into());
+                    faults.push("it names no host, so a server cannot use it".into());
                 }
                 let verifier = self.server_verifier();
                 for host in &hosts {
@@ -510,14 +515,14 @@ impl ClientTls {
             ExpectedServer::Node => None,
             ExpectedServer::NodeNamed(name) => Some(name),
         };
-        let shown = shown.and_then(<[_]>::first).ok_or("it shows no certificate")?;
+        let shown = shown.and_then(<[_]>::first).ok_or("it presented no certificate")?;
         let Identity { peer, .. } = Identity::of(shown).map_err(|error| error.to_string())?;
         let Some(peer) = peer else {
             return Err("its certificate is not a node's (no duramen://peer/NAME)".into());
         };
         match wanted {
             Some(name) if *name != peer => Err(format!(
-                "its certificate is that of the node {}, and {name} was looked for",
+                "its certificate belongs to the node {}, but {name} was expected",
                 peer.escape_debug()
             )),
             _ => Ok(()),

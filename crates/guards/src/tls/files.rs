@@ -167,7 +167,7 @@ pub(super) fn read_if_present(file: &Path) -> Result<Option<Vec<u8>>, TlsError> 
 }
 
 /// Reads a whole file of certificates or keys.
-#[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are read")]
+#[allow(clippy::disallowed_methods, reason = "reads certificates and keys")]
 pub(super) fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |source| TlsError::Read { file: file.to_owned(), source };
     let mut bytes = Vec::new();

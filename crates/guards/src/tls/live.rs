@@ -83,7 +83,7 @@ impl Generation {
     pub fn lets_in(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<(), String> {
         let Some((own, others)) = chain.split_first() else {
             let is_needed = self.verifier.client_auth_mandatory();
-            return if is_needed { Err("it has shown no certificate".into()) } else { Ok(()) };
+            return if is_needed { Err("it presented no certificate".into()) } else { Ok(()) };
         };
         let verified = self.verifier.verify_client_cert(own, others, unix_time(now));
         verified.map(|_| ()).map_err(|error| in_words(&error))
@@ -100,7 +100,7 @@ impl Generation {
         now: UnixTime,
     ) -> Result<(), String> {
         let Some((own, others)) = chain.split_first() else {
-            return Err("it has shown no certificate".into());
+            return Err("it presented no certificate".into());
         };
         let verified = self.server_verifier.verify_server_cert(own, others, name, &[], now);
         verified.map(|_| ()).map_err(|error| in_words(&error))

@@ -216,7 +216,8 @@ fn with_more_lists(
     credentials.with_trust(files, credentials.authorities().to_vec(), crls)
 }
 
-/// Adds the active revocation lists that are missing or older in `read`, and reports them as a problem.
+/// Keeps the currently active revocation lists that the reloaded credentials (`read`) lack or have only in an older
+/// version, so that no revocation is undone. Also returns an error to report about those lists.
 fn keep_lists_in_force(
     files: &TlsFiles,
     read: Credentials,
@@ -235,6 +236,6 @@ fn keep_lists_in_force(
 
 /// The error for a revocation list that is missing or older than the one in force.
 pub(super) fn lost_list(files: &TlsFiles, what: &str) -> TlsError {
-    let advice = "bring it back, or restart the node without any list";
+    let advice = "restore it, or restart the node without any list";
     TlsError::content(files.crl_or_ca(), format!("{what}; {advice}"))
 }

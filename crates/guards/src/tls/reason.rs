@@ -18,9 +18,9 @@ pub fn failed_handshake(error: &io::Error) -> String {
 /// Describes a rustls error. In the returned text, "it" refers to the peer.
 pub fn in_words(error: &Error) -> String {
     match error {
-        Error::NoCertificatesPresented => "it shows no certificate".into(),
+        Error::NoCertificatesPresented => "it presented no certificate".into(),
         Error::InvalidCertificate(reason) => certificate(reason),
-        Error::InvalidMessage(_) => "what it says is not TLS".into(),
+        Error::InvalidMessage(_) => "it sent data that is not TLS".into(),
         Error::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
@@ -31,12 +31,14 @@ pub fn in_words(error: &Error) -> String {
             | PeerIncompatible::ServerDoesNotSupportTls12Or13,
         ) => "it speaks neither TLS 1.3 nor 1.2".into(),
         Error::PeerIncompatible(reason) => {
-            format!("it and this end have no way in common ({reason:?})")
+            format!("it has no TLS parameters in common with this side ({reason:?})")
         }
-        Error::NoApplicationProtocol => "it wants another protocol than this port speaks".into(),
+        Error::NoApplicationProtocol => {
+            "it requested a protocol that this port does not serve".into()
+        }
         Error::AlertReceived(alert) => alert_received(*alert),
         Error::PeerMisbehaved(PeerMisbehaved::IllegalMiddleboxChangeCipherSpec) => {
-            "what it says is not TLS".into()
+            "it sent data that is not TLS".into()
         }
         other => other.to_string(),
     }
@@ -77,11 +79,9 @@ fn certificate(reason: &CertificateError) -> String {
         C::Expired | C::ExpiredContext { .. } => "its certificate has expired".into(),
         C::NotValidYet | C::NotValidYetContext { .. } => "its certificate is not valid yet".into(),
         C::Revoked => "its certificate is revoked".into(),
-        C::UnknownIssuer => "its certificate is of a CA that is not trusted here".into(),
+        C::UnknownIssuer => "its certificate is from a CA that is not trusted here".into(),
         C::BadSignature => "its certificate was not signed by the CA that it names".into(),
-        C::UnknownRevocationStatus => {
-            "no list of revoked certificates speaks for the CA of its certificate".into()
-        }
+        C::UnknownRevocationStatus => "no revocation list covers the CA of its certificate".into(),
         C::NotValidForName => "its certificate is for another host".into(),
         C::NotValidForNameContext { expected, presented } => {
             let hosts: Vec<&str> = presented.iter().filter_map(|name| host(name)).collect();
@@ -112,7 +112,8 @@ fn host(presented: &str) -> Option<&str> {
     dns.or(ip)
 }
 
-/// The description of an error that the peer reported starts with `REFUSES` or `ENDED`. No other description does.
+/// The prefixes that mark the description of a TLS alert received from the peer. No other description may start with
+/// them, because `is_told_by_other` matches on them.
 const REFUSES: &str = "it refuses the connection";
 const ENDED: &str = "it ended the handshake";
 
@@ -126,12 +127,12 @@ pub fn is_told_by_other(words: &str) -> bool {
 fn alert_received(alert: AlertDescription) -> String {
     use AlertDescription as A;
     let why = match alert {
-        A::CertificateRequired => "no certificate was shown to it",
-        A::CertificateExpired => "the certificate shown to it has expired, or is not valid yet",
-        A::CertificateRevoked => "the certificate shown to it is revoked",
-        A::UnknownCA => "the certificate shown to it is of a CA that it does not trust",
+        A::CertificateRequired => "no certificate was presented to it",
+        A::CertificateExpired => "the certificate presented to it has expired, or is not valid yet",
+        A::CertificateRevoked => "the certificate presented to it is revoked",
+        A::UnknownCA => "the certificate presented to it is from a CA that it does not trust",
         A::BadCertificate | A::CertificateUnknown | A::UnsupportedCertificate => {
-            "the certificate shown to it is not one that it accepts"
+            "the certificate presented to it is not one that it accepts"
         }
         A::ProtocolVersion => "it speaks neither TLS 1.3 nor 1.2",
         other => return format!("{ENDED} ({other:?})"),

@@ -129,7 +129,7 @@ fn a_fault_names_the_file_and_what_is_wrong_with_it() {
         (
             "node.pem",
             "-----BEGIN CERTIFICATE-----\n!!\n-----END CERTIFICATE-----\n",
-            "not sound PEM",
+            "not valid PEM",
         ),
         ("ca.pem", own.key.as_str(), "does not hold certificates of a CA"),
         ("crl.pem", own.certificate.as_str(), "does not hold a list of revoked certificates"),
@@ -294,7 +294,7 @@ fn a_node_looks_for_a_node_and_for_its_name() {
     check(named("n2"), &n2).unwrap();
     check(ExpectedServer::Any, &ada).unwrap();
     let wrong = check(named("n3"), &n2).unwrap_err();
-    assert!(wrong.contains("node n2") && wrong.contains("n3 was looked for"), "{wrong}");
+    assert!(wrong.contains("node n2") && wrong.contains("n3 was expected"), "{wrong}");
     assert!(check(ExpectedServer::Node, &ada).unwrap_err().contains("not a node's"));
     assert!(tls.client().expecting(ExpectedServer::Node).check(None).is_err());
 }

@@ -141,7 +141,7 @@ fn cas_with_the_same_name_are_reported_before_a_list_confuses_them() {
     files.load().unwrap();
     write(dir.path(), "crl.pem", &list);
     let refused = files.load().unwrap_err().to_string();
-    assert!(refused.contains("ca.pem") && refused.contains("two CAs of the name"), "{refused}");
+    assert!(refused.contains("ca.pem") && refused.contains("two CAs named"), "{refused}");
     // Several certificates of one CA with the same key are allowed.
     write(dir.path(), "ca.pem", &format!("{}{}", one.certificate, one.certificate));
     files.load().unwrap();
