@@ -6,9 +6,9 @@
 //!
 //! ```text
 //! launch     starts the test program again, for one seed
-//! machine    what a test does to the simulated machines
+//! machine    the simulated machines, and the faults that tests inject
 //! boundary/  takes over system calls and some functions of libc; all `unsafe` code is here
-//! kernel/    answers the calls
+//! kernel/    implements the system calls
 //! ```
 //!
 //! It needs Linux on x86-64 with glibc. Elsewhere only [`simulate`] exists, and runs its test on the real kernel.

@@ -5,7 +5,7 @@
 //! | state | its system calls |
 //! |---|---|
 //! | not simulated: the process is an ordinary one, or the thread is older than the simulation | are real |
-//! | simulated | are answered by [`crate::kernel`] |
+//! | simulated | are handled by [`crate::kernel`] |
 //! | [`unobserved`]: it runs the simulated kernel itself, or a test's logging | are real |
 
 mod decode;

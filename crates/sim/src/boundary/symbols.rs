@@ -93,7 +93,7 @@ unsafe extern "C" fn pthread_create(
         let (id, gate) = kernel::with(|kernel| kernel.threads.add_child());
         let start = Box::into_raw(Box::new(ThreadStartArguments { gate, body, argument }));
         if create(out, begin, start.cast()) != 0 {
-            fatal("the real kernel starts no more threads");
+            fatal("the real kernel cannot create another thread");
         }
         // SAFETY: the caller passes room for a thread's handle.
         unsafe { out.write(id.0 as pthread_t) };
@@ -144,8 +144,8 @@ static END_KEY: LazyLock<libc::pthread_key_t> = LazyLock::new(|| {
 });
 
 extern "C" fn begin(start: *mut c_void) -> *mut c_void {
-    // SAFETY: `pthread_create` has made this box for this thread alone. It is freed only during the thread's turn, so
-    // that the heap's layout depends on the seed alone.
+    // SAFETY: `pthread_create` has allocated this box for this thread alone. It is freed only once the thread is
+    // scheduled, so that the heap's layout depends on the seed alone.
     let start = unsafe {
         threads::wait_until_scheduled((*start.cast::<ThreadStartArguments>()).gate);
         libc::pthread_setspecific(*END_KEY, std::ptr::without_provenance(1));
@@ -156,8 +156,8 @@ extern "C" fn begin(start: *mut c_void) -> *mut c_void {
     (start.body)(start.argument)
 }
 
-/// The destructor of `END_KEY`. It sets the key again until the last round, because the destructors of other keys must
-/// still run while the thread is scheduled.
+/// The destructor of `END_KEY`, which reports the thread's exit to the scheduler. glibc runs key destructors in several
+/// rounds, and this one re-arms itself until the last, so that all other destructors still run inside the simulation.
 extern "C" fn end(round: *mut c_void) {
     if round.addr() < DESTRUCTOR_ROUNDS {
         // SAFETY: the key exists, and its value is only a number.

@@ -1,8 +1,8 @@
-//! The bytes of a file: those on the medium, and the changes that no sync has covered yet.
+//! The contents of a simulated file: its durable bytes, and the changes that have not been synced yet.
 
 use crate::kernel::chance::KernelRng;
 
-/// The unit that the medium writes atomically.
+/// The unit that the disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug)]

@@ -115,7 +115,8 @@ impl Disk {
         }
     }
 
-    /// Writes the surviving tree below `directory` as real files, and recreates it on the new disk in `to`.
+    /// Writes the durable contents of `directory` to `path` as real files after a power cut, and also copies them into
+    /// `to`, which is a new disk and a directory on it.
     #[allow(clippy::disallowed_methods, reason = "real files are the page cache")]
     pub(super) fn restore(
         &self,

@@ -227,7 +227,8 @@ impl Kernel {
         }
     }
 
-    /// Counts a sync or rename of the running thread, and returns whether its machine is paused now.
+    /// Counts a sync or rename towards a pause that `Machine::pause_at_disk_step` has planned. Returns whether the
+    /// running thread's machine is now paused.
     fn count_disk_step(&mut self) -> bool {
         let machine = self.machine(self.threads.machine());
         machine.is_paused |= machine.disk_steps_until_pause == 1;

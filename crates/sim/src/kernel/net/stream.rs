@@ -1,5 +1,5 @@
-//! Simulated TCP, which loses no bytes. A cut link delays them, a kill closes the connection, and a power cut sends
-//! nothing to the peer.
+//! Simulated TCP, which never loses bytes in transit. A network partition delays them. Killing a machine closes its
+//! connections, whereas after a power cut the peers are not notified.
 
 use super::{Network, NetworkEvent, SocketId, SocketKind, destination};
 use crate::Machine;
