@@ -1,4 +1,4 @@
-// What people change with the console: each action is denied without its permission, and works with it.
+// Changes made in the console: each action is denied without its permission, and works with it.
 
 import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
@@ -41,7 +41,7 @@ test("a group that hangs is not green, and cannot be reset", async ({ page, node
   await expect(page.locator(".finding").first()).toContainText(members[0].id);
   await look(page, "group-stuck");
 
-  await press("Reset positions");
+  await press("Reset offsets");
   await sees("Only a group without members can be reset");
   await page.getByLabel("Topic", { exact: true }).selectOption("orders");
   await press("Preview");
@@ -78,7 +78,7 @@ test("change and delete a topic", async ({ page, nodes }) => {
   nodes.run("acl add alice orders delete");
   await type('Type "orders" to continue', "order");
   await press("Delete");
-  await fails("nothing was done");
+  await fails("nothing was deleted");
   await look(page, "topic-delete");
   expect(described().name).toBe("orders");
   await type('Type "orders" to continue', "orders");
@@ -87,7 +87,7 @@ test("change and delete a topic", async ({ page, nodes }) => {
   expect(described).toThrow("there is no topic");
 });
 
-test("send back and delete a dead letter", async ({ page, nodes }) => {
+test("redrive and delete a dead letter", async ({ page, nodes }) => {
   const { press, type, sees, fails } = user(page);
   const open = await guarded(page, nodes);
   const error = "SMTPError: 550 <b>no such mailbox</b>";
@@ -109,9 +109,9 @@ test("send back and delete a dead letter", async ({ page, nodes }) => {
     await expect(page.getByRole("dialog")).toBeHidden();
   };
 
-  await choose(first, "Send back");
+  await choose(first, "Redrive");
   await look(page, "dead-letter-send-back");
-  await deniedThenDone("Send back");
+  await deniedThenDone("Redrive");
   await choose(second, "Delete");
   await type('Type "bills.dead" to continue', "bills.dead");
   await look(page, "dead-letter-delete");
@@ -128,7 +128,7 @@ test("edit the policy", async ({ page, nodes }) => {
   const policy = () => JSON.parse(nodes.run("acl list --json"));
   /** @type {(subject: string, object: string, actions: string[]) => Promise<void>} */
   const add = async (subject, object, actions) => {
-    await press("New rule");
+    await press("New ACL");
     await type("Subject", subject);
     await type("Object", object);
     for (const action of actions) await page.getByLabel(action, { exact: true }).check();
@@ -136,18 +136,18 @@ test("edit the policy", async ({ page, nodes }) => {
   };
   await page.goto(`${nodes.urls[0]}#/access`);
   await add("root", "*", ["all actions"]);
-  await sees("Added 1 rule");
+  await sees("Added 1 ACL");
   await add("role:staff, *", "orders-*", ["produce", "consume"]);
   await fails("leave out commas");
   await look(page, "access-rule");
   await type("Subject", "role:staff");
   await press("Add");
-  await sees("Added 2 rules");
-  await press("Give a role");
+  await sees("Added 2 ACLs");
+  await press("Assign a role");
   await type("Client", "alice");
   await type("Role", "staff");
-  await press("Give");
-  await sees("Gave role:staff");
+  await press("Assign");
+  await sees("Assigned role:staff");
 
   await press("Turn on");
   await press("Turn on");
@@ -176,7 +176,7 @@ test("edit the policy", async ({ page, nodes }) => {
   expect(policy().on).toBe(true);
   nodes.run("acl add alice * admin");
   await press("Turn off");
-  await sees("not in force");
+  await sees("not enforced");
   expect(policy().on).toBe(false);
 });
 
@@ -209,8 +209,8 @@ test("read every partition and reset a group from either node", async ({ page, n
 
     nodes.run("group reset billing --topic orders --to 500");
     await page.goto(`${url}#/group?group=billing`);
-    await press("Reset positions");
-    await preview("Records back or on", "Records", "-600");
+    await press("Reset offsets");
+    await preview("A relative offset", "Records", "-600");
     await expect(after).toHaveText(["0", "0", "0"]);
     await preview("An offset", "Offset", "5000");
     await expect(after).toHaveText(["1,000", "1,000", "1,000"]);
@@ -224,7 +224,7 @@ test("read every partition and reset a group from either node", async ({ page, n
     expect(positions()).toEqual([500, 500, 500]);
     nodes.run("acl add alice orders consume");
     await press("Reset");
-    await sees("Set 3 positions");
+    await sees("Set 3 offsets");
     expect(positions()).toEqual([201, 200, 200]);
   }
 

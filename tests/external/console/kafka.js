@@ -1,4 +1,4 @@
-// As much of Kafka's protocol as opens a transaction, which no command of duramen does.
+// A minimal Kafka client that opens a transaction, because no duramen command does.
 
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -21,14 +21,17 @@ const text = (value) => Buffer.concat([int(2, Buffer.byteLength(value)), Buffer.
 export async function openTransaction(address, id, topic) {
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
-  /** Sends a request of version 1, and returns its answer behind the throttle time. @type {(key: number, ...fields: Buffer[]) => Promise<Buffer>} */
+  /**
+   * Sends a version 1 request, and returns the response's bytes after the throttle time.
+   * @type {(key: number, ...fields: Buffer[]) => Promise<Buffer>}
+   */
   const ask = async (key, ...fields) => {
     const request = Buffer.concat([int(2, key), int(2, 1), int(4, 0), text("console-test"), ...fields]);
     socket.write(Buffer.concat([int(4, request.length), request]));
-    let answer = Buffer.alloc(0);
-    while (answer.length < 4 || answer.length < 4 + answer.readInt32BE())
-      answer = Buffer.concat([answer, (await once(socket, "data"))[0]]);
-    return answer.subarray(12);
+    let response = Buffer.alloc(0);
+    while (response.length < 4 || response.length < 4 + response.readInt32BE())
+      response = Buffer.concat([response, (await once(socket, "data"))[0]]);
+    return response.subarray(12);
   };
   await expect(async () => {
     expect((await ask(FIND_COORDINATOR, text(id), int(1, 1))).readInt16BE()).toBe(0);

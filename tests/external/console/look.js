@@ -1,4 +1,4 @@
-// Looks at a page in both themes and on a phone: axe finds no violation, nothing is wider than the screen, and no
+// Checks a page in both themes and on a phone: axe finds no violation, nothing is wider than the screen, and no
 // button is cut off on a laptop.
 
 import { AxeBuilder } from "@axe-core/playwright";
@@ -30,7 +30,7 @@ export async function look(page, name) {
   }
 }
 
-/** The buttons that reach beyond the side of something that hides what overflows it. Runs in the page. */
+/** Returns the buttons that are clipped by an ancestor that hides its overflow. Runs in the page. */
 function cutOff() {
   const isCut = (/** @type {Element} */ button) => {
     const { left, right, width } = button.getBoundingClientRect();

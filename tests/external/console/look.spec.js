@@ -1,4 +1,4 @@
-// How each page looks. The tests of actions look at their own dialogs.
+// Checks the layout and accessibility of each page. Dialogs are checked by the tests of their actions.
 
 import { expect } from "@playwright/test";
 import { openTransaction } from "./kafka.js";
@@ -28,7 +28,7 @@ const PAGES = {
   settings: "--data-dir",
   "records?topic=orders": "50 shown",
 };
-/** A real alert takes a fault and a minute. */
+/** A fake alert. Raising a real one would need an injected fault and a minute of waiting. */
 const ALERT = {
   kind: "slow_disk",
   severity: "warning",
@@ -63,7 +63,7 @@ test("every page is accessible", async ({ page, nodes }) => {
   }
 
   await page.goto(`${nodes.urls[0]}#/requests`);
-  await press("Catch a request");
+  await press("Capture a request");
   await sees("Waiting for a request");
   nodes.run("produce orders", "traced");
   await sees(/Propose.*Append/s);

@@ -1,4 +1,4 @@
-// Nodes for a test, and a page that fails the test if a script does.
+// Test fixtures: running nodes, and a page that fails the test on any script error.
 
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -14,10 +14,10 @@ export const GOSSIP_KEY = "5a".repeat(32);
 export class Nodes {
   directory = mkdtempSync(join(tmpdir(), "duramen-console-"));
   /** @type {import("node:child_process").ChildProcess[]} */ processes = [];
-  /** Where the console of each node is. @type {string[]} */ urls = [];
-  /** Where each node serves Kafka's clients. @type {string[]} */ brokers = [];
-  /** The variables of commands. @type {Record<string, string>} */ env = {};
-  /** The variables of the nodes that start from now on. @type {Record<string, string>} */
+  /** The console URL of each node. @type {string[]} */ urls = [];
+  /** The Kafka address of each node. @type {string[]} */ brokers = [];
+  /** The environment variables for commands. @type {Record<string, string>} */ env = {};
+  /** The environment variables for nodes that are started later. @type {Record<string, string>} */
   nodeEnv = { DURAMEN_GOSSIP_KEY: GOSSIP_KEY };
 
   /** Runs a command of duramen. @param {string | string[]} line */
@@ -166,7 +166,7 @@ const fixtures = {
 };
 export const test = base.extend(fixtures);
 
-/** What a user does to a page. @param {import("@playwright/test").Page} page */
+/** Returns helpers that act on a page as a user would. @param {import("@playwright/test").Page} page */
 export function user(page) {
   /** @param {string} name */
   const press = (name) => page.getByRole("button", { name, exact: true }).last().click();

@@ -27,7 +27,7 @@ test("abort a transaction", async ({ page, nodes }) => {
   await press("Abort");
   await sees("No transaction is unfinished");
   expect(state()).toBe("aborted");
-  await press("Finished too");
+  await press("Show finished");
   await expect(page.locator("tbody tr")).toHaveText([/pay-<b>1.*aborted/]);
 });
 
@@ -47,7 +47,7 @@ test("set and delete quotas", async ({ page, nodes }) => {
       .click();
   await page.goto(`${nodes.urls[0]}#/users`);
   await signIn(nodes.token("alice"));
-  await sees("only with the permission admin");
+  await sees("only with the admin permission");
   await press("New quota");
   await type("User", "carol");
   await type("Write per second", "fast");
@@ -91,7 +91,7 @@ test("the overview has the age of the last backup", async ({ page, nodes }) => {
   await sees(/Last backup\s+[\d.]+\ss ago/);
 });
 
-test("pages come first, and nodes have names", async ({ page, nodes }) => {
+test("paging alerts come first, and nodes have names", async ({ page, nodes }) => {
   const { follow, sees } = user(page);
   await nodes.start();
   await nodes.start();
@@ -144,7 +144,7 @@ test("the console shows the whole cluster, and names the nodes that it cannot re
   await sees("The groups cannot be listed completely now");
 });
 
-test("numbers stand below the headings of their columns", async ({ page, nodes }) => {
+test("numbers line up with the headings of their columns", async ({ page, nodes }) => {
   await nodes.start();
   await page.goto(`${nodes.urls[0]}#/topics`);
   const cell = page.locator('td[data-title="Records/s"] .inline').first();

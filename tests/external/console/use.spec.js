@@ -119,10 +119,10 @@ test("a certificate signs in, and its permissions hold at other nodes", async ({
   const page = await browser.newPage({ clientCertificates, ignoreHTTPSErrors: true });
   for (const url of nodes.urls) {
     await page.goto(`${url}#/group?group=billing`);
-    await expect(page.getByLabel("Positions").getByRole("link")).toHaveText(["orders/0"]);
+    await expect(page.getByLabel("Committed offsets").getByRole("link")).toHaveText(["orders/0"]);
   }
   nodes.run("acl add alice * observe,describe");
-  // The page does not repeat a denied request, so the second node must have the rule before it is asked.
+  // The page does not repeat a denied request, so the second node must have the ACL before the first one.
   const second = JSON.parse(nodes.run("cluster status --json")).nodes[1].rpc_addr;
   await expect.poll(() => nodes.run(`acl explain alice observe --table --addr ${second}`)).toContain("now: it passes");
   await page.goto(`${nodes.urls[0]}#/cluster`);

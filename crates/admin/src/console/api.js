@@ -23,13 +23,16 @@ export class Refusal extends Error {
 /** @type {(error: unknown, code: number) => boolean} */
 export const hasCode = (error, code) => error instanceof Refusal && error.code === code;
 
-/** Denied requests. Polling does not repeat them: each is a line in the audit log. @type {Map<string, Refusal>} */
+/**
+ * Denied requests. Polling does not repeat them, because each would add a line to the audit log.
+ * @type {Map<string, Refusal>}
+ */
 export const denied = new Map();
 
-/** Nodes that kept a call waiting in vain. They are not asked for a while. @type {Map<number, Refusal>} */
+/** Nodes whose last call timed out. They get no requests for a while. @type {Map<number, Refusal>} */
 const silent = new Map();
 
-/** The header with the token or password of this tab; empty before the sign-in. */
+/** Returns the Authorization header for this tab, which is empty before the user signs in. */
 export const authorization = () => sessionStorage.getItem("authorization") ?? "";
 
 /** Keeps a token, or a name and a password, until the tab is closed. @param {Record<string, string>} typed */
@@ -38,7 +41,7 @@ export function authorize({ token = "", user = "", password = "" }) {
   sessionStorage.setItem("authorization", token ? `Bearer ${token.trim()}` : user ? basic : "");
 }
 
-/** For what a page can do without. @type {<T>(answer: Promise<T>) => Promise<T | undefined>} */
+/** Wraps a request whose response a page can do without. @type {<T>(answer: Promise<T>) => Promise<T | undefined>} */
 export const optional = (answer) =>
   answer.catch((error) => {
     if (!(error instanceof Refusal) || error.code === CODE.unauthenticated) throw error;
@@ -60,7 +63,7 @@ export async function send(path, init = {}, key = path) {
 
 /** @returns {never} */
 function unreachable() {
-  throw new Refusal(CODE.unavailable, `the node at ${location.host} does not answer`);
+  throw new Refusal(CODE.unavailable, `the node at ${location.host} does not respond`);
 }
 
 /** @param {Headers} headers */
@@ -87,7 +90,7 @@ const methods = learn(new Uint8Array(await (await fetch("console/descriptors.bin
  * @template {keyof Methods} M
  * @param {M} method
  * @param {Partial<Methods[M][0]>} request
- * @param {{node?: number, signal?: AbortSignal}} options `node`: another node is to answer.
+ * @param {{node?: number, signal?: AbortSignal}} options `node`: the id of another node to forward the call to.
  * @returns {AsyncGenerator<Methods[M][1]>}
  */
 export async function* stream(method, request = {}, { node, signal } = {}) {

@@ -8,13 +8,16 @@ import { redraw } from "./route.js";
 /** @typedef {{at: number, value: number}[]} Series */
 
 const SPAN_MS_MAX = 300_000;
-/** Samples closer together give erratic rates; the line is broken between those further apart. */
+/**
+ * Samples closer than the minimum give erratic rates. The line has a gap between samples further apart than the
+ * maximum.
+ */
 const STEP_MS_MIN = 400;
 const STEP_MS_MAX = 15_000;
 
 /** @type {Map<string, Series>} */
 const seen = new Map();
-/** Where the pointer is in all charts, from 0 to 1. @type {number | undefined} */
+/** The pointer's horizontal position, from 0 to 1. All charts share it. @type {number | undefined} */
 let pointer;
 
 /**
@@ -29,7 +32,10 @@ export function sample(name, value) {
   return series;
 }
 
-/** How much a counter grows in a second; unknown where it was reset or not watched. @type {(counter: Series) => Series} */
+/**
+ * Returns a counter's increase per second, which is unknown across a reset or a gap in the samples.
+ * @type {(counter: Series) => Series}
+ */
 export const rate = (counter) =>
   counter.slice(1).map(({ at, value }, before) => {
     const [growth, step] = [value - counter[before].value, at - counter[before].at];
@@ -81,11 +87,14 @@ export function chart(title, series, format) {
   );
 }
 
-/** The latest value beside its history. @param {Series} series */
+/** Renders the latest value with a sparkline. @param {Series} series */
 export const spark = (series) =>
   h("span.inline", {}, count(series.at(-1)?.value), h("svg", STRETCHED, plot(series).paths));
 
-/** A value beside its share of `most`. @type {(value: number | undefined, most: number, format?: Format) => Node} */
+/**
+ * Renders a value with a bar that shows it as a fraction of `most`.
+ * @type {(value: number | undefined, most: number, format?: Format) => Node}
+ */
 export function bar(value, most, format = count) {
   const share = h("rect", { width: ((value ?? 0) / (most || 1)) * 100, height: 100 });
   return h("span.inline", {}, format(value), h("svg.bar", STRETCHED, share));

@@ -1,4 +1,4 @@
-// Has the node convert keys and values in Confluent's wire format to JSON.
+// Converts keys and values from Confluent's wire format to JSON, by sending them to the node.
 
 /** @import {Bytes} from "./payload.js" */
 /** @import {Found} from "./scan.js" */
@@ -7,11 +7,11 @@ import { latin1 } from "./lines.js";
 
 /** @typedef {{id?: number, json?: string, error?: string}} Decoded */
 
-/** What one request may hold. */
+/** The limits of one decode request. */
 const BYTES_MAX = 1 << 20;
 const VALUES_MAX = 4000;
 
-/** A zero, and an id that is not 0. @param {Bytes} bytes */
+/** Whether the bytes begin with Confluent's header: a zero byte and a non-zero schema id. @param {Bytes} bytes */
 const namesSchema = (bytes) =>
   bytes.length >= 5 && bytes[0] === 0 && bytes[1] < 128 && bytes.subarray(1, 5).some(Boolean);
 
@@ -54,7 +54,7 @@ export async function decodeAll(records) {
 }
 
 /**
- * The text of a decoded key or value, a string without its quotes; else its bytes.
+ * Returns the decoded text of a key or value, or its raw bytes if it was not decoded. A JSON string loses its quotes.
  * @type {(record: Found, part: "key" | "value") => Bytes | undefined}
  */
 export function shown(record, part) {

@@ -1,6 +1,8 @@
 // The difference between two texts, line by line.
 
-/** Pairs of lines that are compared. Beyond it, all between the common beginning and end counts as replaced. */
+/**
+ * The most pairs of lines to compare. Beyond that, everything between the common prefix and suffix counts as replaced.
+ */
 const PAIRS_MAX = 4_000_000;
 
 /** @typedef {[sign: " " | "-" | "+", line: string]} Line */
@@ -8,7 +10,7 @@ const PAIRS_MAX = 4_000_000;
 /** @type {(sign: Line[0], lines: string[]) => Line[]} */
 const signed = (sign, lines) => lines.map((line) => [sign, line]);
 
-/** By the longest common subsequence. @type {(old: string[], next: string[]) => Line[]} */
+/** Computes a diff from the longest common subsequence. @type {(old: string[], next: string[]) => Line[]} */
 function middle(old, next) {
   if (old.length * next.length > PAIRS_MAX) return [...signed("-", old), ...signed("+", next)];
   const common = Array.from({ length: old.length + 1 }, () => new Uint16Array(next.length + 1));

@@ -9,7 +9,7 @@ const SVG = new Set(["svg", "g", "path", "rect", "text"]);
 const EVENTS = ["onclick", "oninput", "onsubmit", "onpointermove", "onpointerleave"];
 
 /**
- * `kind` is a tag with classes, as in `p.muted`.
+ * Creates an element. `kind` is a tag with classes, such as `p.muted`.
  * @type {(kind: string, attributes?: Attributes, ...children: Children) => HTMLElement}
  */
 export function h(kind, attributes = {}, ...children) {
@@ -26,7 +26,10 @@ export function h(kind, attributes = {}, ...children) {
   return /** @type {HTMLElement} */ (element);
 }
 
-/** An absent child is empty text, so that its siblings keep their places. @type {(child: Child) => Node[]} */
+/**
+ * Converts a child to DOM nodes. An absent child becomes empty text, so that its siblings keep their indexes.
+ * @type {(child: Child) => Node[]}
+ */
 function nodes(child) {
   if (Array.isArray(child)) return child.flatMap(nodes);
   return [child instanceof Node ? child : new Text(child === false ? "" : `${child ?? ""}`)];
@@ -36,7 +39,7 @@ function nodes(child) {
 const keyOf = (node) => (node instanceof Element ? node.getAttribute("data-key") : null);
 
 /**
- * Gives `parent` this content. Children are matched by `data-key`, or else by their place.
+ * Updates the children of `parent` to match `content`. Children are matched by `data-key`, or else by index.
  * @type {(parent: Node, content: Child) => void}
  */
 export function update(parent, content) {

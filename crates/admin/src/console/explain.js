@@ -1,4 +1,4 @@
-// Findings: why something waits, and alerts.
+// Renders alerts, group diagnoses, and explanations of what a component is waiting for.
 
 /** @import {Explanation, GroupFinding} from "duramen" */
 /** @import {Child} from "./dom.js" */
@@ -8,10 +8,13 @@ import { millis, shortPath, time } from "./format.js";
 import { withNodeName } from "./names.js";
 import { badge, code, link, muted } from "./widgets.js";
 
-/** The reasons of normal operation. */
+/** The wait reasons that occur in normal operation. */
 const WELL = ["handling", "flushing", "gathering", "housekeeping", "idle", "elsewhere", "serving"];
 
-/** What is wrong, the worst first. @type {(found: Explanation | undefined) => Explanation[]} */
+/**
+ * Returns the explanations that indicate a problem, most serious first.
+ * @type {(found: Explanation | undefined) => Explanation[]}
+ */
 export const troubles = (found) => (found ? [found, ...found.also].filter(({ reason }) => !WELL.includes(reason)) : []);
 
 /** @type {(label: string, text: Child) => Child} */
@@ -30,7 +33,7 @@ export function explanation({ subject = "", reason, sentence, since_ms, next, ad
 /** @type {Record<string, string>} */
 const TONES = { error: "bad", warning: "warn", info: "", ok: "good" };
 
-/** A node of an older release has no findings. @param {GroupFinding} [finding] */
+/** Renders the badge for a group's diagnosis. Older releases report no diagnosis. @param {GroupFinding} [finding] */
 export const verdict = (finding) =>
   finding ? badge(finding.kind, TONES[finding.severity] ?? "warn") : badge("unknown");
 
@@ -41,7 +44,7 @@ export function groupFinding(finding) {
   return h("div.finding", {}, head, h("p", {}, sentence), line("Try", advice));
 }
 
-/** Those that page come first. @param {NodeAlert[]} alerts */
+/** Sorts alerts with the severity `page` first. @param {NodeAlert[]} alerts */
 export const pagesFirst = (alerts) =>
   alerts.toSorted((a, b) => Number(b.severity === "page") - Number(a.severity === "page"));
 
@@ -52,10 +55,10 @@ const runbookLink = (runbook) => link(runbook, "runbook", { name: runbook.replac
 export function alertOf({ kind, severity, subject, sentence, advice, runbook, reaction, since_ms, ended_ms, node }) {
   const when = ended_ms ? `${time(since_ms)}, for ${millis(ended_ms - since_ms)}` : `since ${time(since_ms)}`;
   const tone = ended_ms ? "" : severity === "page" ? "bad" : "warn";
-  // The page of actors shows only those of this node, so a path at any node of a cluster is no link.
+  // The Actors page only shows this node's actors, so in a cluster an alert's path is not rendered as a link.
   const what = node ? [h("span", {}, shortPath(subject)), h("strong", {}, `at ${node}`)] : about(subject);
   const head = h("div.row", {}, !!severity && badge(severity, tone), badge(kind, tone), what, muted(when));
-  const read = line("Read", runbook && runbookLink(runbook));
+  const read = line("See", runbook && runbookLink(runbook));
   const lines = [line("Done", reaction), line("Try", advice && code(advice)), read];
   return h("div.finding", {}, head, h("p", {}, sentence), lines);
 }

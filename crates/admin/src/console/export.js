@@ -37,18 +37,21 @@ async function matchingLines(search, line, { draw, isOpen }) {
   return lines;
 }
 
-/** Runs the page's search again, to its end. A file is complete, or there is none. @param {MetadataTopic} topic */
+/**
+ * Opens a dialog that reruns the page's search to its end and saves the results. It never saves a partial file.
+ * @param {MetadataTopic} topic
+ */
 export function exportResults(topic) {
   let search = new Search();
   const fields = () => [
     choice("Format", "format", [
-      ["jsonl", "JSON Lines: exact, and read by duramen produce --input records"],
+      ["jsonl", "JSON Lines: lossless, and readable by duramen produce --input records"],
       ["csv", "CSV: for spreadsheets; a cell that looks like a formula gets an apostrophe"],
     ]),
     muted(
       search.read
         ? `${count(search.read)} records read…`
-        : "The file has all records that match, oldest first, also those that the page does not show yet.",
+        : "The file contains all matching records, oldest first, including those that the page does not show yet.",
     ),
   ];
   ask("Download results", "Download", fields, async ({ format }, asking) => {

@@ -1,4 +1,4 @@
-// Numbers and times for people. An unknown value is a dash.
+// Formats numbers and times for display. An unknown value is shown as a dash.
 
 import { withNodeName } from "./names.js";
 
@@ -11,7 +11,10 @@ const tenths = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 
 export const count = known((value) => (value < 100 ? tenths : whole).format(value));
 
-/** Each unit with how many of it make the next. @type {(value: number, units: Record<string, number>) => string} */
+/**
+ * Formats a value in a suitable unit. `units` maps each unit to the factor between it and the next one.
+ * @type {(value: number, units: Record<string, number>) => string}
+ */
 function scaled(value, units) {
   let rest = value;
   for (const [unit, next] of Object.entries(units)) {
@@ -27,7 +30,7 @@ export const nanos = known((ns) => millis(ns / 1e6));
 export const percent = known((share) => `${count(share * 100)}\u00a0%`);
 /** @param {Format} format */
 export const perSecond = (format) => known((value) => `${format(value)}/s`);
-/** Local time, in the order of ISO 8601, which is that of Swedish. */
+/** Formats a local time. The Swedish locale is used because it follows ISO 8601. */
 export const time = known((ms) => new Date(ms).toLocaleString("sv"));
 export const exactTime = known((ms) => `${time(ms)}.${`${new Date(ms).getMilliseconds()}`.padStart(3, "0")}`);
 

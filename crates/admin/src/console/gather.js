@@ -1,16 +1,21 @@
-// Gathers what is spread over the nodes of a cluster.
+// Collects the state of partitions and groups from the nodes of a cluster.
 
 /** @import {ClusterStatus, MetadataResponse, MetadataTopic, Partition, TopicDescription} from "duramen" */
 import { CODE, call, optional, Refusal, stream } from "./api.js";
 
-/** The lag by topic takes a request for each group: it covers the groups that lag most, and is kept for a while. */
+/**
+ * Computing the lag by topic takes one request per group, so it only covers the groups that lag most, and is cached.
+ */
 const LAG_GROUPS_MAX = 50;
 const LAG_KEPT_MS = 10_000;
 const OFFSETS_TOPIC = "__consumer_offsets";
 
 /** @typedef {{nodes: {id: number, name: string}[]}} Named */
 
-/** Its number too where the name is not enough. @type {(cluster: Named, id: number) => string} */
+/**
+ * Returns a node's name, with its id if the name does not identify it.
+ * @type {(cluster: Named, id: number) => string}
+ */
 export function nodeName({ nodes }, id) {
   const name = nodes.find((node) => node.id === id)?.name;
   if (!name) return `node ${id}`;
@@ -32,9 +37,9 @@ export async function findTopic(name) {
 }
 
 /**
- * The state of each partition, as far as it can be had: from this node, or else from its leader.
+ * Fetches the state of each partition from this node, or else from its leader. Unavailable partitions are left out.
  * @param {MetadataTopic} topic
- * @param {boolean} prefersLeaders Only leaders know how far the replicas are.
+ * @param {boolean} prefersLeaders Only leaders know the progress of the replicas.
  */
 export async function partitionsOf({ name, partitions }, prefersLeaders = false) {
   /** @type {Map<number, Partition>} */
@@ -50,14 +55,20 @@ export async function partitionsOf({ name, partitions }, prefersLeaders = false)
     prefersLeaders ? found.get(partition)?.role !== "leader" : !found.has(partition),
   );
   await Promise.all([...new Set(wanted.map(({ leader }) => leader))].filter(Boolean).map(add));
-  /** Unknown unless all partitions are known. @param {(state: Partition) => number} of */
+  /**
+   * Sums a value over the partitions. The sum is unknown unless all partitions are known.
+   * @param {(state: Partition) => number} of
+   */
   const total = (of) =>
     found.size < partitions.length ? undefined : [...found.values()].reduce((sum, state) => sum + of(state), 0);
   const records = total((state) => state.high_watermark - state.start_offset);
   return { found, records, end: total((state) => state.high_watermark), size: total((state) => state.size_bytes) };
 }
 
-/** The groups of all nodes, and a sentence for each node that does not answer. @param {MetadataResponse} cluster */
+/**
+ * Returns the groups of all nodes, and a notice for each node that does not respond.
+ * @param {MetadataResponse} cluster
+ */
 export async function allGroups(cluster) {
   /** @type {string[]} */
   const missing = [];
@@ -76,7 +87,8 @@ export async function allGroups(cluster) {
 }
 
 /**
- * The records yet to be read, also in partitions without a position. Nodes of older releases know only `lag`.
+ * Returns the number of unread records, including those in partitions without a committed offset. Older releases only
+ * report `lag`.
  * @param {{unread?: number, lag?: number}} of
  */
 export const lagOf = ({ unread, lag }) => unread ?? lag;

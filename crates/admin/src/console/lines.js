@@ -1,15 +1,15 @@
-// A record as a line of a file: the same as `duramen consume` writes with `--format json` and `--format csv`.
+// Formats a record as one line, exactly as `duramen consume` does with `--format json` and `--format csv`.
 
 /** @import {Found} from "./scan.js" */
 
 export const CSV_HEADER = "partition,offset,timestamp,key,value,headers\n";
 
-/** A spreadsheet that expects semicolons or tabs does not see our quotes, and begins a cell after each of these. */
+/** A spreadsheet that splits on semicolons or tabs ignores our quotes, and starts a new cell after these characters. */
 const AFTER_SEPARATOR = /(?<=[;\t\r\n])/;
-/** Some spreadsheets trim a cell first, or accept full-width signs. */
+/** Matches a cell that could be run as a formula. Some spreadsheets trim a cell first, or accept full-width signs. */
 const FORMULA = /^[\s"\u200b]*[=+\-@＝＋－＠]/;
 const NEGATIVE_NUMBER = /^-\d+(\.\d+)?$/;
-/** One character of valid UTF-8 beyond ASCII, or else one such byte, in text that has a character for each byte. */
+/** In the output of `latin1`, matches one valid multi-byte UTF-8 sequence, or else a single non-ASCII byte. */
 const NOT_ASCII =
   /[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f]|[\xe1-\xec\xee\xef][\x80-\xbf]|(?:\xf0[\x90-\xbf]|\xf4[\x80-\x8f]|[\xf1-\xf3][\x80-\xbf])[\x80-\xbf])[\x80-\xbf]|[\x80-\xff]/g;
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -23,7 +23,7 @@ function utf8(bytes) {
   }
 }
 
-/** A character for each byte. @param {Uint8Array} bytes */
+/** Converts bytes to a string with one character per byte. @param {Uint8Array} bytes */
 export const latin1 = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 /** @param {string} character */
 const escaped = (character) => `\\x${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
@@ -32,7 +32,10 @@ const decoded = (sequence) => utf8(Uint8Array.from(sequence, (byte) => byte.char
 /** Text, with `\xNN` for each byte that is not UTF-8. @param {Uint8Array} [bytes] */
 const textOf = (bytes) => bytes && (utf8(bytes) ?? latin1(bytes).replace(NOT_ASCII, decoded));
 
-/** Text or null; other bytes as base64 under another name. @type {(name: string, bytes?: Uint8Array) => object} */
+/**
+ * Returns a JSON member with text or null. Bytes that are not UTF-8 become base64 under a different name.
+ * @type {(name: string, bytes?: Uint8Array) => object}
+ */
 function member(name, bytes) {
   if (!bytes) return { [name]: null };
   const text = utf8(bytes);
@@ -46,7 +49,7 @@ export function jsonLine({ partition, offset, timestamp_ms: timestamp, key, valu
   return `${JSON.stringify({ partition, offset, timestamp, ...content })}\n`;
 }
 
-/** Null is nothing, and an empty text is `""`. @param {string} [given] */
+/** Formats a CSV cell. A null value becomes an empty cell, and an empty string becomes `""`. @param {string} [given] */
 function cell(given) {
   if (given === undefined) return "";
   // Some spreadsheets drop control characters, and would find a formula behind them.

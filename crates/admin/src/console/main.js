@@ -35,7 +35,7 @@ import { badge, button, empty, heading, muted, problem } from "./widgets.js";
 
 const POLL_MS = 2000;
 const POLL_MENU_MS = 6000;
-/** For the live tail, and after the first answer, as a rate needs two. */
+/** The shorter poll interval for the live tail, and after the first response, because a rate needs two samples. */
 const POLL_SOON_MS = 500;
 
 /** Each entry has a title, its pages, and an icon. @type {[string, Record<string, Page>, string][]} */
@@ -64,7 +64,7 @@ const frame = h("div.frame");
  *   isLoading?: boolean, isStale?: boolean}}
  */
 let visit;
-/** How many findings each entry of the menu has. @type {Record<string, number | undefined>} */
+/** The number of problems to show beside each menu entry. @type {Record<string, number | undefined>} */
 let findings = {};
 let node = "";
 let timer = 0;
@@ -86,7 +86,7 @@ function open() {
   load();
 }
 
-/** Loads the page's data, and plans the next time. One load runs at a time. */
+/** Loads the page's data, and schedules the next load. Only one load runs at a time. */
 async function load() {
   const mine = visit;
   mine.isStale = mine.isLoading;
@@ -124,7 +124,7 @@ async function loadFrame() {
     node ? undefined : call("Admin/ClusterStatus").catch(unknown),
     learnNames().catch(unknown),
   ]);
-  // A node whose alerts are not known counts as one.
+  // A node whose alerts cannot be read counts as one alert.
   const open = raised && raised.alerts.filter((alert) => !alert.ended_ms).length + raised.missing.length;
   findings = { Actors: troubles(found).length, Alerts: open };
   if (status?.node) node = nodeName(status, status.node);

@@ -1,4 +1,4 @@
-// What each member of the cluster knows only of itself: its alerts, its disk and its throughput.
+// Collects the data that each node only has about itself: alerts, disk usage and throughput.
 
 /** @import {Alert, AlertsResponse, MetadataResponse, UsageResponse} from "duramen" */
 import { CODE, call, hasCode, observe, optional } from "./api.js";
@@ -7,11 +7,11 @@ import { nodeName } from "./gather.js";
 /** @typedef {Alert & {node?: string}} NodeAlert */
 
 /**
- * Asks these members at once. `missing` has a sentence for each that gives no response.
+ * Sends a request to these nodes concurrently. `missing` has a notice for each node whose request fails.
  * @template T
  * @param {MetadataResponse} cluster
  * @param {number[]} nodes
- * @param {string} what begins the sentence, as in "The alerts of"
+ * @param {string} what the beginning of the notice, such as "The alerts of"
  * @param {(node: number) => Promise<T>} ask
  */
 async function askEach(cluster, nodes, what, ask) {
@@ -27,15 +27,19 @@ async function askEach(cluster, nodes, what, ask) {
   return { responses, missing };
 }
 
-/** Earlier releases lack methods, and reject calls that a node passes on. @param {Error} error */
+/**
+ * Describes an error, with a hint if it may come from an earlier release. Those lack some methods, and reject forwarded
+ * calls.
+ * @param {Error} error
+ */
 function reasonOf(error) {
   const mayBeOld = [CODE.denied, CODE.unauthenticated, CODE.unimplemented].some((code) => hasCode(error, code));
   return mayBeOld ? `${error.message}. If it runs an earlier release, open its own console.` : error.message;
 }
 
 /**
- * The alerts of all members, each with the name of the node that raised it. Fails only if this node gives none.
- * @param {MetadataResponse} [known] saves a request
+ * Returns the alerts of all nodes, each with its node's name. Fails only if this node's own alerts cannot be read.
+ * @param {MetadataResponse} [known] the cluster's metadata, if the caller already has it
  * @returns {Promise<{alerts: NodeAlert[], missing: string[]}>}
  */
 export async function allAlerts(known) {
@@ -52,7 +56,7 @@ export async function allAlerts(known) {
   return { alerts, missing };
 }
 
-/** The disk use and the counters of all members, by number. @param {MetadataResponse} cluster */
+/** Returns the disk usage and the counters of all nodes, by node id. @param {MetadataResponse} cluster */
 export function allUsage(cluster) {
   const nodes = cluster.nodes.map(({ id }) => id);
   return askEach(cluster, nodes, "The throughput of", (node) => call("Observe/Usage", {}, { node }));
@@ -64,7 +68,7 @@ const appended = { records: 0, bytes: 0 };
 
 /**
  * Adds what the members have appended since the last poll to a total, and returns that. A plain sum of their counters
- * would jump whenever a member goes or comes back.
+ * would jump whenever a member becomes unreachable or returns.
  * @param {Map<number, UsageResponse>} current
  */
 export function appendedInCluster(current) {

@@ -1,4 +1,4 @@
-// The names of nodes, for paths and subjects that have only their numbers. The node named n3 may be node 2.
+// Looks up node names for actor paths and alert subjects, which only contain node ids. The node named n3 may have id 2.
 
 import { call } from "./api.js";
 
@@ -6,7 +6,7 @@ import { call } from "./api.js";
 const names = new Map();
 let isNameMissing = true;
 
-/** Asks for the names, at first and whenever one was missing. */
+/** Fetches the node names on first use, and again whenever a lookup has missed. */
 export async function learnNames() {
   if (!isNameMissing) return;
   const { nodes } = await call("Log/Metadata");
@@ -14,7 +14,10 @@ export async function learnNames() {
   isNameMissing = false;
 }
 
-/** Adds the name to `node 2`, and to the path of a replicator. `label` is what is shown of it. @param {string} subject */
+/**
+ * Adds the node's name to `label` if `subject` is a node, such as `node 2`, or the path of a replicator.
+ * @param {string} subject
+ */
 export function withNodeName(subject, label = subject) {
   const [, ofAlert, ofPath] = subject.match(/^node (\d+)$|(?:^|\/)replicators\/n(\d+)$/) ?? [];
   const id = Number(ofAlert ?? ofPath);

@@ -17,13 +17,13 @@ export const text = (bytes) => lenient.decode(bytes);
 /** @param {Bytes} bytes */
 const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
-/** The beginning, if it is text. @param {Bytes} bytes */
+/** Returns the beginning of the bytes as a string, or undefined if they are not text. @param {Bytes} bytes */
 function readable(bytes) {
   const start = new TextDecoder().decode(bytes.subarray(0, PREVIEW_BYTES), { stream: bytes.length > PREVIEW_BYTES });
   return /\ufffd|[^\P{Cc}\t\n\r]/u.test(start) ? undefined : start;
 }
 
-/** One line. @param {Bytes} [bytes] */
+/** Renders a one-line preview. @param {Bytes} [bytes] */
 export function preview(bytes) {
   if (!bytes?.length) return muted(bytes ? "empty" : "null");
   const start = readable(bytes) ?? muted(`hex ${hex(bytes.subarray(0, PREVIEW_BYTES))}`);

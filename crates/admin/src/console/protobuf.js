@@ -17,7 +17,10 @@ const one = (name, number, type = TYPE.string) => ({ name, number, type, oneof_i
 /** @type {(name: string, number: number, type_name: string) => Field} */
 const many = (name, number, type_name) => ({ name, number, type: TYPE.message, label: REPEATED, type_name });
 
-/** The fields of each message; at first, what is needed of descriptor.proto. @type {Record<string, Field[]>} */
+/**
+ * The fields of each message type. Initially this holds only the subset of descriptor.proto that `learn` needs.
+ * @type {Record<string, Field[]>}
+ */
 const messages = {
   Set: [many("file", 1, "File")],
   File: [one("package", 2), many("message_type", 4, "Message"), many("service", 6, "Service")],
@@ -54,7 +57,10 @@ export function learn(descriptors) {
   return methods;
 }
 
-/** A map is a list of keys and values. @type {(type: string, bytes: Uint8Array) => Message} */
+/**
+ * Decodes a message. A map field becomes a list of key-value pairs.
+ * @type {(type: string, bytes: Uint8Array) => Message}
+ */
 export function decode(type, bytes) {
   const fields = messages[type];
   /** @type {Message} */
@@ -102,7 +108,10 @@ function integer(field, raw) {
   return Number(field?.type === TYPE.int32 || field?.type === TYPE.int64 ? BigInt.asIntN(64, raw) : raw);
 }
 
-/** For requests: none of them has a sint or a double. @type {(type: string, message: Message) => Blob} */
+/**
+ * Encodes a request. sint and double fields are not supported, because the console sends none.
+ * @type {(type: string, message: Message) => Blob}
+ */
 export function encode(type, message) {
   const parts = messages[type].flatMap((field) =>
     [message[field.name] ?? []].flat().flatMap((value) => {

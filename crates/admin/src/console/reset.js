@@ -1,4 +1,5 @@
-// The dialog that sets a group's positions, as `duramen group reset` does. It stores exactly what its preview shows.
+// The dialog that resets a group's committed offsets, like `duramen group reset`. It commits exactly the offsets that
+// its preview shows.
 
 /** @import {FetchRequest, GroupDescription, GroupPartition, MetadataTopic} from "duramen" */
 /** @import {Asking} from "./widgets.js" */
@@ -9,9 +10,9 @@ import { count, plural, sum } from "./format.js";
 import { LINEARIZABLE, Reader } from "./scan.js";
 import { ask, choice, field, muted, table } from "./widgets.js";
 
-/** Partitions whose new position is looked up at the same time. */
+/** The maximum number of partitions whose new offset is looked up concurrently. */
 const LOOKUPS_MAX = 6;
-const TARGETS = { start: "The start", end: "The end", time: "A time", offset: "An offset", by: "Records back or on" };
+const TARGETS = { start: "The start", end: "The end", time: "A time", offset: "An offset", by: "A relative offset" };
 
 /**
  * @type {(topic: MetadataTopic, partition: number, before: number | undefined, given: Record<string, string>) =>
@@ -67,7 +68,7 @@ function preview(moves) {
 export function resetPositions({ group, coordinator: node, members, partitions }) {
   const topics = [...new Set(partitions.map(({ topic }) => topic))].map((topic) => [topic]);
   let to = "start";
-  /** The preview of what the fields say now. @type {Move[] | undefined} */
+  /** The previewed changes for the form's current values. @type {Move[] | undefined} */
   let moves;
   let edits = 0;
   /** @param {Asking} asking */
@@ -89,7 +90,7 @@ export function resetPositions({ group, coordinator: node, members, partitions }
       h(
         "div.fields",
         { oninput },
-        choice("Topic", "topic", [["", "All with a position"], ...topics]),
+        choice("Topic", "topic", [["", "All with committed offsets"], ...topics]),
         field("Partition", "partition", { type: "number", min: 0, placeholder: "all" }),
       ),
       h(
@@ -107,7 +108,7 @@ export function resetPositions({ group, coordinator: node, members, partitions }
   ask(`Reset ${group}`, verb, fields, async (given, asking) => {
     if (moves) {
       await call("Groups/CommitPositions", { group, positions: moves }, { node });
-      return `Set ${plural(moves.length, "position")} of ${group}`;
+      return `Set ${plural(moves.length, "offset")} of ${group}`;
     }
     const editsBefore = edits;
     const planned = await plan((await call("Groups/DescribeGroup", { group }, { node })).partitions, given, asking);

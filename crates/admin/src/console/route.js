@@ -3,8 +3,8 @@
 /** @import {Child} from "./dom.js" */
 /** @typedef {Record<string, string | number>} Params */
 /**
- * A page is opened once; `left` aborts when the user leaves it. It returns a function that is called again and
- * again to load what the page shows. That returns the view, which draws without asking the node.
+ * A page is called once when it is opened, and `left` aborts when the user leaves it. It returns a loader, which is
+ * called on every poll to fetch the page's data. The loader returns the view, which renders without any request.
  * @typedef {(left: AbortSignal) => () => Promise<() => Child>} Page
  */
 

@@ -8,11 +8,11 @@ import { sum } from "./format.js";
 
 /** @typedef {LogRecord & {partition: number, decoded?: {key?: Decoded, value?: Decoded}}} Found */
 
-/** Records in one request: few at first, and more while they turn out to be small. */
+/** The limits of one fetch. A scan starts with few records, and fetches more at a time if they turn out to be small. */
 const STEP_MIN = 8;
 const STEP_MAX = 2048;
 const STEP_BYTES = 256 << 10;
-/** Another replica would answer the same. */
+/** Errors that are not retried, because another replica would return the same. */
 const FINAL = [CODE.denied, CODE.outOfRange];
 
 /** The consistency of a read that sees all that was acknowledged before it. */
@@ -23,20 +23,24 @@ export const sizeOf = ({ key, value, headers, decoded }) =>
   sum([key, value, decoded?.key?.json, decoded?.value?.json, ...headers.map(({ value }) => value)], (it) => it?.length);
 
 export class Reader {
-  /** `key`: the node leaves out records that cannot have it. @param {MetadataTopic} topic @param {number} partition */
+  /**
+   * If `key` is given, the node filters out records that cannot have this key.
+   * @param {MetadataTopic} topic
+   * @param {number} partition
+   */
   constructor(topic, partition, decodes = false, key = "") {
     this.decodes = decodes;
     const keys = [new TextEncoder().encode(key)];
     /** @type {Partial<FetchRequest>} */
     this.filter = key ? { keys, encoded_keys: decodes, holes: true, max_bytes: 8 * STEP_BYTES } : {};
-    /** How many offsets it has read past. */
+    /** The number of offsets scanned so far. */
     this.passed = 0;
     this.isStopped = false;
     this.place = { topic: topic.name, topic_id: topic.id, partition };
     const { leader = 0, replicas = [] } = topic.partitions.find((one) => one.partition === partition) ?? {};
-    /** The nodes to ask, beginning with the one that answered last. 0 is the node that was opened. */
+    /** The nodes to try, beginning with the one that responded last. 0 is the node that serves the console. */
     this.nodes = [...new Set([0, leader, ...replicas])];
-    /** The offsets that there were when the reader was opened. */
+    /** The partition's offset range when the reader was opened. */
     this.start = 0;
     this.end = 0;
     /** How far `news` has read, and how many records it has left out. */
@@ -85,7 +89,7 @@ export class Reader {
   }
 
   /**
-   * The records of a range, unless they are far more than a step should hold.
+   * Returns the records in an offset range, unless they are far larger than one step of the scan should be.
    * @param {number} from
    * @param {number} end
    */

@@ -1,4 +1,4 @@
-// A search in the records of a topic. Nodes filter by key; the rest is compared here.
+// Searches the records of a topic. Nodes filter by key, and the browser applies the other conditions.
 
 /** @import {KeyState, MetadataTopic} from "duramen" */
 /** @import {Found} from "./scan.js" */
@@ -19,10 +19,10 @@ const KEPT = { records: 500, bytes: 256 << 20 };
 export class Search {
   /** @type {Found[]} */ rows = [];
   /** @type {Reader[]} */ readers = [];
-  /** Why partitions cannot be read. @type {string[]} */ missing = [];
-  /** The records yet to be read; not set at their end. @type {AsyncGenerator<Found> | undefined} */ rest;
+  /** The errors of the partitions that cannot be read. @type {string[]} */ missing = [];
+  /** The records yet to be read, or undefined once all are read. @type {AsyncGenerator<Found> | undefined} */ rest;
   /** @type {unknown} */ error;
-  /** What a read of the key has answered. @type {(KeyState & {newest?: Found}) | undefined} */ current;
+  /** The result of the key lookup. @type {(KeyState & {newest?: Found}) | undefined} */ current;
   read = 0;
   isRunning = false;
   key = param("key");
@@ -107,7 +107,7 @@ export class Search {
     if (news.length) await this.lookUp(topic);
     const found = news.filter((record) => this.matches(record)).sort((a, b) => a.timestamp_ms - b.timestamp_ms);
     this.rows.unshift(...found.slice(-KEPT.records).reverse());
-    // Older records would no longer join those that are kept.
+    // Stop reading older records, because there would be a gap between them and the rows that are kept.
     if (this.isFull()) this.stop();
     while (this.isFull()) this.rows.pop();
   }

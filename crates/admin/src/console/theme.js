@@ -1,4 +1,4 @@
-// Dark or light: as the system says, until the user chooses. Runs before the first paint.
+// Selects the dark or light theme, following the system until the user chooses. Runs before the first paint.
 
 document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
 

@@ -25,7 +25,10 @@ function parseSettings(text) {
   return settings;
 }
 
-/** Sends only what the user changed, so that it does not undo what others do meanwhile. @param {MetadataTopic} topic */
+/**
+ * Opens the dialog that changes a topic. It sends only the edited values, so that concurrent changes are not undone.
+ * @param {MetadataTopic} topic
+ */
 export async function changeTopic({ name, partitions }) {
   // A client may be permitted to alter a topic that it may not describe.
   const described = await call("Admin/DescribeTopic", { name }).catch(() => undefined);
@@ -55,8 +58,8 @@ export async function changeTopic({ name, partitions }) {
     ),
     muted(
       described
-        ? "One KEY=VALUE on each line. Remove a line to return to the nodes' own value."
-        : "The present settings could not be read. Those that you leave out stay; KEY= removes one.",
+        ? "One KEY=VALUE on each line. Remove a line to return to the nodes' default."
+        : "The current settings could not be read. Omitted settings are kept; KEY= removes one.",
     ),
     looksCompact && h("p.notice.warn", {}, LOOKS_COMPACT),
   ];
@@ -65,7 +68,10 @@ export async function changeTopic({ name, partitions }) {
     const values = [...new Set([...before.keys(), ...after.keys()])]
       .map((key) => ({ key, value: after.get(key) ?? "" }))
       .filter(({ key, value }) => value !== before.get(key));
-    /** 0 leaves a number as it is. @type {(text: string, present: number | undefined) => number} */
+    /**
+     * Returns 0, which means "unchanged" in the request, if the number was not edited.
+     * @type {(text: string, present: number | undefined) => number}
+     */
     const changed = (text, present) => (Number(text) === present ? 0 : Number(text));
     await call("Admin/AlterTopic", {
       name,

@@ -1,4 +1,4 @@
-// What pages are made of.
+// The widgets that pages share.
 
 /** @import {Attributes, Child, Children} from "./dom.js" */
 /** @import {Params} from "./route.js" */
@@ -36,7 +36,7 @@ export const problem = (error) =>
 export const warnings = (sentences) =>
   h("div.stack", {}, firstOf(sentences.map((text) => h("p.notice.warn", {}, text))));
 
-/** The first few, and the others folded away. @type {(items: Node[]) => Child} */
+/** Shows the first few items, and collapses the rest. @type {(items: Node[]) => Child} */
 export function firstOf(items) {
   const rest = items.slice(2);
   return rest.length > 1 ? [items.slice(0, 2), h("details", {}, h("summary", {}, `${rest.length} more`), rest)] : items;
@@ -49,7 +49,10 @@ export const heading = (title, summary, ...actions) =>
 /** @type {(title: string, ...content: Children) => Node} */
 export const card = (title, ...content) => h("section.card", {}, title && h("h2", {}, title), content);
 
-/** Says that there is nothing, and how to change that. @type {(sentence: string, command?: string) => Node} */
+/**
+ * Renders an empty state, optionally with a command that creates the first item.
+ * @type {(sentence: string, command?: string) => Node}
+ */
 export const empty = (sentence, command) => h("div.empty", {}, h("p", {}, sentence), command && code(command));
 
 /** @param {Record<string, Child>} values */
@@ -58,7 +61,10 @@ export function facts(values) {
   return h("dl.facts", {}, Object.keys(values).map(fact));
 }
 
-/** What may be wider than the screen, and scrolls by keyboard too. @type {(label: string, content: Child) => Node} */
+/**
+ * Wraps content that may be wider than the screen in a region that can also be scrolled by keyboard.
+ * @type {(label: string, content: Child) => Node}
+ */
 export const scrolling = (label, content) =>
   h("div.scroll", { tabindex: 0, role: "group", "aria-label": label }, content);
 
@@ -66,7 +72,7 @@ export const scrolling = (label, content) =>
  * @template T
  * @param {string} label
  * @param {T[]} rows
- * @param {Record<string, (row: T) => Child>} columns by title; `#` before it means numbers.
+ * @param {Record<string, (row: T) => Child>} columns keyed by title. A leading `#` marks a numeric column.
  * @param {{none?: Node, key?: (row: T) => string}} options
  */
 export function table(label, rows, columns, { none, key } = {}) {
@@ -85,7 +91,7 @@ export function table(label, rows, columns, { none, key } = {}) {
 }
 
 /**
- * The rows of the current page of a long list, and the buttons to turn it. `name` is the parameter with its number.
+ * Paginates a list, and returns the current rows and the pager. `name` is the URL parameter with the page number.
  * @type {<T>(all: T[], size: number, name?: string) => {rows: T[], pager: Child}}
  */
 export function paged(all, size, name = "page") {
@@ -117,7 +123,7 @@ export const field = (label, name, attributes, tag = "input") =>
   h("label", {}, label, h(tag, { name, autocomplete: "off", spellcheck: "false", ...attributes }));
 
 /**
- * `options` are values with their texts.
+ * Renders a drop-down list. `options` are pairs of a value and its label.
  * @type {(label: string, name: string, options: string[][], attributes?: Attributes) => Node}
  */
 export function choice(label, name, options, attributes) {
@@ -153,7 +159,7 @@ export function dialog(title, view) {
 }
 
 /**
- * Asks before it acts. `act` returns what it has done, or nothing if there is a further step in the same dialog.
+ * Opens a confirmation dialog. `act` returns a success message, or undefined if the dialog has a further step.
  * `isOpen` becomes false when the user closes the dialog.
  * @typedef {{draw: () => void, isOpen: () => boolean}} Asking
  * @param {string} title
@@ -206,7 +212,7 @@ export function askToDelete(title, consequence, name, act) {
   const fields = () => [consequence(), field(`Type "${name}" to continue`, "name", { required: true })];
   /** @param {Record<string, string>} typed */
   const checked = async (typed) => {
-    if (typed.name.trim() !== name) throw new Error(`nothing was done: type "${name}" exactly`);
+    if (typed.name.trim() !== name) throw new Error(`nothing was deleted: type "${name}" exactly`);
     return act();
   };
   ask(title, "Delete", fields, checked, "danger");

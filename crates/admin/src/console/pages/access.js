@@ -1,4 +1,4 @@
-// The cluster's access policy: its rules and roles, and whether it is in force.
+// The cluster's access policy: its ACLs and roles, and whether it is enforced.
 
 /** @import {Page} from "../route.js" */
 
@@ -29,10 +29,13 @@ const ROWS = 50;
 const ACTIONS = ["produce", "consume", "create", "alter", "delete", "describe", "observe", "admin", "peer"];
 const ROLE = "role:";
 
-/** A line of the policy. A comma or a quote in a field would change its meaning. @param {string[]} fields */
+/**
+ * Builds a policy line. Rejects commas and quotes in a field, because they would change the line's meaning.
+ * @param {string[]} fields
+ */
 function lineOf(...fields) {
   const odd = fields.find((text) => /[,"#]/.test(text));
-  if (odd) throw new Error(`"${odd}" cannot be part of a rule: leave out commas, quotes and #`);
+  if (odd) throw new Error(`"${odd}" cannot be part of an ACL: leave out commas, quotes and #`);
   return fields.map((text) => text.trim()).join(", ");
 }
 
@@ -50,24 +53,24 @@ function addRule() {
       { role: "group", "aria-label": "Actions" },
       [...ACTIONS, "*"].map((name) => field(name === "*" ? "all actions" : name, name, { type: "checkbox" })),
     ),
-    muted("A rule that denies takes precedence over all that allow."),
+    muted("A deny ACL takes precedence over all allow ACLs."),
   ];
-  ask("New rule", "Add", fields, async (given) => {
+  ask("New ACL", "Add", fields, async (given) => {
     const actions = given["*"] ? ["*"] : ACTIONS.filter((name) => given[name]);
     if (!actions.length) throw new Error("choose at least one action");
     const lines = actions.map((action) => lineOf("p", given.subject, given.object, action, given.effect));
     await call("Admin/ChangeAccess", { add: lines.join("\n") });
-    return `Added ${plural(lines.length, "rule")}`;
+    return `Added ${plural(lines.length, "ACL")}`;
   });
 }
 
 function giveRole() {
   const fields = () =>
     h("div.fields", {}, field("Client", "client", { required: true }), field("Role", "role", { required: true }));
-  ask("Give a role", "Give", fields, async ({ client, role }) => {
+  ask("Assign a role", "Assign", fields, async ({ client, role }) => {
     const name = role.trim().startsWith(ROLE) ? role : ROLE + role.trim();
     await call("Admin/ChangeAccess", { add: lineOf("g", client, name) });
-    return `Gave ${name} to ${client}`;
+    return `Assigned ${name} to ${client}`;
   });
 }
 
@@ -82,8 +85,8 @@ function remove(line) {
 
 function turnOn() {
   const fields = () => [
-    h("p", {}, "Every request that no rule permits will be denied, also those of running clients."),
-    // The node refuses to lock out the client that asks, so that client must have a name.
+    h("p", {}, "Every request that no ACL permits will be denied, including those of running clients."),
+    // The node rejects a change that would lock out the caller, so the caller must be authenticated.
     !authorization() && h("p", {}, "Sign in as an admin, unless your certificate is an admin's."),
     ...(authorization() ? [] : credentialFields()),
   ];
@@ -94,16 +97,16 @@ function turnOn() {
       if (isNew) authorize({});
       throw error;
     });
-    return "The policy is in force";
+    return "The policy is enforced";
   });
 }
 
 function turnOff() {
   const warning =
-    "Every client that reaches a node may then do everything. Access settings of single nodes still apply.";
+    "Every client that reaches a node may then do everything. Access settings of individual nodes still apply.";
   const act = async () => {
     await call("Admin/ChangeAccess", { switch: false });
-    return "The policy is not in force";
+    return "The policy is not enforced";
   };
   ask("Turn access control off", "Turn off", () => h("p.notice.bad", {}, warning), act, "danger");
 }
@@ -126,7 +129,7 @@ export const access = () => async () => {
     );
     const [rulePage, rolePage] = [paged(rules, ROWS), paged(roles, ROWS, "roles")];
     const ruleList = table(
-      "Rules",
+      "ACLs",
       rulePage.rows,
       {
         Subject: (rule) => code(rule[1]),
@@ -135,7 +138,7 @@ export const access = () => async () => {
         Effect: (rule) => badge(rule[4], rule[4] === "deny" ? "bad" : "good"),
         Change: removal,
       },
-      { key: String, none: empty("No rule yet. Begin with one for yourself.", "duramen acl add NAME '*' '*'") },
+      { key: String, none: empty("No ACLs yet. Start with one for yourself.", "duramen acl add NAME '*' '*'") },
     );
     const roleList = table(
       "Roles",
@@ -147,16 +150,16 @@ export const access = () => async () => {
       heading(
         "Access",
         [
-          badge(on ? "in force" : "not in force", on ? "good" : "warn"),
+          badge(on ? "enforced" : "not enforced", on ? "good" : "warn"),
           ` Change ${generation}`,
           here && `; at this node ${here}`,
         ],
         filterBox("Filter the policy"),
         on ? button("Turn off", turnOff, DANGER) : button("Turn on", turnOn),
-        button("Give a role", giveRole),
-        button("New rule", addRule, PRIMARY),
+        button("Assign a role", giveRole),
+        button("New ACL", addRule, PRIMARY),
       ),
-      card("Rules", ruleList, rulePage.pager),
+      card("ACLs", ruleList, rulePage.pager),
       card("Roles", roleList, rolePage.pager),
     ];
   };

@@ -1,4 +1,4 @@
-// The supervision tree, and why the chosen part waits.
+// The supervision tree, and what the selected component is waiting for.
 
 /** @import {Explanation, Place} from "duramen" */
 /** @import {Page} from "../route.js" */
@@ -27,8 +27,8 @@ import {
 const ROWS = 200;
 /** The values of duramen.v1.Action, and what each does. */
 const ACTIONS = {
-  Restart: { action: 1, effect: "It stops and starts again, with all that depends on it." },
-  Release: { action: 3, effect: "It goes back into service. If it had crashed, find the cause first." },
+  Restart: { action: 1, effect: "The component restarts, along with everything that depends on it." },
+  Release: { action: 3, effect: "The component returns to service. If it crashed, find the cause first." },
 };
 
 /** @type {(verb: keyof typeof ACTIONS, path: string) => void} */
@@ -39,7 +39,7 @@ function act(verb, path) {
     verb,
     () => effect,
     async () => {
-      const { next } = await call("Observe/Command", { action, path, reason: "asked for in the console" });
+      const { next } = await call("Observe/Command", { action, path, reason: "requested in the console" });
       return `${shortPath(path)}: ${next}`;
     },
   );
@@ -58,7 +58,7 @@ function details({ path, kind, state, uptime_ms, handled, in_flight, refused, sl
       Uptime: millis(uptime_ms),
       ...(kind !== "supervisor" && { Handled: count(handled), "In flight": count(in_flight), Refused: count(refused) }),
       ...(slowest && { Slowest: `${slowest.message}, ${millis(slowest.took_us / 1000)}` }),
-      ...(content && { "Looks after": content }),
+      ...(content && { Manages: content }),
       ...(last_exit && { "Last exit": last_exit }),
     }),
     path !== "node" &&
@@ -79,7 +79,7 @@ function choose(actor) {
 
 /** @type {Page} */
 export function actors() {
-  /** The parts that the user has unfolded or folded. @type {Map<string, boolean>} */
+  /** The components that the user has expanded or collapsed. @type {Map<string, boolean>} */
   const unfolded = new Map();
   return async () => {
     const chosen = param("actor") || "node";
@@ -105,7 +105,7 @@ export function actors() {
         unfolded.set(path, !isOpen(branch));
         redraw();
       };
-      const folder = { class: "link fold", "aria-label": `Parts of ${path}`, "aria-expanded": `${isOpen(branch)}` };
+      const folder = { class: "link fold", "aria-label": `Children of ${path}`, "aria-expanded": `${isOpen(branch)}` };
       const before = [above.map(() => h("span.indent")), below.length ? button("›", fold, folder) : h("span.fold")];
       return h(
         "div.branch",
@@ -114,7 +114,10 @@ export function actors() {
         button(withNodeName(path, label), () => choose(path), attributes),
       );
     };
-    /** A folded part stands for all below it. @param {Branch} branch */
+    /**
+     * Returns the components that a row summarises. A collapsed row includes its descendants.
+     * @param {Branch} branch
+     */
     const covered = (branch) => (isOpen(branch) || param("filter") ? [branch] : [branch, ...branch.below]);
     /** @param {"restarts" | "mailbox" | "per_second"} what */
     const total = (what) => (/** @type {Branch} */ branch) => {
@@ -134,7 +137,7 @@ export function actors() {
         ROWS,
       );
       const columns = {
-        Part: name,
+        Component: name,
         State,
         "#Restarts": total("restarts"),
         "#Mailbox": total("mailbox"),
@@ -143,7 +146,7 @@ export function actors() {
       return [
         heading(
           "Actors",
-          `${plural(all.length, "part")} of this node. Choose one to see what it waits for.`,
+          `${plural(all.length, "component")} on this node. Select one to see what it is waiting for.`,
           filterBox("Filter actors"),
         ),
         h(
@@ -158,7 +161,7 @@ export function actors() {
 }
 
 /**
- * A part with its ancestors, the nearest first, and its descendants.
+ * A component with its ancestors (nearest first) and its descendants.
  * @typedef {Place & {above: Branch[], below: Branch[]}} Branch
  */
 

@@ -12,7 +12,10 @@ export const alerts = () => async () => {
   const { open, ended } = Object.groupBy(pagesFirst(alerts), (alert) => (alert.ended_ms ? "ended" : "open"));
   const none = missing.length ? "No alert is open at the nodes that responded." : "No alert is open.";
   return () => [
-    heading("Alerts", "What the nodes find wrong. A page means that clients are affected, or soon will be."),
+    heading(
+      "Alerts",
+      "Problems that the nodes detect. The severity page means that clients are, or soon will be, affected.",
+    ),
     warnings(missing),
     card("Open", open?.map(alertOf) ?? empty(none)),
     ended && card("Ended", ended.map(alertOf)),

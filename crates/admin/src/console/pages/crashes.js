@@ -11,7 +11,7 @@ export const crashes = () => async () => {
   /** @type {{crashes: {name: string, at: string, path: string, kind: string, reason: string}[]}} */
   const { crashes } = await observe("crashes");
   return () => [
-    heading("Crash reports", "Written when a part of this node crashes or is taken out of service"),
+    heading("Crash reports", "Written when a component of this node crashes or is quarantined"),
     card(
       "",
       table(
@@ -19,7 +19,7 @@ export const crashes = () => async () => {
         crashes.toReversed(),
         {
           Time: ({ name, at }) => link(at ? time(Date.parse(at)) : name, "crash", { name }),
-          Part: ({ path }) => shortPath(path),
+          Component: ({ path }) => shortPath(path),
           Kind: ({ kind }) => badge(kind || "unreadable"),
           Reason: ({ reason }) => prose(reason),
         },

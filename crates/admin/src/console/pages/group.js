@@ -1,4 +1,4 @@
-// A consumer group: how it does, its positions, and its members.
+// A consumer group: its health, committed offsets and members.
 
 /** @import {GroupDescription} from "duramen" */
 /** @import {Page} from "../route.js" */
@@ -18,16 +18,16 @@ const ROWS = 100;
 /** @param {GroupDescription} group */
 function positions(group) {
   const { rows, pager } = paged(group.partitions, ROWS);
-  const list = table("Positions", rows, {
+  const list = table("Committed offsets", rows, {
     Partition: ({ topic, partition, position }) =>
       link(`${topic}/${partition}`, "records", { topic, partition, from: "offset", at: Math.max(position ?? 0, 0) }),
     Member: ({ member }) => member || "–",
-    "#Position": ({ position }) => (position === undefined ? muted("none") : count(position)),
+    "#Committed": ({ position }) => (position === undefined ? muted("none") : count(position)),
     "#End": ({ end }) => count(end),
     "#Lag": (row) => bar(lagOf(row), lagOf(group) ?? 0),
     "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
   });
-  return card("Positions", list, pager);
+  return card("Committed offsets", list, pager);
 }
 
 /** @param {GroupDescription} group */
@@ -80,12 +80,12 @@ export function group() {
     const describe = () => call("Groups/DescribeGroup", { group: name }, { node });
     const group = await describe().catch(async () => {
       node = (await allGroups(cluster)).groups.find(({ group }) => group === name)?.node;
-      if (!node) throw new Error(`no node that answers has a group "${name}"`);
+      if (!node) throw new Error(`no reachable node has a group "${name}"`);
       return describe();
     });
     const lags = sample(`lag ${name}`, lagOf(group));
     const ages = sample(`age ${name}`, lagOf(group) === 0 ? 0 : group.oldest_unread_ms);
-    // A node of an older release has only troubles.
+    // Older releases report `troubles`, but no `findings`.
     const findings = () => (group.findings.length ? group.findings.map(groupFinding) : group.troubles.map(explanation));
     const read = rate(
       sample(
@@ -99,7 +99,7 @@ export function group() {
         `Group of type ${group.group_type || "classic"} in generation ${group.generation}, ` +
           `coordinated by ${nodeName(cluster, group.coordinator)}`,
         badge(group.state),
-        button("Reset positions", () => resetPositions(group)),
+        button("Reset offsets", () => resetPositions(group)),
       ),
       group.findings.length + group.troubles.length > 0 && card("Progress", firstOf(findings())),
       h(

@@ -1,4 +1,4 @@
-// Whether all is well, and what the cluster and this node are doing.
+// The health and activity of the cluster and of this node.
 
 /** @import {ClusterStatus} from "duramen" */
 /** @import {Page} from "../route.js" */
@@ -12,7 +12,7 @@ import { isInternal, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
 import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
 
-/** The sum over all labels, for each metric. */
+/** Fetches this node's metrics, and sums each one over all its labels. */
 async function metrics() {
   /** @type {Record<string, number>} */
   const sums = {};
@@ -32,7 +32,7 @@ function charts(now, appended) {
   const all = [
     ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
     ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
-    ["Mean time of a flush here", mean, millis],
+    ["Mean flush time here", mean, millis],
     ["CPU here, of one core", rate(of("process_cpu_seconds_total")), percent],
     ["Resident memory here", of("process_resident_memory_bytes"), bytes],
     ["Connections here", of("duramen_connections_open"), count],
@@ -66,7 +66,7 @@ export const overview = () => async () => {
   const me = status?.nodes.find(({ id }) => id === status.node);
   const topics = status?.topics.filter((topic) => !isInternal(topic)) ?? cluster.topics;
   const drawCharts = now && charts(now, appendedInCluster(usage.responses));
-  // A node that is down lacks both, and one notice says enough.
+  // A node that is down reports neither alerts nor usage. Show only one notice for it.
   const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
   const isWell = status?.healthy && !hasFindings && !raised?.missing.length;
   return () => [
@@ -91,6 +91,6 @@ export const overview = () => async () => {
         Uptime: millis(now && Math.max(0, Date.now() - now.process_start_time_seconds * 1000)),
       }),
     ),
-    drawCharts?.() ?? card("", empty("Charts and findings need the permission to observe.")),
+    drawCharts?.() ?? card("", empty("Charts and diagnoses require the observe permission.")),
   ];
 };

@@ -1,4 +1,4 @@
-// The next messages of one queue. Dead letters show why they failed, and can be sent back or deleted.
+// The next messages of one queue. Dead letters show why they failed, and can be redriven or deleted.
 
 /** @import {DeliveredMessage} from "duramen" */
 /** @import {Child} from "../dom.js" */
@@ -17,7 +17,10 @@ const DEAD = ".dead";
 /** @param {DeliveredMessage} message */
 const noError = ({ dead }) => muted(dead ? "The worker gave no error." : "Not recorded.");
 
-/** What a user must see to decide about a dead letter. @param {DeliveredMessage} letter */
+/**
+ * Renders the details that a user needs before redriving or deleting a dead letter.
+ * @param {DeliveredMessage} letter
+ */
 function failure(letter) {
   const { dead, message } = letter;
   return [
@@ -30,16 +33,16 @@ function failure(letter) {
 function sendBack(place, letter) {
   const origin = `${place.namespace}/${place.queue.slice(0, -DEAD.length)}`;
   const fields = () => [failure(letter), h("p", {}, `The message goes back to ${origin}.`)];
-  ask(`Send back ${letter.id}`, "Send back", fields, async () => {
+  ask(`Redrive ${letter.id}`, "Redrive", fields, async () => {
     await call("Queue/RedriveMessage", { ...place, id: letter.id });
-    return `Sent ${letter.id} back`;
+    return `Moved ${letter.id} back`;
   });
 }
 
 /** @type {(place: Place, letter: DeliveredMessage) => void} */
 function remove(place, letter) {
   const { id } = letter;
-  const consequence = () => [failure(letter), h("p.notice.bad", {}, "This deletes the message for good.")];
+  const consequence = () => [failure(letter), h("p.notice.bad", {}, "This deletes the message permanently.")];
   askToDelete(`Delete ${id}`, consequence, place.queue, async () => {
     await call("Queue/DeleteMessage", { ...place, id });
     return `Deleted ${id}`;
@@ -49,10 +52,10 @@ function remove(place, letter) {
 /** @param {Place} place */
 const redrive = (place) =>
   ask(
-    `Send back all of ${place.queue}`,
-    "Send back",
+    `Redrive all of ${place.queue}`,
+    "Redrive",
     () => "Its messages go back to the queue that they came from.",
-    async () => `Sent ${plural((await call("Queue/RedriveQueue", place)).messages, "message")} back`,
+    async () => `Moved ${plural((await call("Queue/RedriveQueue", place)).messages, "message")} back`,
   );
 
 /** @param {DeliveredMessage} delivered */
@@ -71,7 +74,7 @@ const deadColumns = (place) => ({
     h(
       "div.row",
       {},
-      button("Send back", () => sendBack(place, letter)),
+      button("Redrive", () => sendBack(place, letter)),
       button("Delete", () => remove(place, letter), DANGER),
     ),
 });
@@ -101,8 +104,8 @@ export async function peek(namespace, queue) {
   return () => [
     heading(
       `${namespace}/${queue}`,
-      "The next messages. Looking at them leases none.",
-      isDead && button("Send all back", () => redrive(place), PRIMARY),
+      "The next messages. Viewing them does not lease them.",
+      isDead && button("Redrive all", () => redrive(place), PRIMARY),
     ),
     h(`section.card.${isDead ? "dead-letters" : ""}`, {}, list()),
   ];

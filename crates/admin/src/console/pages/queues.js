@@ -44,7 +44,7 @@ async function namespaceCard({ name: namespace }) {
         },
         {
           none: away.length
-            ? empty("The shards that answer are empty.")
+            ? empty("The reachable shards are empty.")
             : empty("All its queues are empty.", `duramen queue enqueue ${namespace}/jobs hello`),
         },
       );

@@ -37,7 +37,7 @@ function show(topic, record) {
 
 /** @type {(topic: string, search: Search) => Child} */
 function currentValue(topic, { current, rows }) {
-  // Keys with a schema are shown decoded, and not found by that text.
+  // A key with a schema is shown decoded, but a lookup of that text cannot find it. Do not report it as missing.
   if (!current || (!current.found && rows.some((record) => record.decoded?.key))) return undefined;
   const { found, newest, version, other_partitions } = current;
   const about =
@@ -110,7 +110,10 @@ export function records(left) {
     document.querySelector("form")?.reset();
     again({ live: "1", from, at: "" });
   };
-  /** A follower has the record a moment after its leader. @param {number} partition */
+  /**
+   * Waits until this node can read a newly produced record, because a follower gets it shortly after the leader.
+   * @param {number} partition
+   */
   const stored = async (partition) => {
     await optional(call("Log/FetchOnce", { topic: name, partition, end: true, consistency: LINEARIZABLE }));
     isNew ||= !param("live");
@@ -148,7 +151,7 @@ export function records(left) {
       await next.open(topic);
       search = next;
       if (!left.aborted) search.more();
-      // In a large topic this takes as long as the search.
+      // The lookup is not awaited, because in a large topic it takes as long as the search.
       if (!left.aborted) search.lookUp(topic).catch(() => {});
     } else if (param("live")) await search.follow(topic);
     return () => [topicHeading(topic, stored), searchForm(topic), results(name, search)];

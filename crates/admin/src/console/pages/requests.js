@@ -1,4 +1,4 @@
-// Catches one request with a tap, and draws its messages from actor to actor.
+// Captures one request with `Observe/Tap`, and draws its actor messages as a sequence diagram.
 
 /** @import {Envelope} from "duramen" */
 /** @import {Child} from "../dom.js" */
@@ -11,7 +11,7 @@ import { bytes, nanos, shortPath } from "../format.js";
 import { redraw } from "../route.js";
 import { card, empty, field, form, heading, link, problem, scrolling, table } from "../widgets.js";
 
-/** The messages that are kept while no request is complete. */
+/** The maximum number of messages to buffer while waiting for a complete request. */
 const KEPT_MAX = 4096;
 /** Sizes in the diagram (unit: pixels). */
 const [LANE, STEP, TOP] = [250, 58, 88];
@@ -20,8 +20,8 @@ const [LANE, STEP, TOP] = [250, 58, 88];
 const takenAt = (message) => message.sent_ns + message.waited_ns;
 
 /**
- * The messages from a request to its answer, if all were seen. Requests share flushes, so the chain is followed
- * backwards from the message whose handler gave the answer, as by `duramen tap --sequence`.
+ * Returns the messages from a request to its response, if all were seen. Requests share flushes, so the chain is
+ * followed backwards from the message whose handler sent the response, as `duramen tap --sequence` does.
  * @type {(answer: Envelope, handled: Map<number, Envelope>) => Envelope[] | undefined}
  */
 function chainOf(answer, handled) {
@@ -38,7 +38,8 @@ function chainOf(answer, handled) {
     step = step.cause && step.cause < step.id ? handled.get(step.cause) : request;
   }
   if (!step) return undefined;
-  // In a cluster the answer may follow a message of another node. Add what the request caused here until then.
+  // In a cluster, a message from another node may trigger the response, which breaks the chain. Add the local messages
+  // that the request caused until then.
   const caused = new Set([request.id]);
   const all = [...handled.values()].sort((a, b) => a.id - b.id);
   for (const one of all) if (caused.has(one.cause) && takenAt(one) <= at) caused.add(one.id);
@@ -104,7 +105,7 @@ function diagram(chain) {
 function result(chain) {
   const total = chain.at(-1)?.answered_after_ns ?? 0;
   return [
-    card(`Request ${chain[0].request} was answered after ${nanos(total)}`, diagram(chain)),
+    card(`Request ${chain[0].request} completed in ${nanos(total)}`, diagram(chain)),
     card(
       "",
       table("Messages", chain.slice(0, -1), {
@@ -123,7 +124,7 @@ export function requests(left) {
   let tap = new AbortController();
   /** @type {() => Child} */
   let outcome = () =>
-    card("", empty("Catch the next append to a partition that this node leads, and see where its time goes."));
+    card("", empty("Capture the next append to a partition that this node leads, and see where its time goes."));
   /** @param {() => Child} view */
   const show = (view) => {
     outcome = view;
@@ -143,16 +144,16 @@ export function requests(left) {
     }
   };
   return async () => {
-    // Fails as the tap would, so that the page asks for a token first.
+    // This call is denied whenever the tap would be, so the page prompts for credentials up front.
     await call("Observe/Explain");
     return () => [
-      heading("Requests", "The messages of one request, from its arrival to its answer"),
+      heading("Requests", "The messages of one request, from its arrival to its response"),
       form(
         "fields",
         start,
         field("Actors", "pattern", { value: "partitions/**", required: true }),
         field("Slower than (ms)", "slower", { type: "number", min: 0, step: "any", value: 0 }),
-        h("button.primary", {}, "Catch a request"),
+        h("button.primary", {}, "Capture a request"),
       ),
       h("div.stack", { "aria-live": "polite" }, outcome()),
     ];

@@ -1,4 +1,4 @@
-// A section of the manual's runbooks, which are part of the program.
+// A section of the manual's runbooks, which are embedded in the binary.
 
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
@@ -11,7 +11,10 @@ import { card, code, heading, link, muted, scrolling } from "../widgets.js";
 /** @param {string} title */
 const anchorOf = (title) => title.trim().toLowerCase().replaceAll(" ", "-");
 
-/** Turns code, bold text and links into elements. Other pages of the manual are only named. @type {(text: string) => Child} */
+/**
+ * Renders code, bold text and links. Links to other pages of the manual become plain text.
+ * @type {(text: string) => Child}
+ */
 function inline(text) {
   return text.split(/(\[[^\]]+\]\([^)]+\)|`[^`]+`|\*\*.+?\*\*)/s).map((piece, index) => {
     if (index % 2 === 0) return piece;

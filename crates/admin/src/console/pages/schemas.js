@@ -1,4 +1,4 @@
-// The subjects of the schema registry, a version of one, and its difference from another.
+// The schema registry: the list of subjects, a schema version, and the diff between two versions.
 
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
@@ -51,7 +51,7 @@ export const schemas = () => async () => {
   };
 };
 
-/** The references, and then the text. @param {Version} version */
+/** Returns the lines to display: the schema's references, followed by its text. @param {Version} version */
 function lines({ schemaType, schema, references = [] }) {
   const text = schemaType === "PROTOBUF" ? schema : indented(schema).join("");
   const referred = references.map(({ name, subject, version }) => `// ${name} is version ${version} of ${subject}`);

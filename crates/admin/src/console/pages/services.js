@@ -45,7 +45,7 @@ export const services = () => async () => {
           table("DNS faults", dns.faults, {
             Name: ({ name }) => code(name),
             Fault: ({ fault, delay_ms }) => badge(delay_ms ? `${fault} ${millis(delay_ms)}` : fault),
-            "#Share of answers": ({ share }) => bar(share, 1, percent),
+            "#Share of responses": ({ share }) => bar(share, 1, percent),
           }),
         ),
     ];

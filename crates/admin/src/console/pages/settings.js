@@ -30,7 +30,7 @@ export const settings = () => async () => {
             code(one.value || "–"),
             one.value !== one.default && prose(muted(`default: ${one.default || "empty"}`)),
           ],
-          Origin: (one) => (isSet(one) ? h("span.badge.accent", {}, one.origin ?? "the program") : muted("default")),
+          Origin: (one) => (isSet(one) ? h("span.badge.accent", {}, one.origin ?? "set in code") : muted("default")),
         }),
       ),
     ];

@@ -4,7 +4,10 @@ import { authorization, authorize, CODE, hasCode } from "../api.js";
 import { h } from "../dom.js";
 import { code, field, form, muted, problem } from "../widgets.js";
 
-/** Signs in, or out with nothing, and forgets all that was seen before. @param {Record<string, string>} typed */
+/**
+ * Signs in, or signs out if `typed` is empty, and discards all data loaded before.
+ * @param {Record<string, string>} typed
+ */
 export function signInAs(typed) {
   authorize(typed);
   location.reload();
@@ -23,7 +26,7 @@ export function signIn(title, refusal) {
     "card.stack.sign-in",
     signInAs,
     h("h1", {}, title),
-    isFirst ? h("p", {}, "Access control is on. The console can do what the rules permit you.") : problem(refusal),
+    isFirst ? h("p", {}, "Access control is on. Your ACLs also apply in the console.") : problem(refusal),
     ...credentialFields(),
     muted(["To get a password: ", code("duramen user add NAME")]),
     h("button.primary", {}, "Sign in"),

@@ -33,7 +33,7 @@ const ROWS = 50;
 const FAILED = ["disk_full", "damaged", "failed"];
 
 /**
- * What both pages of a topic begin with.
+ * Renders the heading and the tabs that a topic's Records and Partitions pages share.
  * @type {(topic: MetadataTopic, stored?: (partition: number) => unknown) => Child}
  */
 export function topicHeading(topic, stored) {
@@ -78,11 +78,11 @@ function partitions(cluster, topic, found) {
   return card("", list, pager);
 }
 
-/** What compaction has done in each partition, on its leader. @type {(name: string, found: Partition[]) => Child} */
+/** Renders the compaction status of each partition's leader. @type {(name: string, found: Partition[]) => Child} */
 function compaction(name, found) {
   const all = found.flatMap(({ id, compaction }) => (compaction ? [{ id, ...compaction }] : []));
   if (all.length === 0) return false;
-  // Of many partitions, those with the most to do.
+  // If there are many partitions, show those with the most uncompacted bytes.
   const rows = all.sort((a, b) => b.dirty_bytes - a.dirty_bytes || a.id - b.id).slice(0, ROWS);
   const list = table("Compaction", rows, {
     Partition: ({ id }) => `${name}/${id}`,
@@ -91,7 +91,7 @@ function compaction(name, found) {
     "#Waiting": ({ dirty_bytes, open_bytes }) => bytes(dirty_bytes + open_bytes),
     "#Reclaimed": ({ reclaimed_bytes }) => bytes(reclaimed_bytes),
     "#Removed": ({ reclaimed_records }) => count(reclaimed_records),
-    "Last pass": ({ last_pass_ms }) => (last_pass_ms ? exactTime(last_pass_ms) : "–"),
+    "Last run": ({ last_pass_ms }) => (last_pass_ms ? exactTime(last_pass_ms) : "–"),
   });
   return card("Compaction", list);
 }
@@ -134,7 +134,7 @@ export function topic() {
             "#Lag": ({ lag }) => bar(lag, records ?? lag),
           }),
         ),
-      described && card("Settings", facts({ "Replicas wanted": described.replication_factor, ...settings })),
+      described && card("Settings", facts({ "Replication factor": described.replication_factor, ...settings })),
     ];
   };
 }

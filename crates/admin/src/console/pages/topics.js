@@ -26,7 +26,7 @@ import {
   toggle,
 } from "../widgets.js";
 
-/** Each takes a request. */
+/** The rows per page. There are few because each row takes a request. */
 const ROWS = 20;
 
 function create() {

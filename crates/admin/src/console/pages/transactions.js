@@ -31,7 +31,10 @@ const UNFINISHED = ["open", "committing", "aborting"];
 /** @param {Transaction} one */
 const clientOf = ({ client, host }) => (host ? `${client} at ${host}` : "–");
 
-/** Aborts by number, so that the producer's next transaction is safe. @param {Transaction} one */
+/**
+ * Aborts a transaction by its number, so that the producer's next transaction cannot be aborted by mistake.
+ * @param {Transaction} one
+ */
 function abort(one) {
   const { id, number, age_ms, owner, partitions, groups } = one;
   const names = partitions.map(({ topic, partition }) => `${topic || "(deleted)"}/${partition}`);
@@ -43,7 +46,7 @@ function abort(one) {
       Partitions: names.join(", ") || "–",
       Groups: groups.join(", ") || "–",
     }),
-    h("p.notice.bad", {}, "Its records are dropped for readers of committed records. Its producer cannot commit it."),
+    h("p.notice.bad", {}, "Read-committed consumers will skip its records, and its producer cannot commit it."),
   ];
   const act = async () => {
     await call("Transactions/AbortTransaction", { id, number });
@@ -87,9 +90,9 @@ export const transactions = () => async () => {
     return [
       heading(
         "Transactions",
-        "Readers of committed records wait for an unfinished transaction",
+        "An unfinished transaction blocks read-committed consumers",
         filterBox("Filter transactions"),
-        toggle("Finished too", "all"),
+        toggle("Show finished", "all"),
       ),
       warnings(listed.more ? [`Only the first ${count(oldestFirst.length)} ids are listed.`] : []),
       card("", list, pager),

@@ -25,28 +25,31 @@ import {
 } from "../widgets.js";
 
 const ROWS = 50;
-/** As the command line reads them, the largest first. @type {Record<string, number>} */
+/** The size units that the command line accepts, largest first. @type {Record<string, number>} */
 const UNITS = { TiB: 2 ** 40, GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, TB: 1e12, GB: 1e9, MB: 1e6, kB: 1e3, B: 1 };
 
-/** A rate as it is typed; empty if there is none. @param {number} [rate] */
+/** Formats a rate for an input field. Returns an empty string if there is no rate. @param {number} [rate] */
 function typed(rate) {
   const [unit, size] = Object.entries(UNITS).find(([, size]) => (rate ?? 0) % size === 0) ?? ["B", 1];
   return rate ? `${rate / size}${unit}` : "";
 }
 
-/** 0 removes a rate. @param {string} text */
+/** Parses a rate. Empty text gives 0, which removes the rate. @param {string} text */
 function parseRate(text) {
   if (!text.trim()) return 0;
   const [, number, unit] = text.trim().match(/^(\d+(?:\.\d+)?) ?(\w+)$/) ?? [];
   const rate = Math.floor(Number(number) * UNITS[unit]);
   if (rate >= 1 && Number.isSafeInteger(rate)) return rate;
-  throw new Error(`"${text}" is not a rate: write a size such as 512KiB or 1MiB, or nothing`);
+  throw new Error(`"${text}" is not a rate: write a size such as 512KiB or 1MiB, or leave it empty`);
 }
 
 /** @param {Partial<UserQuota>} quota */
 const titleOf = ({ user, is_default }) => (is_default ? "the default quota" : `the quota of ${user}`);
 
-/** Sends only the rates that were changed. Without a quota it asks for the user too. @param {Partial<UserQuota>} [quota] */
+/**
+ * Opens the quota dialog, which sends only the changed rates. For a new quota it also prompts for the user.
+ * @param {Partial<UserQuota>} [quota]
+ */
 function setQuota(quota) {
   const before = { write: typed(quota?.write_bytes_per_second), read: typed(quota?.read_bytes_per_second) };
   const placeholder = quota?.is_default ? "no limit" : "the default";
@@ -58,14 +61,14 @@ function setQuota(quota) {
       field("Write per second", "write", { value: before.write, placeholder: quota && placeholder }),
       field("Read per second", "read", { value: before.read, placeholder: quota && placeholder }),
     ),
-    muted("Bytes of records at each node, such as 1MiB. The quota is in force at once."),
+    muted("Record bytes per node, such as 1MiB. The quota takes effect immediately."),
   ];
   ask(quota ? `Set ${titleOf(quota)}` : "New quota", "Save", fields, async (given) => {
     const whose = { user: quota?.user ?? given.user?.trim(), is_default: quota?.is_default };
     /** @param {"write" | "read"} flow */
     const changed = (flow) => (given[flow] === before[flow] ? undefined : parseRate(given[flow]));
     const [write, read] = [changed("write"), changed("read")];
-    if (write === undefined && read === undefined) throw new Error("nothing was done: change at least one rate");
+    if (write === undefined && read === undefined) throw new Error("nothing was changed: change at least one rate");
     await call("Admin/SetQuota", { ...whose, write_bytes_per_second: write, read_bytes_per_second: read });
     return `Set ${titleOf(whose)}`;
   });
@@ -135,7 +138,7 @@ export const users = () => async () => {
         filterBox("Filter users"),
         button("New quota", () => setQuota(), PRIMARY),
       ),
-      !listed && h("p.notice", {}, "Users without a quota are listed only with the permission admin."),
+      !listed && h("p.notice", {}, "Users without a quota are listed only with the admin permission."),
       card("", list, pager),
       listed?.users.length === 0 && card("", empty("No user has a password yet.", "duramen user add NAME")),
     ];
