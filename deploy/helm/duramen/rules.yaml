@@ -1,13 +1,14 @@
 # Alerting rules for Prometheus: name this file under `rule_files`. The Helm chart installs it too.
-# A node raises an alert only once its cause has lasted, so these rules do not wait again. `duramen alerts` says
-# more. `severity: page` means that clients are affected, or soon will be.
+# A node raises an alert only after its cause has persisted, so these rules add no delay. `duramen alerts` shows
+# details. `severity: page` means that clients are affected, or soon will be.
 # The labels `name`, `topic`, `group` and `queue` name the culprit. The second half of such a rule covers nodes of earlier
 # releases, which only count their alerts.
 # With several clusters, give each its own job. The chart narrows every `job!=""` to its own nodes.
 groups:
   - name: duramen
     rules:
-      # `up` of the targets that are nodes. It feeds on itself, so a target is remembered for as long as it is configured.
+      # `up` for the targets that are duramen nodes. The rule reads its own output, so a target is remembered for as
+      # long as it is configured.
       - record: duramen:up
         expr: >-
           up{job!=""} and on (namespace, job, instance)
@@ -22,9 +23,9 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: No node of the cluster answers.
+          summary: No node of the cluster responds.
           runbook: docs/runbooks.md#a-majority-is-lost
-      # The other nodes do not notice one that runs but cannot be scraped, and its own alerts are lost.
+      # Other nodes do not notice a node that runs but cannot be scraped, and that node's own alerts are lost.
       - alert: DuramenNodeNotScraped
         expr: duramen:up{job!=""} == 0 and on (namespace, job) duramen_build_info{job!=""}
         for: 5m
@@ -33,8 +34,8 @@ groups:
           summary: Prometheus gets no metrics from a node, and so none of its alerts.
           description: The target is {{ $labels.instance }}.
           runbook: docs/runbooks.md#a-node-cannot-be-scraped
-      # These two count what is missing in the whole cluster, by the node that sees the least of it: one that is cut off
-      # sees no leader at all.
+      # The next two rules cover the whole cluster. They use the lowest count that any node reports, because an
+      # isolated node sees no leaders at all.
       - alert: DuramenLeaderlessPartitions
         expr: >-
           min without (instance, pod) (duramen_topic_leaderless_partitions{job!=""})
@@ -53,7 +54,7 @@ groups:
           summary: Partitions have fewer working replicas than they should.
           description: "Under-replicated partitions: {{ $value }}. duramen_topic_under_replicated_partitions has their topics."
           runbook: docs/runbooks.md#a-node-is-lost
-      # A node that exits before the cause of an alert has lasted raises nothing either.
+      # A node in a crash loop does not run for long enough to raise an alert itself.
       - alert: DuramenKeepsRestarting
         expr: changes(process_start_time_seconds{job!=""}[10m]) > 4 and on (job, instance) duramen_build_info{job!=""}
         labels: {severity: page}
@@ -84,7 +85,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="stuck_group"} > 0
         labels: {severity: page}
         annotations:
-          summary: A member of a consumer group does not advance.
+          summary: A member of a consumer group is not making progress.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.group }}, for the group {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-group-is-stuck
       - alert: DuramenDamage
@@ -120,7 +121,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="stalled"} > 0
         labels: {severity: page}
         annotations:
-          summary: Requests wait for a disk, a replica or a thread that does not answer.
+          summary: Requests are waiting for an unresponsive disk, replica or thread.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenOutOfService
@@ -129,7 +130,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="out_of_service"} > 0
         labels: {severity: page}
         annotations:
-          summary: A part of a node is quarantined, has stopped or keeps failing.
+          summary: A component of a node is quarantined, has stopped or keeps failing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenDiskFull
@@ -156,7 +157,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="store_away"} > 0
         labels: {severity: page}
         annotations:
-          summary: The store of tiered topics fails, or lacks an object.
+          summary: The object store of tiered topics is failing, or an object is missing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#the-store-is-away
       - alert: DuramenCertificateExpiring
@@ -165,7 +166,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="certificate_expiring"} > 0
         labels: {severity: page}
         annotations:
-          summary: A certificate ends within a day, or has ended.
+          summary: A certificate expires within a day, or has expired.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-ends
       - alert: DuramenConnectionsFull
@@ -174,7 +175,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="connections_full"} > 0
         labels: {severity: page}
         annotations:
-          summary: A port has as many connections as it may.
+          summary: A port has reached its connection limit.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenDuplicateNode
@@ -183,7 +184,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="duplicate_node"} > 0
         labels: {severity: page}
         annotations:
-          summary: A node runs twice.
+          summary: Two processes are running as the same node.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-node-runs-twice
       - alert: DuramenLaggingFollower
@@ -201,7 +202,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="flood"} > 0
         labels: {severity: warning}
         annotations:
-          summary: A partition receives far more than usual.
+          summary: A partition receives far more traffic than usual.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenRestarts
@@ -228,7 +229,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="node_lost"} > 0)
         labels: {severity: warning}
         annotations:
-          summary: A member of the cluster is not there.
+          summary: A member of the cluster is unreachable.
           description: "Node {{ or $labels.name \"unknown\" }}; nodes that report it: {{ $value }}."
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenTooFewReplicas
@@ -246,7 +247,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="certificate_due"} > 0
         labels: {severity: warning}
         annotations:
-          summary: A certificate ends within two weeks.
+          summary: A certificate expires within two weeks.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-ends
       - alert: DuramenCertificateRejected
@@ -267,7 +268,8 @@ groups:
           summary: A transaction has held readers back for more than a minute.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-transaction-holds-readers-back
-      # A node that was down during the last backup knows only an older one, so all that know one must agree.
+      # A node that was down during the last backup only knows an older one, so the rule fires only if all nodes that
+      # know of a backup agree.
       - alert: DuramenBackupOld
         expr: >-
           count by (namespace, job) (duramen_warnings{job!="", kind="backups_stopped"} > 0)
@@ -291,7 +293,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="degraded"} > 0
         labels: {severity: warning}
         annotations:
-          summary: Background work fails, such as compaction or the index of a table.
+          summary: Background work is failing, such as compaction or key indexing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenSlowQueueShard
@@ -300,7 +302,7 @@ groups:
           or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="slow_queue_shard"} > 0
         labels: {severity: warning}
         annotations:
-          summary: A shard of a queue responds so late that dequeues leave it out.
+          summary: A queue shard responds so slowly that dequeues skip it.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-queue-shard-is-slow
       - alert: DuramenSlowRequests

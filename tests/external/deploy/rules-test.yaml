@@ -37,7 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: log, kind: node_lost, node: n3, name: cedar, severity: warning}
             exp_annotations:
-              summary: A member of the cluster is not there.
+              summary: A member of the cluster is unreachable.
               description: "Node cedar; nodes that report it: 2."
               runbook: docs/runbooks.md#a-node-is-lost
   - name: a stuck group is named, and a node of an earlier release still pages
