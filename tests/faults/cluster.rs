@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Names the program of a released version, for the rung of upgrades.
+/// The environment variable with the path of a released binary, for the upgrade scenario.
 pub const RELEASED: &str = "DURAMEN_RELEASED";
 
 /// How the nodes reach each other.

@@ -287,8 +287,8 @@ async fn http_passes_on_as_well_and_knows_partitions() {
     assert_eq!((answer.status, leader.partition.proposals()), (200, 1), "{}", answer.body);
     let refused = http.send("POST", "/v1/topics/log/records?forward=false", body).await;
     assert_eq!((refused.status, &refused.json()["error"]["code"]), (503, &"not_leader".into()));
-    let chapter_1 = r#"{"record":{"value":"eA=="}}"#;
-    assert_eq!(http.send("POST", "/", chapter_1).await.body, "{\"offset\":1}\n");
+    let proglog_request = r#"{"record":{"value":"eA=="}}"#;
+    assert_eq!(http.send("POST", "/", proglog_request).await.body, "{\"offset\":1}\n");
 
     let orders = MemoryPartition::new();
     orders.fill(&["seven"]);
