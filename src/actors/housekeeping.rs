@@ -1,5 +1,6 @@
 //! The housekeeping actor. It periodically reminds logs to apply retention and write a checkpoint, and warns about
-//! consumers that hold a stream without reading. It also keeps the node's ballast file at its size.
+//! consumers that hold a stream without reading. It also maintains the node's ballast file, which reserves disk space
+//! that is released when the disk fills up.
 //!
 //! A checkpoint costs several syncs, so logs that have grown only a little take turns. The number of syncs then depends
 //! on the bytes written, not on the number of partitions. The reminders of a round are spread over the interval,
@@ -203,7 +204,7 @@ impl HousekeepingActor {
                 let key = (log.path().clone(), reader.number);
                 if !self.reported.contains(&key) {
                     let peer = reader.peer.map_or("in this process".into(), |p| p.to_string());
-                    warn!(self.env.logger(), "a consumer reads nothing"; "peer" => peer,
+                    warn!(self.env.logger(), "a consumer is not reading"; "peer" => peer,
                         "log" => %log.path(), "next_offset" => reader.next.0,
                         "waited_ms" => waited.as_millis() as u64);
                 }

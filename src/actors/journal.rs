@@ -111,7 +111,7 @@ impl JournalActor {
         self.is_erasing = false;
         let had_failed = std::mem::replace(&mut self.has_erasing_failed, outcome.is_err());
         if let (Err(error), false) = (outcome, had_failed) {
-            warn!(self.env.logger(), "old files of the journal are not erased; trying again";
+            warn!(self.env.logger(), "failed to erase old journal files; retrying";
                 "error" => with_causes(&error));
         }
         self.request_syncs(holders);
@@ -121,7 +121,7 @@ impl JournalActor {
         logs.sort_unstable();
         for log in (self.find)(&logs) {
             if let Err(refused) = log.tell(SyncSegment) {
-                debug!(self.env.logger(), "a log was not told to sync"; "refused" => %refused);
+                debug!(self.env.logger(), "failed to request a sync"; "refused" => %refused);
             }
         }
     }

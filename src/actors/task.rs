@@ -119,9 +119,10 @@ pub fn recorder() -> Option<Arc<Recorder>> {
     RECORDER.try_with(Arc::clone).ok()
 }
 
-/// A step of a task. Taps and crash reports show it as a message to the task, and its completion as the response.
+/// A unit of work within a task. Message traces (`duramen tap`) and crash reports show it as a message to the task, and
+/// its completion as the response.
 #[derive(Debug)]
-#[must_use = "a step that is dropped stays without an answer"]
+#[must_use = "a dropped step is never recorded as completed"]
 pub struct TaskStep(Option<(Arc<Recorder>, Receipt)>);
 
 impl TaskStep {

@@ -159,7 +159,7 @@ impl Control {
         // The channel stays open, because `self` holds the sender.
         let known = replica.wait_for(Option::is_some).await;
         let known = known.ok().and_then(|known| known.clone());
-        known.expect("waited for it").1
+        known.expect("the wait returns only once the replica is set").1
     }
 
     /// Whether this node is the controller's leader.
@@ -255,12 +255,12 @@ impl Control {
         match handle.propose_compressed(&record) {
             Ok(_) => {}
             Err(error @ ProduceError::TooLarge { .. }) => {
-                warn!(self.0.parts.logger, "the catalogue is too large to be written down, so the \
-                    controller's log is not shortened: raise log.record_bytes_max, and \
+                warn!(self.0.parts.logger, "the catalogue is too large for a snapshot, so the \
+                    controller's log is not truncated: raise log.record_bytes_max, and \
                     log.batch_bytes_max with it, on all nodes"; "bytes" => bytes, "error" => %error);
             }
             Err(error) => {
-                debug!(self.0.parts.logger, "the catalogue was not written down";
+                debug!(self.0.parts.logger, "failed to snapshot the catalogue";
                     "error" => %error);
             }
         }
@@ -311,7 +311,7 @@ impl Control {
                 let outcome =
                     outcomes.get(&offset).cloned().ok_or_else(|| ControlError::Unknown {
                         message:
-                            "the change is stored, what it did was not kept: look at `duramen \
+                            "the change is stored, but its result is no longer known: check `duramen \
                               cluster status`"
                                 .into(),
                     })?;
@@ -360,7 +360,7 @@ impl Control {
         }
         let reason = self.0.halted.lock().clone().unwrap_or_default();
         Err(ControlError::Unknown {
-            message: format!("the change is stored and not applied on this node: {reason}"),
+            message: format!("the change is stored but not applied on this node: {reason}"),
         })
     }
 
@@ -369,7 +369,7 @@ impl Control {
             return Err(unavailable(reason));
         }
         self.0.under_way.try_acquire().map_err(|_| {
-            unavailable(format!("{UNDER_WAY_MAX} changes are under way at this node already"))
+            unavailable(format!("{UNDER_WAY_MAX} changes are already in progress on this node"))
         })
     }
 }

@@ -1,5 +1,6 @@
-//! Cluster formation: a node founds a cluster, joins one, or is already a member. Afterwards, this module keeps the
-//! node's entry in the catalogue up to date.
+//! Cluster formation: a node bootstraps a new cluster, joins one, or is already a member. Afterwards, this module keeps
+//! the node's entry in the catalogue up to date. The *founders* are the nodes in `cluster.founders`, which start a
+//! cluster together: the first one bootstraps it, and the others join.
 
 use super::change::Control;
 use crate::partition::handle::PartitionHandle;
@@ -41,8 +42,8 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     /// replica with existing files resumes from them, regardless of `formation`.
     fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
 
-    /// Returns the changes to make to a newly founded cluster before other nodes can join it. They are repeated after a
-    /// crash.
+    /// Returns the changes to make to a newly bootstrapped cluster before other nodes can join it. They are repeated
+    /// after a crash.
     fn first_changes(&self) -> Vec<Command> {
         Vec::new()
     }
@@ -64,13 +65,13 @@ pub enum Formation {
 pub struct FormationOptions {
     /// The information that this node reports about itself.
     pub me: NodeReport,
-    /// Whether this node must join a cluster. If so, it founds one only as the first of `founders`.
+    /// Whether this node must join a cluster. If so, it bootstraps a new one only if it is the first of `founders`.
     pub joins: bool,
     /// The names of the nodes that start a new cluster together.
     pub founders: Vec<String>,
     /// Addresses of possible members, besides those that gossip finds.
     pub rpc_addrs: Vec<String>,
-    /// A random identity for the cluster, if this node founds it.
+    /// A random identity for the cluster, if this node bootstraps it.
     pub cluster_id: String,
     /// The initial pause between two rounds of join requests.
     pub pause_min: Duration,
@@ -106,7 +107,7 @@ impl FormationOptions {
 /// An error that permanently prevents a node from becoming a member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
-    /// The controller replica in this data directory belongs to a cluster that another node founded.
+    /// The controller replica in this data directory belongs to a cluster that another node bootstrapped.
     #[error(
         "the directory holds the catalogue of cluster {cluster_id}, of which this node is not the \
          founder: start it with --join, or with an empty --data-dir"
@@ -169,8 +170,8 @@ impl FormationTask {
         let handle = self.host.plant(me, Formation::Found);
         self.control.open(me.node(), handle);
         let mut backoff = self.options.backoff();
-        // If the node crashed after founding the cluster but before saving its membership, the catalogue is already
-        // founded.
+        // If the node crashed after bootstrapping the cluster but before saving its membership, the catalogue is
+        // already initialised, and this loop is skipped.
         while !self.control.catalogue().is_founded() {
             let cluster_id = self.options.cluster_id.clone();
             let node = self.options.me.clone();
@@ -224,7 +225,7 @@ impl FormationTask {
     }
 
     /// Sends join requests until a cluster accepts this node. Returns `None` if there is no cluster and this node
-    /// should found it.
+    /// should bootstrap one.
     async fn join_until_accepted(&mut self) -> Option<Joined> {
         let mut backoff = self.options.backoff();
         let mut presence = self.control.parts().presence.watch();
@@ -273,8 +274,9 @@ impl FormationTask {
         }
     }
 
-    /// Returns the founders that this node is still waiting for, or `None` if it must not found a cluster. All founders
-    /// must be present: if this node has lost its disk, any of them may be the last that knows of the existing cluster.
+    /// Returns the founders that this node is still waiting for, or `None` if it must not bootstrap a cluster. All
+    /// founders must be present: if this node has lost its disk, any of them may be the last that knows of the existing
+    /// cluster.
     fn founders_missing(&self) -> Option<Vec<String>> {
         let (first, others) = self.options.founders.split_first()?;
         let presence = self.control.parts().presence.now();
@@ -332,13 +334,13 @@ impl FormationTask {
                 NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
             let asking = self.control.parts().calls.join(addr, asked);
             match tokio::time::timeout(self.options.call_max, asking).await {
-                Err(_) => return Err("it does not answer".into()),
+                Err(_) => return Err("it does not respond".into()),
                 Ok(Err(error)) => return Err(error.to_string()),
                 Ok(Ok(Answered::Here(joined))) => return Ok(joined),
                 Ok(Ok(Answered::AskAt(elsewhere))) => addr = elsewhere,
             }
         }
-        Err("the controller's leader changes at present".into())
+        Err("the controller's leader is changing".into())
     }
 
     async fn keep_registered(&mut self) -> FormationError {

@@ -154,7 +154,7 @@ impl Maintenance {
             Ok(Ok(answers)) => {
                 for answer in answers {
                     if let Err(no) = answer.outcome {
-                        debug!(self.logger, "a step came too late"; "reason" => %no);
+                        debug!(self.logger, "skipped a stale placement step"; "reason" => %no);
                     }
                 }
             }
@@ -175,7 +175,7 @@ impl Maintenance {
         };
         let name = node.map(|node| catalogue.node_name(node));
         if matches!(step, Command::Remove { node } if sight.given_up.contains(node)) {
-            warn!(self.logger, "removes a node that was away for cluster.remove_dead_after";
+            warn!(self.logger, "removing a node that was down for cluster.remove_dead_after";
                 "node" => &name);
         }
         info!(self.logger, "placement"; "step" => ?step, "node" => name);
@@ -207,7 +207,7 @@ impl Maintenance {
     }
 
     fn log_failure(&self, what: &'static str, error: &ControlError) {
-        debug!(self.logger, "not done, to be tried again"; "what" => what, "error" => %error);
+        debug!(self.logger, "maintenance failed; will retry"; "what" => what, "error" => %error);
     }
 
     /// Determines which members are alive. If gossip shows no other member at all, it is ignored, and all members count
@@ -323,7 +323,7 @@ fn changed_group_report(
     if members.is_joint() {
         return None;
     }
-    // Reports only change replicas that join or leave.
+    // A report changes only the state of replicas that are joining or leaving the group.
     let is_member = |replica: &Replica| replica.state == ReplicaState::Member;
     if placement.is_some_and(|known| known.replicas.iter().all(is_member)) {
         return None;

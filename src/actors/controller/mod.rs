@@ -17,7 +17,7 @@ pub use change::{Control, ControlParts};
 pub use formation::{Formation, FormationError, FormationHost, FormationOptions, form};
 pub use maintenance::MaintenanceOptions;
 
-// `node::controller` was released with these names.
+// These aliases keep the names under which the released API of `node::controller` exposed the types.
 #[doc(hidden)]
 pub use {
     calls::ReplicaControl as GroupActs, formation::FormationHost as Home,

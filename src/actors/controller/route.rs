@@ -41,7 +41,7 @@ impl Control {
         let mut leaders = self.parts().leadership.changes();
         let mut left = CHANGE_MAX;
         let begun = self.parts().clock.monotonic();
-        let mut reason = "nobody is known to lead the controller".to_owned();
+        let mut reason = "the controller has no known leader".to_owned();
         while !left.is_zero() {
             leaders.mark_unchanged();
             let sent = tokio::time::timeout(left, self.change_once(record.clone())).await;
@@ -63,8 +63,8 @@ impl Control {
                 Err(_) => {
                     return Err(ControlError::Unknown {
                         message: format!(
-                            "the controller did not answer within {CHANGE_MAX:?}: the change may \
-                             be made; look at `duramen cluster status` before asking again"
+                            "the controller did not respond within {CHANGE_MAX:?}: the change may \
+                             have been made; check `duramen cluster status` before retrying"
                         ),
                     });
                 }
@@ -74,7 +74,7 @@ impl Control {
             let now = self.parts().clock.monotonic();
             left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
         }
-        Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
+        Err(unavailable(format!("{reason}; nothing was changed: check `duramen cluster status`")))
     }
 
     /// Waits until this node has applied the records before `end`. Returns `false` on timeout, or if the disk has
@@ -138,15 +138,15 @@ impl Control {
                     return ForwardedCommandResponse::decode(&bytes).ok_or_else(|| {
                         ControlError::Unknown {
                             message:
-                                "the controller's answer cannot be read: the change may be made; \
-                                  look at `duramen cluster status`"
+                                "the controller's response is invalid: the change may have been made; \
+                                  check `duramen cluster status`"
                                     .into(),
                         }
                     });
                 }
             }
         }
-        Err(unavailable("the controller's leader changes at present"))
+        Err(unavailable("the controller's leader is changing"))
     }
 
     /// Makes the change at this node, which leads the controller.
@@ -174,7 +174,7 @@ impl Control {
     /// Returns the address of the controller's leader, if that is another node.
     fn leader_addr(&self) -> Result<String, ControlError> {
         let leader = self.leader().filter(|leader| Some(*leader) != self.node());
-        let leader = leader.ok_or_else(|| unavailable("nobody is known to lead the controller"))?;
+        let leader = leader.ok_or_else(|| unavailable("the controller has no known leader"))?;
         // Gossip learns a new address before the catalogue does.
         let present = self.parts().presence.of(leader).map(|present| present.rpc_addr);
         let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
@@ -222,7 +222,7 @@ impl Control {
             return Err(ControlError::Rejected(Rejection {
                 kind: RejectionKind::Foreign,
                 message: format!(
-                    "the node's directory is of another cluster ({}), this one is {}: give it the \
+                    "the node's directory belongs to another cluster ({}), this one is {}: give it the \
                      --join addresses of its own cluster, or an empty --data-dir",
                     asked.cluster_id, catalogue.cluster_id
                 ),
@@ -235,7 +235,7 @@ impl Control {
         let outcome = answers.into_iter().next().map(|answer| answer.outcome);
         match outcome.transpose()? {
             Some(Outcome::Node(node)) => Ok(Answered::Here(self.join_response(node))),
-            _ => Err(unavailable("the node was given no number")),
+            _ => Err(unavailable("the node was not assigned an id")),
         }
     }
 

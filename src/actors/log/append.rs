@@ -31,7 +31,7 @@ pub(super) struct UnreportedAppend {
     counted: Option<CounterGuard>,
 }
 
-/// An append whose entries are written, and wait for a round of the journal.
+/// An append whose entries are written, but are not durable until the journal's next group commit (sync round).
 pub(super) struct StagedAppend(UnreportedAppend, Appended);
 
 impl OpenLog {
@@ -127,7 +127,7 @@ impl OpenLog {
         }
         let Some(first) = entries.first() else { return Ok(None) };
         if first.index <= self.log.last_index() {
-            info!(self.plan.logger, "entries that were never committed are replaced";
+            info!(self.plan.logger, "replacing uncommitted entries";
                 "first" => first.index.0, "last" => self.log.last_index().0);
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
         }
@@ -209,7 +209,7 @@ impl From<Synced> for DurabilityReceipt {
 
 impl DurabilityReceipt {
     fn weaker(_: Written, durability: Durability) -> Self {
-        assert!(durability < Durability::Fsync, "only a synced log can say so");
+        assert!(durability < Durability::Fsync, "fsync durability requires a synced log");
         Self { durability }
     }
 }

@@ -36,7 +36,7 @@ pub enum Work {
 /// Each kind of work with its metric label and its human-readable description.
 const KINDS: [(Work, &str, &str); 9] = [
     (Work::NewSegment, "new_segment", "the start of a new segment"),
-    (Work::JournalFile, "journal_file", "the start or the erasure of a file of the journal"),
+    (Work::JournalFile, "journal_file", "the creation or erasure of a journal file"),
     (Work::Checkpoint, "checkpoint", "a checkpoint, or retention"),
     (Work::SegmentSync, "segment_sync", "the sync of a segment, which frees the journal"),
     (Work::Preparation, "preparation", "the preparation of blocks"),
@@ -138,7 +138,8 @@ impl Background {
         Running(Arc::clone(self), work)
     }
 
-    /// Records work that is known only afterwards, or that continues in another process.
+    /// Records that `work` began `ago` in the past and lasts `ahead` into the future. Use this where no guard can be
+    /// held: for work that is known only afterwards, or that continues in another process.
     pub fn note(&self, work: Work, ago: Duration, ahead: Duration) {
         let now = timers::now();
         self.0.lock().busy[work as usize].extend(now.checked_sub(ago).unwrap_or(now), now + ahead);

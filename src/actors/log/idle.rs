@@ -1,4 +1,4 @@
-//! The work of an idle log: deferred syncs, polling a full disk, preparing blocks, and freeing memory.
+//! The work of an idle log: deferred syncs, polling a full disk, preallocating blocks, and freeing memory.
 
 use super::background::Work;
 use super::jobs;
@@ -11,7 +11,7 @@ use slog::warn;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The idle time after which a log prepares blocks for later appends.
+/// The idle time after which a log preallocates blocks for later appends.
 const PREPARE_AFTER: Duration = Duration::from_millis(200);
 /// The further idle time after which a log frees its buffers.
 const REST_AFTER: Duration = Duration::from_secs(2);
@@ -19,9 +19,9 @@ const REST_AFTER: Duration = Duration::from_secs(2);
 const SPACE_POLL: Duration = Duration::from_millis(250);
 /// The interval at which a write is retried if the file system does not report its free space.
 const SPACE_TRY: Duration = Duration::from_secs(5);
-/// The minimum log size for preparing blocks.
+/// The minimum log size for preallocating blocks.
 const PREPARE_FROM_BYTES: u64 = 64 << 10;
-/// The maximum number of bytes that one preparation step writes.
+/// The maximum number of bytes that one preallocation step writes.
 const PREPARE_BYTES: u64 = 1 << 20;
 
 /// The next step of a log if no records arrive.
@@ -62,7 +62,7 @@ impl OpenLog {
 
     /// Marks the log as recently written, and chooses what it does when it next becomes idle.
     pub fn mark_used(&mut self) {
-        // Prepared blocks make a sync of the segment quick. A log that uses the journal seldom syncs.
+        // Preallocated blocks make a segment sync faster. A log that uses the journal seldom syncs, so it skips them.
         let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };
         let counted =
             self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, counted)| counted);
@@ -75,7 +75,7 @@ impl OpenLog {
         Some((since + self.plan.sync_interval).saturating_sub(self.plan.clock.monotonic()))
     }
 
-    /// Prepares blocks for later appends. Returns `true` if there is more to prepare.
+    /// Preallocates blocks for later appends. Returns `true` if there are more to preallocate.
     fn prepare(&mut self) -> Result<bool, LogWorkerFailure> {
         if self.log.view().size_bytes() < PREPARE_FROM_BYTES {
             return Ok(false); // a barely used node should take little space
@@ -86,7 +86,7 @@ impl OpenLog {
         self.set_wait_reason(Wait::Prepare);
         match self.log.zero_ahead(PREPARE_BYTES) {
             Ok(more) => Ok(more),
-            // The preparation is optional: if the disk has no room for it, it is skipped.
+            // Preallocation is optional: if the disk has no room for it, it is skipped.
             Err(error) if error.disposition() == Disposition::TellCaller => Ok(false),
             Err(error) => Err(error.into()),
         }

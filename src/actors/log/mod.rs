@@ -32,7 +32,7 @@ pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
 pub(crate) use rounds::JournalHost;
 
-// `node::controller` was released with these names.
+// These aliases keep the names under which the released API of `node::controller` exposed the types.
 #[doc(hidden)]
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
@@ -282,7 +282,7 @@ impl fmt::Debug for Append {
             write!(f, ", to term {} index {}", last.term.0, last.index.0)?;
         }
         if let Some(SnapshotInstall { start, .. }) = install.as_deref() {
-            write!(f, ", anew behind index {}", start.index)?;
+            write!(f, ", reset after index {}", start.index)?;
         }
         f.write_str(if hard_state.is_some() { ", vote)" } else { ")" })
     }

@@ -3,7 +3,8 @@
 //! Only one thread of the pool ([`super::IoPool`]) owns the log at a time, and executes its jobs in order. In between,
 //! the log is parked in its queue, or waits for a journal round.
 //!
-//! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
+//! Every disk write is made while holding the log's write fence. A restarted actor invalidates the old fence token, so
+//! a hung thread of the previous incarnation can no longer write.
 
 use super::append::StagedAppend;
 use super::config::LogConfig;
@@ -77,7 +78,7 @@ impl OpenLog {
         });
     }
 
-    /// Does the queued jobs, until none is left or an append waits for a round.
+    /// Executes the queued jobs, until none is left or an append has to wait for the journal's next sync.
     pub(super) fn run(
         mut self: Box<Self>,
         queue: &Arc<LogJobQueue>,

@@ -14,7 +14,7 @@ use slog::warn;
 use std::sync::Arc;
 
 /// The reason shown for a log that waits for file descriptors. The limit itself is logged once, at startup.
-const OUT_OF_FILES: &str = "the process has as many files open as it may: the log is opened when some are \
+const OUT_OF_FILES: &str = "the process has reached its open file limit: the log is opened when files are \
     closed; raise the limit (ulimit -n, LimitNOFILE=), or lower rpc.connections_max";
 
 /// Starts opening the log for this incarnation of its actor.
@@ -96,7 +96,7 @@ impl OpenLogTask {
         let (wait, reason) = match shortage? {
             ResourceShortage::Files => (Wait::Files, OUT_OF_FILES.into()),
             ResourceShortage::Space(free_bytes) => {
-                warn!(plan.logger, "the log is recovered when the disk has room"; "reason" => &reason);
+                warn!(plan.logger, "log recovery is waiting for disk space"; "reason" => &reason);
                 (Wait::Space { free_bytes }, reason)
             }
         };

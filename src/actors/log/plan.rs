@@ -32,7 +32,7 @@ pub struct LogPlan {
     pub options: LogOptions,
     /// The log's durability when its replica started. Topic settings can change this too.
     pub durability: Durability,
-    /// How often [`Durability::Interval`] syncs.
+    /// The interval at which [`Durability::Interval`] syncs.
     pub sync_interval: Duration,
     /// The state that is published to readers.
     pub published: Arc<Published>,
@@ -53,7 +53,7 @@ pub struct LogPlan {
 pub struct SharedLogState {
     /// Keeps threads of earlier incarnations from writing.
     pub(crate) fence: Arc<Fence>,
-    /// The node's account of free space; `None` if the log keeps its own.
+    /// The node-wide accounting of free disk space, or `None` if the log tracks free space itself.
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// Determines how much of the disk reserve the log's records may use.
     pub(super) priority: Priority,

@@ -137,12 +137,12 @@ impl IoPool {
         self.act(state, action)
     }
 
-    /// Lets a log wait for the journal's next round. Only a thread of the pool calls this.
+    /// Adds a log to the journal's next group commit (sync round). Only a thread of the pool calls this.
     pub(super) fn join_round(&self, log: JournalRoundWaiter) {
         self.state.lock().join_round(log, timers::now);
     }
 
-    /// Handles the expiry of an [`SchedulerAction::Alarm`].
+    /// Handles the expiry of a [`SchedulerAction::Alarm`].
     pub(super) fn alarm(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let action = state.alarm(timers::now());

@@ -35,9 +35,10 @@ struct LogJobQueueState {
     jobs: VecDeque<QueuedJob>,
     /// Whether the log actor has stopped.
     is_over: bool,
-    /// The log, while it is neither with a thread nor in a round of the journal.
+    /// The open log, while no thread is working on it and it is not waiting for a journal sync.
     parked: Option<Box<OpenLog>>,
-    /// Whether the pool already has a task for the log, for [`IoTaskPriority::Awaited`] and [`IoTaskPriority::Other`] respectively.
+    /// Whether the pool already has a task for the log, for [`IoTaskPriority::Awaited`] and [`IoTaskPriority::Other`]
+    /// respectively.
     is_called: [bool; 2],
     /// The time at which the parked log needs a thread for its idle work.
     idle_until: Option<Instant>,
@@ -81,7 +82,7 @@ pub(super) fn channel(
 }
 
 impl LogJobQueueState {
-    /// Returns the deadline of a pending wait that no other job has overtaken.
+    /// Returns the deadline of the queued `Wait` job, unless another job has been queued after it.
     fn waits_until(&self) -> Option<Instant> {
         if self.jobs.len() != 1 || self.is_over {
             return None;

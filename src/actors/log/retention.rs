@@ -30,7 +30,7 @@ impl OpenLog {
         let mut is_table_unsaved = false;
         if let Some((upto, table)) = producers {
             let saved = self.save_producers_if_room(upto, &table);
-            let saved = self.unless_fatal(saved, "the table of producers was not saved")?;
+            let saved = self.unless_fatal(saved, "failed to save the producer table")?;
             is_table_unsaved = saved != Some(true);
         }
         if plan.discards_copies {
@@ -97,7 +97,7 @@ impl OpenLog {
             needed_from => self.log.release(needed_from),
         };
         let removed = self.unless_fatal(retained, "retention removed nothing")?;
-        // The log may start later now.
+        // Wake the readers, because the log start offset may have advanced.
         self.plan.published.readers().changed();
         // Removed segments are not reported if there are cold files, because readers still find the records there.
         let removed = if self.cold.store.view().is_empty() { removed } else { None };

@@ -1,4 +1,5 @@
-//! The pool's side of the journal: which appends use it, and the logs that wait for its next round.
+//! Connects the I/O pool to the journal. It decides which appends use the journal, and tracks the logs that wait for
+//! its next round. A *round* is a group commit: one write and one sync for the appends of several logs.
 
 use super::background::{Background, Work};
 use super::open_log::OpenLog;
@@ -102,7 +103,7 @@ impl JournalRounds {
         if let Some(host) = self.host.load_full() {
             host.actor.complete(RoundPanicked { exit });
         } else if let Some(first) = logs.first() {
-            error!(first.log.worker.plan.logger, "a round of the journal panicked";
+            error!(first.log.worker.plan.logger, "a journal sync round panicked";
                 "because" => %exit);
         }
     }

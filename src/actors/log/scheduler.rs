@@ -158,7 +158,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// Records that the thread of an [`SchedulerAction::Start`] could not be spawned. No other method may be called in between.
+    /// Records that the thread of a [`SchedulerAction::Start`] could not be spawned. Call this before any other method.
     pub fn on_spawn_failed(&mut self, now: Instant) -> SchedulerAction<W> {
         self.threads -= 1;
         self.running = 0;
@@ -287,14 +287,14 @@ impl<T, L, W> Scheduler<T, L, W> {
             let is_served = self.waiting_since().is_none() || awake > 0 || self.has_alarm;
             [
                 (is_served, "work that waits has a thread that is awake, or an alarm"),
-                (self.put_off.is_empty() || self.threads > 0, "a thread stays for put off tasks"),
+                (self.put_off.is_empty() || self.threads > 0, "a thread stays for deferred tasks"),
                 (
                     self.idle.len() <= self.threads && self.threads <= THREADS_MAX,
                     "threads are bounded",
                 ),
                 (self.running <= awake, "only threads that are awake count as running"),
-                (self.round.is_empty() == self.round_since.is_none(), "a round has a beginning"),
-                (self.put_off.is_empty() == self.retry_at.is_none(), "put off tasks have a time"),
+                (self.round.is_empty() == self.round_since.is_none(), "a round has a start time"),
+                (self.put_off.is_empty() == self.retry_at.is_none(), "deferred tasks have a timer"),
             ]
         });
     }

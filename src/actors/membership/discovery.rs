@@ -43,7 +43,7 @@ pub fn parse_announcement(bytes: &[u8], from: SocketAddr) -> Option<DiscoveredNo
 /// Fails if the system does not allow it, or if the group is not an IPv4 address.
 pub fn open(group: SocketAddr, gossip_addr: SocketAddr) -> io::Result<UdpSocket> {
     let IpAddr::V4(group_ip) = group.ip() else {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "only groups of IPv4"));
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "the multicast group must be IPv4"));
     };
     let interface = match gossip_addr.ip() {
         IpAddr::V4(ip) => ip,

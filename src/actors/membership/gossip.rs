@@ -132,7 +132,7 @@ impl EventDelegate for Callbacks {
 impl NodeDelegate for Callbacks {
     async fn node_meta(&self, _: usize) -> MetaBytes {
         let meta = self.0.meta.lock().clone();
-        MetaBytes::try_from(meta).expect("it was bounded when it was made")
+        MetaBytes::try_from(meta).expect("encoding limits the metadata's size")
     }
 }
 
@@ -251,7 +251,7 @@ impl Gossip {
             }
             Err(error)
         };
-        let late = Err(format!("no answer within {REACH_WITHIN:?}"));
+        let late = Err(format!("no response within {REACH_WITHIN:?}"));
         tokio::time::timeout(REACH_WITHIN, reached).await.unwrap_or(late)
     }
 
@@ -304,8 +304,8 @@ fn settings(options: &MembershipOptions) -> memberlist::Options {
         .with_timeout(options.message_timeout)
         .with_label(label());
     if options.multicast_rounds.is_some() {
-        // One datagram reaches all nodes, so each repeats news twice instead of four times. Once is too
-        // little: that copy may travel with a probe, to a single node.
+        // One multicast datagram reaches all nodes, so each node retransmits an update twice instead of four times.
+        // Once is not enough, because that copy may be piggybacked on a probe, which goes to a single node.
         settings = settings.with_gossip_nodes(1).with_retransmit_mult(2);
     }
     match options.key {

@@ -44,13 +44,13 @@ pub struct GossipMetadata {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GossipMetadataError {
     /// The bytes are not a report, or have a newer format.
-    #[error("it is in no format that this program knows")]
+    #[error("its format is unknown to this binary")]
     Format,
     /// The report cannot be decoded.
     #[error("it cannot be read")]
     Unreadable,
     /// A text is empty, too long, or has characters that a name or an address cannot have.
-    #[error("its {0} is not one")]
+    #[error("its {0} is invalid")]
     Text(&'static str),
 }
 
@@ -64,7 +64,7 @@ impl GossipMetadata {
     pub fn foreign_cluster_message(&self, own: &str) -> String {
         let Self { name, cluster_id, .. } = self;
         format!(
-            "{name} is a node of another cluster ({cluster_id}), this one is of {own}: start it \
+            "{name} is a node of another cluster ({cluster_id}), this node is in {own}: start it \
              with the --join addresses of its own cluster, or with an empty --data-dir to join \
              this one"
         )

@@ -207,7 +207,7 @@ impl MembershipActor {
                 let addr = actor.options.addr;
                 let logger = actor.env.logger();
                 if actor.attempt.failures == 0 {
-                    warn!(logger, "cannot gossip, and tries again"; "addr" => %addr,
+                    warn!(logger, "cannot gossip; retrying"; "addr" => %addr,
                         "error" => error, "advice" => "set gossip.addr to an address that is free");
                 } else {
                     debug!(logger, "still cannot gossip"; "addr" => %addr, "error" => error);
@@ -321,7 +321,7 @@ impl Handler<Announced> for MembershipActor {
         let is_here = is_here(&found.uuid);
         let is_known = self.found.iter().any(|known| known.gossip_addr == found.gossip_addr);
         if !is_here && !is_known && self.found.len() < FOUND_MAX {
-            info!(self.env.logger(), "a node looks for others"; "uuid" => &found.uuid,
+            info!(self.env.logger(), "discovered a node"; "uuid" => &found.uuid,
                 "gossip_addr" => %found.gossip_addr);
             self.found.push(found);
         }

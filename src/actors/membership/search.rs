@@ -32,7 +32,7 @@ impl MembershipActor {
         let socket = match discovery::open(group, gossip_addr) {
             Ok(socket) => socket,
             Err(error) => {
-                warn!(logger, "cannot look for nodes by multicast"; "group" => %group,
+                warn!(logger, "cannot discover nodes by multicast"; "group" => %group,
                     "error" => %error, "advice" => "name one of them with --join instead");
                 return;
             }
@@ -143,10 +143,10 @@ impl MembershipActor {
     fn log_attempt(&self, address: &str, outcome: &Result<(), String>) {
         let logger = self.env.logger();
         match outcome {
-            Ok(()) => info!(logger, "has reached a node"; "gossip_addr" => address),
+            Ok(()) => info!(logger, "reached a node"; "gossip_addr" => address),
             // Only the first of several failures is logged as a warning.
             Err(error) if self.attempt.failures == 0 => {
-                warn!(logger, "cannot reach a node, and tries again"; "gossip_addr" => address,
+                warn!(logger, "cannot reach a node; retrying"; "gossip_addr" => address,
                     "error" => error,
                     "advice" => "is it up, and do both have the same gossip.key?");
             }

@@ -60,7 +60,7 @@ impl MembershipActor {
 
     fn ignore(&mut self, sighting: &GossipMember, why: impl std::fmt::Display) {
         if self.ignored.len() < PRESENT_MAX && self.ignored.insert(sighting.uuid.clone()) {
-            warn!(self.env.logger(), "a node's gossip about itself is ignored";
+            warn!(self.env.logger(), "ignoring a node's gossip metadata";
                 "gossip_addr" => %sighting.gossip_addr, "bytes" => sighting.meta.len(),
                 "error" => %why);
         }

@@ -292,8 +292,8 @@ async fn a_node_without_the_key_cannot_join() {
     let join = [one.addr().await];
     let other = with_key("x", &join, Some(8));
     let none = with_key("y", &join, None);
-    other.lines.logged("cannot reach a node, and tries again").await;
-    none.lines.logged("cannot reach a node, and tries again").await;
+    other.lines.logged("cannot reach a node; retrying").await;
+    none.lines.logged("cannot reach a node; retrying").await;
     let two = with_key("b", &join, Some(7));
     one.sees_alive(&["a", "b"]).await;
     two.sees_alive(&["a", "b"]).await;
@@ -329,7 +329,7 @@ async fn a_port_that_is_taken_is_tried_again_until_it_is_free() {
     plan.options.addr = taken.local_addr().unwrap();
     let addr = plan.options.addr.to_string();
     let node = start(plan);
-    node.lines.logged("cannot gossip, and tries again").await;
+    node.lines.logged("cannot gossip; retrying").await;
     assert!(node.board.now().is_empty());
     drop(taken);
     assert_eq!(node.addr().await, addr);
@@ -451,7 +451,7 @@ async fn new_nodes_that_see_only_each_other_keep_looking_for_their_cluster() {
     late.options.addr = taken.local_addr().unwrap();
     let one = start(plan("b", &[]));
     let two = start(plan("c", &[late.options.addr.to_string(), one.addr().await]));
-    two.lines.logged("has reached a node").await;
+    two.lines.logged("reached a node").await;
     drop(taken);
     let late = start(late);
     late.sees_alive(&["a", "b", "c"]).await;

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 /// The capacity of each packet queue, before and after the gossip filter.
 const PACKETS_WAITING_MAX: usize = 64;
-/// How many bytes are read at a time.
+/// The number of bytes that are read at a time.
 const READ_BYTES: usize = 8 << 10;
 
 type Resolver = SocketAddrResolver<TokioRuntime>;
@@ -213,7 +213,7 @@ impl Transport for FilteredTransport {
             Ok(()) => Ok(0),
             Err(GossipReadError::Lost(error)) => Err(error.into()),
             Err(GossipReadError::Refused(why)) => {
-                let why = format!("the answer is not accepted ({})", why.name());
+                let why = format!("the response was rejected ({})", why.name());
                 Err(GossipTransportError::Custom(why.into()))
             }
         }

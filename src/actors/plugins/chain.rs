@@ -35,7 +35,7 @@ pub struct Chain {
     pub place: (TopicName, u32),
     /// The timeout for each plugin.
     pub deadline: Duration,
-    /// Whether records are stored without a plugin that is unavailable.
+    /// Whether an unavailable plugin is skipped, so that the records are stored without passing through it.
     pub skips: bool,
     /// The limits of the partition's batches.
     pub limits: BatchLimits,

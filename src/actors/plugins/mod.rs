@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long an operator's call waits for a plugin that is starting.
+/// The maximum time that an operator's call waits for a plugin that is starting.
 const START_WAIT: Duration = Duration::from_secs(3);
 
 /// One plugin. It outlives the processes that serve it.
@@ -80,7 +80,7 @@ impl Plugin {
         })?;
         let answer = timeout_at(until, call(connection)).await;
         answer
-            .unwrap_or_else(|_| Err(format!("it did not answer within {deadline:?}")))
+            .unwrap_or_else(|_| Err(format!("it did not respond within {deadline:?}")))
             .map_err(failed)
     }
 }

@@ -93,7 +93,7 @@ impl PluginProgram {
                     }
                 }
                 status = child.wait() => break Err(match status {
-                    Ok(status) => format!("the program ended ({status})"),
+                    Ok(status) => format!("the program exited ({status})"),
                     Err(error) => format!("the program cannot be watched: {error}"),
                 }),
                 () = &mut late, if attachment.is_none() => break Err(format!(

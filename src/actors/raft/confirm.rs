@@ -1,4 +1,5 @@
-//! Responses that store nothing, and so must wait until a majority has confirmed the leader.
+//! Handles the requests that append nothing, such as linearizable reads. No commit proves that this replica is still
+//! the leader, so their responses wait until a majority has confirmed that it is.
 
 use super::reads::ReadIndexSender;
 use super::{RaftActor, ReadIndex};
@@ -11,7 +12,7 @@ use tokio::sync::oneshot;
 const PATIENCE_ELECTIONS: usize = 4;
 
 impl RaftActor {
-    /// Sends the high watermark to `answer` once it covers everything that any leader has acknowledged so far.
+    /// Responds with the high watermark once it covers everything that any leader has acknowledged so far.
     fn confirm(&mut self, answer: ReadIndexSender) {
         let is_trusted =
             is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();

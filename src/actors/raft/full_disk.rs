@@ -1,5 +1,6 @@
-//! A replica whose disk has refused records. It leaves leadership to replicas with room. But if all are full, one of them
-//! must lead: retention removes only what is known to be committed, and only a leader accepts `DeleteRecords`.
+//! The behaviour of a replica whose disk is full. It leaves leadership to replicas with free space. But if all are
+//! full, one of them must lead: retention removes only what is known to be committed, and only a leader accepts
+//! `DeleteRecords`.
 
 use super::RaftActor;
 use crate::log::batch;
@@ -65,15 +66,15 @@ impl RaftActor {
                 && conditions.of(peer.replica.node()).can_store(self.plan.group)
         });
         if let Some(to) = successor.map(|peer| peer.replica) {
-            info!(self.env.logger(), "hands leadership over"; "to" => %to,
+            info!(self.env.logger(), "transferring leadership"; "to" => %to,
                 "to_node" => self.plan.name_of(to.node()), "reason" => "the disk is full");
             raft.transfer(to);
         }
     }
 }
 
-/// Returns the part of a message that a full replica handles. It takes only the entries that a new leader needs in order
-/// to commit, and markers. The leader sends the rest again.
+/// Returns the part of a message that a replica with a full disk handles. It accepts only transaction markers and the
+/// entries that a new leader needs in order to commit. The leader resends the rest later.
 pub(super) fn admit_while_full(mut message: PeerMessage) -> Option<PeerMessage> {
     if message.entries.is_empty() {
         return (message.kind != PeerKind::TimeoutNow).then_some(message);

@@ -125,7 +125,7 @@ impl actix::Handler<LogReady> for RaftActor {
         self.view = Some(view);
         let result = self.start_raft(RecoveredRaftState { hard_state, terms });
         if let Some(raft) = &self.raft {
-            // A replica that is alone publishes its whole log at once.
+            // The only replica of a group is its own majority, so everything in its log is committed.
             let commit = if self.is_alone() { self.last_persisted } else { raft.commit() };
             self.applied = self.applied.max(commit.min(self.last_persisted));
             self.plan.published.set_committed_index(self.applied);

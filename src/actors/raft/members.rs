@@ -39,7 +39,7 @@ impl RaftActor {
     }
 
     /// Returns the voters that should stand for election, in order, when the leader on node `lost` is gone. Preferred
-    /// voters come first. Voters on sick nodes are excluded, and so is this replica while its disk is full.
+    /// voters come first. Voters on unhealthy nodes are excluded, and so is this replica while its disk is full.
     fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let Some(raft) = &self.raft else { return Vec::new() };
         let members = raft.membership();
@@ -56,7 +56,8 @@ impl RaftActor {
     /// On the leader, returns the next step towards the group's target replicas, if one is possible now.
     pub(super) fn next_step(&self) -> Option<MembershipReconcileAction> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
-        // This node's catalogue may be behind, as after a start. A member that it does not know yet is not surplus.
+        // This node's catalogue may be stale, for example after a restart. A member that the catalogue does not list
+        // yet must not be removed.
         let planned = self.plan.planned_incarnation.load(Ordering::Acquire);
         let members = raft.membership();
         let is_unknown = |replica: &ReplicaId| replica.incarnation() > planned;
@@ -110,10 +111,10 @@ impl RaftActor {
                         "nodes" => nodes.join(", "));
                 }
                 // Only one change can be in progress at a time. A later tick retries.
-                Err(error) => debug!(self.env.logger(), "no change now"; "reason" => %error),
+                Err(error) => debug!(self.env.logger(), "change deferred"; "reason" => %error),
             },
             Some(MembershipReconcileAction::Transfer(to)) => {
-                info!(self.env.logger(), "hands leadership over"; "to" => %to,
+                info!(self.env.logger(), "transferring leadership"; "to" => %to,
                     "to_node" => self.plan.name_of(to.node()));
                 raft.transfer(to);
             }
@@ -212,7 +213,7 @@ impl actix::Handler<Transfer> for RaftActor {
         let nearest = || others.max_by_key(fitness).map(|p| p.replica);
         match to.or_else(nearest) {
             Some(to) => {
-                info!(self.env.logger(), "hands leadership over"; "to" => %to,
+                info!(self.env.logger(), "transferring leadership"; "to" => %to,
                     "to_node" => self.plan.name_of(to.node()), "last" => last.0);
                 raft.transfer(to);
                 self.drive();

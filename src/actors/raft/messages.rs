@@ -64,7 +64,8 @@ pub(crate) struct Precondition {
     pub unmet: oneshot::Sender<UnmetPrecondition>,
 }
 
-/// The condition of a write was not found to hold. Leadership has not been confirmed by a majority for this result.
+/// The result of a conditional write whose condition did not hold. It may be stale, because no majority has confirmed
+/// yet that this replica is still the leader.
 #[derive(Debug)]
 pub(crate) struct UnmetPrecondition {
     /// The state of the key, or `None` if there is no index.
@@ -106,7 +107,7 @@ pub struct PeerFound {
 #[rtype(result = "()")]
 pub struct TargetMembersChanged;
 
-/// The condition of this node or of another one has changed.
+/// The health (`NodeCondition`) of this node or of another one has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct ConditionsChanged;

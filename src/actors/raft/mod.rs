@@ -98,7 +98,8 @@ pub struct RaftActor {
     pub(crate) raft: Option<PartitionRaft>,
     pub(crate) view: Option<Arc<LogView>>,
     tail: Rc<RefCell<TailCache>>,
-    /// Payloads of entries that the state machine was given and has not returned yet.
+    /// The payloads of entries that were passed to the Raft state machine, which handles only placeholders. Each
+    /// payload is rejoined with its entry when the state machine asks for that entry to be persisted.
     staged: BTreeMap<(RaftIndex, Term), EntryPayload>,
     pub(crate) proposals: Proposals,
     persisted_entries: VecDeque<PersistedEntry>,
@@ -116,7 +117,8 @@ pub struct RaftActor {
     last_persisted: RaftIndex,
     /// The reason why writes are refused, while the disk is full.
     full: Option<String>,
-    /// The disk is full and this replica is alone: its state machine has entries that the log refused.
+    /// Whether the state machine must be rebuilt before it is used again. This is set when the only replica of a group
+    /// has a full disk, because the state machine then has entries that the log rejected.
     pub(crate) needs_rebuild: bool,
     /// The role of this replica, as last published.
     published_role: PublishedRole,
@@ -329,7 +331,7 @@ impl RaftActor {
             RaftEntryContent::Data(_) => self
                 .staged
                 .remove(&(index, term))
-                .expect("an entry comes out of the step that follows the one it went in by"),
+                .expect("a payload stays staged until the next Raft step returns its entry"),
         };
         self.tail.borrow_mut().push(index, term, payload.clone());
         self.sequences.append(index, &payload);
@@ -353,7 +355,7 @@ impl RaftActor {
         let BufferedWrites { number, hard_state, install, entries, .. } =
             std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
-            // The log is truncated there first, so what it has from there on is lost even if the append fails.
+            // The append first truncates the log at this index, so the entries from there on are lost even if it fails.
             self.last_persisted = self.last_persisted.min(RaftIndex(first.index.0 - 1));
         }
         let installed = install.as_ref().map(|install| install.start.index);
@@ -439,7 +441,7 @@ impl RaftActor {
                 message: format!(
                     "the leader could not write its own copy ({reason}); the records \
                     may be stored by the others: send them again with the same producer id, or \
-                    read the log's end before"
+                    check the log's end first"
                 ),
             }
         };
@@ -475,7 +477,7 @@ impl RaftActor {
         LogActor: Receives<M>,
     {
         if let Err(refused) = self.log.complete(message) {
-            debug!(self.env.logger(), "the log actor is not there"; "refused" => %refused);
+            debug!(self.env.logger(), "the log actor is unavailable"; "refused" => %refused);
         }
     }
 

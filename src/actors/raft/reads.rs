@@ -91,7 +91,7 @@ impl PendingReadQueue {
 
 fn reject_read(answer: ReadIndexSender, reason: &str) {
     let message = format!(
-        "{reason}; ask again when a majority is there (a read of records also works without --consistency linearizable, and one of keys with --stale)"
+        "{reason}; retry when a majority is available (a read of records also works without --consistency linearizable, and one of keys with --stale)"
     );
     let _ = answer.send(Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }));
 }

@@ -13,7 +13,7 @@ impl RaftActor {
         if message.kind == PeerKind::Quiesce {
             return self.quiesce(&message);
         }
-        // A late response to the last heartbeat must not wake a leader that has become quiet.
+        // A late response to the last heartbeat must not wake a leader that has quiesced (stopped ticking).
         if message.kind != PeerKind::HeartbeatAnswer {
             self.wake();
         }

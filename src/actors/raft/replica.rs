@@ -139,12 +139,12 @@ impl RaftActor {
 
     /// Fails all outstanding proposals. The next leader may or may not store the entries that were proposed here.
     fn step_down(&mut self, leader: Option<ReplicaId>) {
-        info!(self.env.logger(), "no longer leads";
-            "leader" => leader.map_or("nobody yet".into(), |leader| leader.to_string()),
+        info!(self.env.logger(), "stepped down as leader";
+            "leader" => leader.map_or("unknown".into(), |leader| leader.to_string()),
             "leader_node" => leader.map(|leader| self.plan.name_of(leader.node())));
         let open = ProduceError::Unknown {
             message: "leadership was lost before the records were acknowledged; they may be \
-                stored: send them again with the same producer id, or read the log's end before"
+                stored: send them again with the same producer id, or check the log's end first"
                 .into(),
         };
         let mut answers: ProposalOutcomes = self.proposals.fail_in_flight(&open);

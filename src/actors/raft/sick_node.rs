@@ -1,5 +1,5 @@
-//! The behaviour of a replica on a sick node: a leader transfers leadership, and a follower keeps its readers from
-//! waiting in vain.
+//! The behaviour of a replica on a *sick* node, which is running but unfit to lead, for example because its disk has
+//! stalled. A leader transfers leadership, and a follower keeps its readers from waiting in vain.
 //!
 //! None of this needs a write on the sick node, or changes a rule of Raft. The successor is elected by the other voters,
 //! and the old leader's votes and acknowledgements stay held back until its disk has them.
@@ -23,7 +23,7 @@ const ATTEMPTS_MAX: u32 = 3;
 /// the successor has caught up.
 const SUCCESSOR_LAG_MAX: u64 = 64;
 
-/// The attempts of a sick leader to hand over.
+/// The attempts of a leader on an unhealthy node to transfer leadership.
 #[derive(Debug, Default)]
 pub(super) struct HandOverAttempts {
     count: u32,
@@ -37,7 +37,7 @@ struct PeerHealth {
     condition: Arc<NodeCondition>,
 }
 
-/// A group whose leader is on a sick node.
+/// A group whose leader is on an unhealthy node.
 #[derive(Debug)]
 struct UnhealthyLeaderGroup<'a> {
     group: GroupId,
@@ -110,7 +110,7 @@ impl RaftActor {
             && !self.is_alone()
     }
 
-    /// Transfers leadership if this node is sick and another replica can do better. Called at each tick.
+    /// Transfers leadership if this node is unhealthy and another replica can do better. Called at each tick.
     pub(super) fn hand_over_if_sick(&mut self) {
         if !self.is_sick_leader() {
             self.hand_over_attempts = HandOverAttempts::default();
@@ -130,12 +130,12 @@ impl RaftActor {
         if must_resign {
             info!(
                 self.env.logger(),
-                "resigns, because the disk has stalled and no hand-over succeeds"
+                "resigning, because the disk has stalled and leadership transfers have failed"
             );
             raft.resign();
         } else {
-            info!(self.env.logger(), "hands leadership over"; "to" => %successor,
-                "to_node" => self.plan.name_of(successor.node()), "reason" => "this node is sick");
+            info!(self.env.logger(), "transferring leadership"; "to" => %successor,
+                "to_node" => self.plan.name_of(successor.node()), "reason" => "node is unhealthy");
             raft.transfer(successor);
         }
     }

@@ -90,7 +90,7 @@ pub(crate) fn decode(mut state: Bytes) -> Result<SnapshotState, String> {
 fn take_list(state: &mut Bytes) -> Result<ColdList, &'static str> {
     let length = state.try_get_u32().ok().map(|length| length as usize);
     let list =
-        state.split_to(length.filter(|length| *length <= state.len()).ok_or("it ends early")?);
+        state.split_to(length.filter(|length| *length <= state.len()).ok_or("it is truncated")?);
     if state.try_get_u32() != Ok(crc32c::crc32c(&list)) {
         return Err("its checksum is wrong");
     }

@@ -43,8 +43,8 @@ impl RaftActor {
         };
         let sizes = Rc::new(EntrySizeLookup::new(Rc::clone(&self.tail), view));
         let logger = quiet(self.env.logger());
-        // The first founder of a new group stands for election at once.
-        // Otherwise each new group would lose an election timeout.
+        // The first of a new group's initial voters stands for election at once. Otherwise each new group would have no
+        // leader for a whole election timeout.
         let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
         let is_well = self.condition_of(*me).handicap() == Handicap::None;
         let begins = is_new && is_well && founders.first() == Some(me);

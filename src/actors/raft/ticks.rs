@@ -1,4 +1,4 @@
-//! A replica's ticks, and the quiet state of an idle group, in which they stop.
+//! Drives a replica's Raft ticks. An idle group *quiesces*: its replicas stop ticking until something wakes them.
 
 use super::{RaftActor, RaftOptions, RaftPlan};
 use crate::raft::{PartitionRaft, Role};
@@ -11,15 +11,16 @@ use tokio::time::Instant;
 
 /// Ticks between two checks that the group has the replicas it should have.
 const RECONCILE_TICKS: u64 = 4;
-/// The number of idle election timeouts after which a group becomes quiet.
+/// The number of idle election timeouts after which a group quiesces.
 const QUIET_AFTER_ELECTIONS: usize = 3;
 /// The number of election timeouts for which a node counts as starved after a late tick.
 const STARVED_ELECTIONS: u32 = 2;
-/// The number of election timeouts during which only the first founder of a new group stands for election.
+/// The number of election timeouts during which only the first initial voter of a new group stands for election.
 const FOUNDING_ELECTIONS: u64 = 6;
 
 impl RaftActor {
-    /// Starts or stops the ticks. They stop while the group is quiet, or its leader is alone and should stay so.
+    /// Starts or stops the tick timer. No ticks are needed while the group is quiesced, or while its leader is the only
+    /// member and no other is to be added.
     pub(super) fn update_ticking(&mut self, context: &mut Context<Self>) {
         let leads = self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
         let has_work = !(self.is_alone() && leads)
@@ -183,7 +184,7 @@ impl RaftActor {
         self.is_quiet = agrees;
     }
 
-    /// Leaves the quiet state.
+    /// Leaves the quiesced state, so that the replica ticks again.
     pub(super) fn wake(&mut self) {
         if !std::mem::take(&mut self.is_quiet) {
             return;

@@ -130,7 +130,7 @@ impl PayloadLoader {
 /// Reads the entries that the message only refers to. Blocks.
 fn load_payloads(mut held: DequeuedMessage) -> Result<DequeuedMessage, String> {
     let Outgoing { message, log } = &mut held.outgoing;
-    let log = log.as_deref().ok_or("it points at a log and brings none")?;
+    let log = log.as_deref().ok_or("it refers to stored entries but has no log")?;
     for entry in &mut message.entries {
         if entry.payload == PeerPayload::Stored {
             entry.payload = read(log, entry)?;
@@ -146,7 +146,7 @@ fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
     if stored.term != meant.term {
         let index = meant.index;
         let found = stored.term;
-        return Err(format!("entry {index} is of term {found} now, not {}", meant.term));
+        return Err(format!("entry {index} has term {found} now, not {}", meant.term));
     }
     Ok(if stored.is_data {
         PeerPayload::Data(vec![stored.payload])

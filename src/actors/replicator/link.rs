@@ -37,7 +37,7 @@ pub(super) struct PeerLink {
     pub logger: Logger,
 }
 
-/// The reason why an exchange with the peer has stopped.
+/// The reason why the stream to the peer was closed.
 enum DisconnectReason {
     /// The peer has another address now, or is no member any more.
     Moved,
@@ -62,7 +62,7 @@ impl From<ClientError> for DisconnectReason {
     }
 }
 
-/// The data that an exchange sends next.
+/// The data to send in the next frames to the peer.
 #[derive(Default)]
 struct SendQueue {
     ready: VecDeque<DequeuedMessage>,
@@ -239,7 +239,7 @@ impl PeerLink {
             tokio::select! {
                 notice = notices.next() => {
                     let Some(count) = notice? else {
-                        return Err(DisconnectReason::Broken("the peer ended the exchange".into()));
+                        return Err(DisconnectReason::Broken("the peer closed the stream".into()));
                     };
                     *taken = count.min(sent);
                     silence.as_mut().reset(Instant::now() + options.silence_max);
@@ -262,7 +262,7 @@ impl PeerLink {
                         if let Ok(notice) = last.await {
                             notice?;
                         }
-                        return Err(DisconnectReason::Broken("the peer ended the exchange".into()));
+                        return Err(DisconnectReason::Broken("the peer closed the stream".into()));
                     };
                     self.drain_outbox(&mut queue, filling);
                     if sent == *taken {
@@ -282,7 +282,7 @@ impl PeerLink {
                 }
                 () = &mut silence, if sent > *taken => {
                     let silent = options.silence_max;
-                    return Err(DisconnectReason::Broken(format!("it took no frame within {silent:?}")));
+                    return Err(DisconnectReason::Broken(format!("it accepted no frame within {silent:?}")));
                 }
             }
         }

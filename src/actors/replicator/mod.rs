@@ -2,8 +2,8 @@
 //! that are lost with the connection.
 //!
 //! The path of a message: a raft actor posts it → [`Carry`] → the bounded outbox → a frame with all other waiting
-//! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message skip the
-//! [`Carry`] unless it is being observed.
+//! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message
+//! go straight to the outbox, unless the replicator's messages are being observed.
 
 mod fill;
 mod link;
@@ -98,7 +98,7 @@ pub struct Carry {
     pub room: OutboxReservation,
 }
 
-/// Sent by the actor to itself when the peer has accepted this node's introduction.
+/// Sent by the actor to itself when the peer has accepted this node's handshake.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Connected {
@@ -214,7 +214,7 @@ impl Handler<ConnectionLost> for ReplicatorActor {
                 "address" => address, "reason" => reason);
             return;
         }
-        warn!(logger, "no connection to a peer; tried again until there is one";
+        warn!(logger, "no connection to a peer; retrying";
             "peer" => %peer, "peer_name" => name, "address" => address, "reason" => &reason);
         if self.lost.replace(reason).is_none() {
             self.parts.events.unreachable(peer);

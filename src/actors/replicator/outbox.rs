@@ -22,7 +22,7 @@ pub struct OutboxLimits {
     pub bytes_max: u64,
 }
 
-/// The counters of a peer; the catalogue of metrics describes them.
+/// The counters of a peer, which `docs/metrics.md` describes.
 #[derive(Debug, Default)]
 #[allow(missing_docs, reason = "the catalogue of metrics says what each is")]
 pub struct PeerCounters {
@@ -172,7 +172,7 @@ impl Outbox {
         true
     }
 
-    /// Keeps a notice for the next frame.
+    /// Stores a group's new commit index, to be sent with the next frame.
     pub(super) fn announce(&self, notice: CommitNotice) {
         let mut waiting = self.lock_state();
         if !waiting.open {
@@ -186,7 +186,7 @@ impl Outbox {
         }
     }
 
-    /// Takes all notices.
+    /// Takes all pending commit notices.
     pub(super) fn take_commits(&self) -> BTreeMap<GroupId, CommitNotice> {
         let mut waiting = self.lock_state();
         waiting.commits_due = None;

@@ -44,7 +44,7 @@ impl StoreAccess {
         self.actor.get()
     }
 
-    /// Waits for a permit for a replica's turn at the store. Permits are granted in the order of the requests.
+    /// Waits for a permit that lets a replica make a series of store requests. Permits are granted in FIFO order.
     pub fn acquire_permit(
         &self,
         may_upload: bool,

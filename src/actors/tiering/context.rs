@@ -59,6 +59,6 @@ pub(super) async fn request<T>(
         Ok(answer) => {
             answer.map_err(|no| format!("a request to the store failed: {}", with_causes(&no)))
         }
-        Err(_) => Err(format!("the store did not answer within {} s", time.as_secs())),
+        Err(_) => Err(format!("the store did not respond within {} s", time.as_secs())),
     }
 }

@@ -45,7 +45,7 @@ impl TieringContext {
                 Ok(topics) => {
                     info!(self.logger, "removed the objects of deleted topics"; "topics" => topics);
                 }
-                Err(why) => warn!(self.logger, "objects of deleted topics stay"; "error" => why),
+                Err(why) => warn!(self.logger, "cannot clean up deleted topics"; "error" => why),
             }
         }
     }

@@ -50,7 +50,7 @@ const ANSWER_TIMES_MAX: usize = 3;
 /// The maximum number of unknown senders whose response budget is tracked.
 const REQUESTERS_MAX: usize = 1024;
 
-/// How a message arrived.
+/// The channel over which a message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipChannel {
     /// The message arrived as a UDP packet.
@@ -332,7 +332,9 @@ impl GossipFilter {
 
 impl fmt::Debug for GossipFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GossipFilter").field("is_open", &self.is_open).finish_non_exhaustive()
+        f.debug_struct("GossipFilter")
+            .field("is_unencrypted", &self.is_open)
+            .finish_non_exhaustive()
     }
 }
 

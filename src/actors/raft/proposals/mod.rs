@@ -41,7 +41,7 @@ struct PendingRequester {
 }
 
 impl PendingRequester {
-    /// Converts this into the requester of `records` records at the beginning of an entry.
+    /// Converts this into an in-flight proposal of `records` records, positioned at the start of its entry.
     fn into_in_flight(
         self,
         tracing: &ProposalTracer,
@@ -107,7 +107,7 @@ pub(crate) struct InFlightEntry {
     pub requesters: Vec<InFlightProposal>,
 }
 
-/// The outcomes of proposals, for the recorder.
+/// The outcomes of proposals, to be stored in the actor's message recorder for taps and crash reports.
 pub(super) type ProposalOutcomes = Vec<(Receipt, Answer)>;
 
 #[derive(Debug)]
@@ -318,7 +318,7 @@ impl Proposals {
                     .find_map(|requesters| {
                         requesters.iter().position(is_it).map(|place| (requesters, place))
                     })
-                    .expect("somebody waits for each batch that is under way");
+                    .expect("every in-flight batch has a waiting request");
                 let InFlightProposal { relative, timestamp, .. } = requesters[place];
                 requesters.push(InFlightProposal { relative, timestamp, ..requester });
                 Err(None)
