@@ -39,15 +39,15 @@ pub(super) struct Checkpoint {
     pub first_index: RaftIndex,
     /// The term of the entry before `first_index`.
     pub previous_term: Term,
-    /// The time at which the mark's segment was created.
+    /// The creation time of the segment that contains the durable position, `mark`.
     pub segment_since: Timestamp,
     /// The log's identity; see the frame header.
     pub identity: u32,
-    /// True when the log was closed properly, with nothing after the mark.
+    /// True if the log was closed cleanly, with nothing after the durable position.
     pub clean: bool,
     /// True while the log is being reset: the segments on disk belong to the old log.
     pub begins_anew: bool,
-    /// The time index of the mark's segment up to the mark; empty when it cannot be trusted.
+    /// The time index of the segment that contains `mark`, up to that position. Empty if it cannot be trusted.
     pub times: Vec<u8>,
 }
 
@@ -126,7 +126,7 @@ impl Checkpoint {
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(directory);
         stable::read_optional(disk, &path, MAGIC, VERSION, |_, content| {
-            Self::decode(content).ok_or_else(|| "its fields do not fit together".into())
+            Self::decode(content).ok_or_else(|| "its fields are inconsistent".into())
         })
     }
 }

@@ -24,15 +24,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The size of the first step of zeroing ahead: one file system block. Each further step is four times as large, up to
-/// the configured limit.
+/// The size of the first step of preallocation, which writes zeros past the end of the data: one file system block.
+/// Each further step is four times as large, up to the configured limit.
 const ZERO_STEP_BYTES: u64 = 4 << 10;
 
 /// The segment that is being written, with the writer's own state.
 #[derive(Debug)]
 pub(super) struct ActiveSegment {
     pub segment: Arc<Segment>,
-    /// The end of the zeros that were written ahead.
+    /// The end of the region that has been preallocated with zeros.
     pub zeroed_bytes: u64,
     pub zero_step_bytes: u64,
     /// The time at which the segment was created.
@@ -82,7 +82,7 @@ pub struct Log {
     /// The content of the checkpoint file.
     pub(super) persisted: Checkpoint,
     pub(super) space: Arc<SpaceAccount>,
-    /// The priority of the change in progress.
+    /// The priority of the current write, which determines how much of the disk reserve it may use.
     pub(super) priority: Priority,
     pub(super) spare: Option<SpareSegmentFile>,
     pub(super) encoder: FrameEncoder,
@@ -476,7 +476,7 @@ impl Log {
     /// Returns the number of zeros to write after a write that ends at `end`.
     fn zeros_for(&self, end: u64, bytes: u64) -> u64 {
         let small = bytes < self.options.zero_ahead_below_bytes;
-        // Zeros make a sync of the segment quick. A log that uses the journal seldom syncs.
+        // Preallocating with zeros makes a segment sync faster, but a log that uses the journal seldom syncs.
         if !small || self.needs_journal() || end <= self.active.zeroed_bytes {
             return 0;
         }
@@ -486,7 +486,7 @@ impl Log {
         ahead.min(self.active_bytes_max().saturating_sub(end))
     }
 
-    /// Syncs the active segment's store file and advances the durable mark.
+    /// Syncs the active segment's data file and advances the durable position.
     pub(super) fn sync_active(&mut self) -> Result<(), LogError> {
         let mark = self.active.mark();
         let segment = &self.active.segment;
@@ -497,12 +497,12 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the checkpoint file for the durable mark.
+    /// Writes the checkpoint file for the durable position.
     pub(super) fn write_checkpoint(&mut self, clean: bool) -> Result<(), LogError> {
         let segment = &self.active.segment;
         let same = self.durable.base == segment.base;
         if same {
-            // Recovery starts at the mark only if the index up to it is on disk.
+            // Recovery can start at the checkpoint's position only if the index up to there is on disk.
             let index = &segment.index;
             index.flush().map_err(|source| self.io_error("write", &index.path, source))?;
             index.sync().map_err(|source| sync_failed(&index.path, source))?;

@@ -199,7 +199,7 @@ fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError
         }
     };
     if header.frame_bytes > segment.extent().bytes - position {
-        return Err(segment.corrupt(position, "the frame ends behind the segment"));
+        return Err(segment.corrupt(position, "the frame extends past the segment"));
     }
     let mut bytes = vec![0; header.frame_bytes as usize];
     segment
@@ -208,7 +208,7 @@ fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError
         .map_err(|source| segment.read_failed(position, source))?;
     let header = frame::verify(&bytes).map_err(|fault| segment.corrupt(position, fault))?;
     if !right(&header) {
-        return Err(segment.corrupt(position, "a frame of another place"));
+        return Err(segment.corrupt(position, "the frame is out of sequence"));
     }
     Ok(to_stored_entry(&header, Bytes::from(bytes).slice(HEADER_BYTES..)))
 }

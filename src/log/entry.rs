@@ -69,7 +69,7 @@ pub struct Placed {
 pub struct Appended {
     /// One item per entry, in the order given.
     pub placed: Vec<Placed>,
-    /// Bytes written to stores, frames included.
+    /// The number of bytes written to the segments' data files, including frame headers.
     pub bytes: u64,
 }
 
@@ -146,7 +146,7 @@ pub struct Recovered {
     pub rewritten_bytes: u64,
     /// Bytes that were read and checked.
     pub scanned_bytes: u64,
-    /// Index files that were rebuilt from their stores.
+    /// The number of index files that were rebuilt from their segments' data files.
     pub rebuilt_indexes: u32,
 }
 

@@ -16,7 +16,7 @@ pub enum LogError {
     #[error("raft index {index} is outside the log [{first}, {last}]")]
     IndexOutOfRange { index: RaftIndex, first: RaftIndex, last: RaftIndex },
     /// An append that would leave a gap or overwrite.
-    #[error("entry has raft index {found}, but the log goes on at {expected}")]
+    #[error("entry has raft index {found}, but the log continues at {expected}")]
     NotContiguous { expected: RaftIndex, found: RaftIndex },
     /// An append whose term is older than the log's last.
     #[error("entry {index} has term {found}, older than the log's last term {last}")]
@@ -51,9 +51,9 @@ pub enum LogError {
         "{file} is corrupt at byte {position_bytes}: {reason}; nothing was changed, `duramen partition repair` replaces a damaged replica, `duramen segment verify` shows more"
     )]
     Corrupt { file: String, position_bytes: u64, reason: String },
-    /// The file was written by a version of the format that this program does not know.
+    /// The file was written by a version of the format that this binary does not know.
     #[error(
-        "{file} has format version {found}, this program reads up to {supported}; use a newer duramen"
+        "{file} has format version {found}, this binary reads up to {supported}; use a newer duramen"
     )]
     UnknownVersion { file: String, found: u32, supported: u32 },
     /// A small file that must exist does not.
@@ -62,13 +62,13 @@ pub enum LogError {
     /// A small file's content does not match its checksum or length.
     #[error("{file} is damaged: {reason}; restore it from a copy")]
     FileDamaged { file: String, reason: String },
-    /// The file of producers does not match its checksum, or its content makes no sense.
+    /// The producer table's file does not match its checksum, or its content is invalid.
     #[error(
-        "{file} is damaged: {reason}; restore it from a copy, or remove it: then producers that were sending are refused as unknown until they begin again"
+        "{file} is damaged: {reason}; restore it from a copy, or remove it: then producers that were sending are rejected as unknown until they restart"
     )]
     ProducersDamaged { file: String, reason: String },
     /// An earlier write or sync failed: this log accepts no more calls that change it.
-    #[error("the log is closed to writes since an earlier failure: {cause}")]
+    #[error("the log is closed to writes after an earlier failure: {cause}")]
     Poisoned { cause: String },
     /// A stored record batch that passed its checksum cannot be decoded.
     #[error("record batch at offset {offset} cannot be decoded")]

@@ -14,7 +14,7 @@ use std::fmt;
 
 /// Bytes of a frame's header.
 pub const HEADER_BYTES: usize = 56;
-/// The frame format that this program writes.
+/// The frame format that this binary writes.
 pub const VERSION: u8 = 1;
 /// Batches below this size are copied next to their header. Larger ones are written in place, since a copy would cost
 /// more than one more part of the vectored write.
@@ -61,13 +61,13 @@ pub struct FrameHeader {
 pub enum FrameFault {
     /// Fewer bytes than a header, or than the header promises.
     Short,
-    /// The header's fixed fields do not have values that this program writes.
+    /// The header's fixed fields do not have values that this binary writes.
     NotAHeader,
     /// The length cannot be right.
     Length { frame_bytes: u64 },
     /// The frame's checksum does not match.
     FrameChecksum,
-    /// The checksum matches, but a newer program wrote this.
+    /// The checksum matches, but a newer version of duramen wrote the frame.
     Version { found: u8 },
     /// A batch's checksum or structure is wrong.
     Batch { at_bytes: usize },

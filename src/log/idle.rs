@@ -1,5 +1,5 @@
-//! The writer's work in idle moments: zeroing ahead, so that small appends change no
-//! metadata, and preparing a spare store for the next segment.
+//! The writer's work while it is idle: it preallocates blocks by writing zeros past the end of the data, so that small
+//! appends change no file metadata, and prepares a spare data file for the next segment.
 
 use super::commit_log::{Log, write_failed};
 use super::error::{LogError, is_full};
@@ -48,7 +48,7 @@ impl Log {
         self.encoder.rest();
     }
 
-    /// True when small appends are near the end of the zeros.
+    /// Returns whether appends have almost used up the preallocated zeros.
     fn wants_zeros(&self, bytes: u64) -> bool {
         let step = self.options.zero_ahead_bytes;
         let ahead = self.active.zeroed_bytes.saturating_sub(bytes);

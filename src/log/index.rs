@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) struct IndexEntry {
     /// The frame's base offset minus the segment's.
     pub relative: u32,
-    /// Where the frame begins in the store.
+    /// The position at which the frame begins in the segment's data file.
     pub position_bytes: u64,
 }
 
@@ -109,7 +109,8 @@ impl SegmentIndex {
         Ok(())
     }
 
-    /// Adds entries from number `first` on, replacing any existing ones. They may be buffered until [`SegmentIndex::flush`].
+    /// Adds entries from number `first` on, replacing any existing ones. They may be buffered until
+    /// [`SegmentIndex::flush`].
     pub fn append(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
         const ENTRY: u64 = INDEX_ENTRY_BYTES as u64;
         let mut held = self.held.lock();

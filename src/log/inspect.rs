@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub use super::scan::Tail;
 
-/// The report on one store file.
+/// The report on one store file, which is a segment's data file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreReport {
     /// The path of the store file.

@@ -1,7 +1,7 @@
 //! The records on a replica's own disk: the log, and the cold files before it. Only this file chooses between the two.
 //!
-//! Background work reads a fixed list of cold files, with `LocalRecordReader`. Clients read with `LiveRecordReader`, which follows
-//! changes of the list and of the log's start.
+//! Background work reads a fixed list of cold files, with `LocalRecordReader`. Clients read with `LiveRecordReader`,
+//! which follows changes of the list and of the log's start.
 
 use super::batch::{self, BatchHeader};
 use super::cold::{ColdStore, ColdView};

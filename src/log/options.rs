@@ -10,7 +10,7 @@ pub(super) const INDEX_ENTRY_BYTES: usize = 12;
 /// The layout and limits of a log. The options may differ from one open to the next.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// A segment's store is closed before it exceeds this. Default: 256 MiB. Minimum: 4 KiB.
+    /// A segment is rolled before its data file exceeds this size. Default: 256 MiB. Minimum: 4 KiB.
     pub segment_bytes_max: u64,
     /// The age at which a segment that holds records is closed. Default: half of `retention_age_max` if that is set, so
     /// that the records of a quiet log expire too; otherwise none.

@@ -1,5 +1,5 @@
-//! The second half of recovery: makes the changes that the survey found necessary, durably, before
-//! the log is used. If a crash interrupts a step, the next survey finds it necessary again.
+//! The second half of recovery. It durably makes the repairs that the read-only inspection in `survey.rs` found
+//! necessary, before the log is used. If a crash interrupts a repair, the next inspection finds it necessary again.
 
 use super::checkpoint::Checkpoint;
 use super::commit_log::{ActiveSegment, RecoveredLogState, sync_failed, write_failed};

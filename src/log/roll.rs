@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering;
 /// The smallest unit that file systems commonly allocate.
 pub(super) const BLOCK_BYTES: u64 = 4096;
 
-/// Where a segment begins.
+/// The first offset, first Raft index and creation time of a new segment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SegmentStart {
     pub base: Offset,

@@ -51,7 +51,7 @@ pub enum Tail {
     Torn { reason: String },
     /// Damage in bytes that had already been synced.
     Corrupt { reason: String },
-    /// A frame of a newer program.
+    /// A frame that was written by a newer version of duramen.
     UnknownVersion { found: u8 },
 }
 

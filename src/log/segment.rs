@@ -59,7 +59,7 @@ impl SegmentFileKind {
 pub(super) const TIME_MAGIC: [u8; 4] = *b"DRtx";
 pub(super) const TIME_VERSION: u32 = 2;
 
-/// A store file with its path.
+/// A segment's data file (`.store`), with its path.
 pub(super) type StoreFile = (PathBuf, Arc<dyn DiskFile>);
 
 #[derive(Debug)]
@@ -214,7 +214,7 @@ impl Segment {
             let header = self.header_at(position)?;
             let follows = header.index.0 == self.first_index.0 + number && header.base == next;
             if !follows || header.frame_bytes > extent.bytes - position {
-                return Err(self.corrupt(position, "a frame of another place"));
+                return Err(self.corrupt(position, "the frame is out of sequence"));
             }
             if wanted(number, position, &header) {
                 return Ok(Some((number, position, header)));

@@ -170,7 +170,7 @@ impl LogDirectoryInspector<'_> {
         }
         for base in [log_start, checkpoint.mark.base] {
             if missing(base) {
-                return Err(self.corrupt(base, 0, "the checkpoint knows of it, but it is gone"));
+                return Err(self.corrupt(base, 0, "the checkpoint lists it, but it is missing"));
             }
         }
         Ok(())
@@ -223,7 +223,7 @@ impl LogDirectoryInspector<'_> {
             return Err(self.corrupt(base, scan.end_bytes, reason));
         }
         let Some(first) = scan.frames.first() else {
-            return Err(self.corrupt(base, 0, "no frame in a segment that others follow"));
+            return Err(self.corrupt(base, 0, "the sealed segment has no frame"));
         };
         Ok(self.build_inspection(base, first.header.index, store, store_bytes, scan, None))
     }
@@ -350,7 +350,7 @@ impl LogDirectoryInspector<'_> {
         if !reaches_end && !is_injected(InjectedBug::TrustShortIndex) {
             return None;
         }
-        // A checkpoint whose mark is not at the end of a frame is useless.
+        // A checkpoint whose durable position is not at the end of a frame cannot be used.
         if mark.is_some_and(|mark| mark.next != last.next_offset() || mark.index != last.index) {
             return None;
         }
@@ -466,7 +466,7 @@ struct SegmentSummary {
     terms: Vec<(RaftIndex, Term)>,
 }
 
-/// A confirmed mark, with the index entries, terms and times before it.
+/// A checkpoint's verified durable position, with the index entries, terms and time index up to that position.
 type CheckpointedSegmentPrefix =
     (DurableLogPosition, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
 

@@ -276,9 +276,9 @@ impl Log {
         Ok(removed)
     }
 
-    /// Writes a checkpoint, before the segments in `going` are removed. Deleting must
-    /// work even on a disk without a free block. There, zeros written ahead are given
-    /// up first, and the time indexes of `going`, which can be rebuilt; then the ballast.
+    /// Writes a checkpoint, before the segments in `going` are removed. Deleting must work even on a disk without a
+    /// free block. To make room there, this first frees the preallocated zeros and the time indexes of `going`, which
+    /// can be rebuilt, and then shrinks the ballast file.
     pub(super) fn persist_before_removal(
         &mut self,
         checkpoint: Checkpoint,
@@ -339,7 +339,7 @@ impl Log {
         } else {
             self.clock.wall()
         };
-        // The mark may also lie at the very start of a removed segment, and cover none of it.
+        // The checkpoint's position may also lie at the very start of a removed segment, and cover none of it.
         if self.persisted.mark.index > index || self.persisted.mark.base > kept.base {
             let mut checkpoint = self.persisted.clone();
             checkpoint.mark = mark;

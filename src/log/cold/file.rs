@@ -84,7 +84,7 @@ impl ColdFile {
     pub(super) fn version(header: &[u8; HEADER_BYTES]) -> Result<u16, &'static str> {
         let (covered, crc) = header.split_at(HEADER_BYTES - 4);
         if header[..4] != MAGIC {
-            return Err("it is no cold file");
+            return Err("it is not a cold file");
         }
         if crc32c::crc32c(covered).to_be_bytes() != crc {
             return Err("the checksum of the header does not match");

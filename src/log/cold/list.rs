@@ -198,7 +198,7 @@ impl ColdList {
     }
 
     pub(super) fn write(&self, disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
-        assert!(self.is_ordered(), "a list that is written can be read");
+        assert!(self.is_ordered(), "only an ordered list can be read back");
         stable::write(disk, path, MAGIC, VERSION, &self.encode())
     }
 }

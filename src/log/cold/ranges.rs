@@ -10,7 +10,7 @@ use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// The header and the table of a file.
+/// The header and the block table of a cold file.
 #[derive(Debug)]
 pub struct ColdIndex {
     path: PathBuf,
@@ -47,7 +47,7 @@ impl ColdIndex {
         let header = header.first_chunk().ok_or_else(|| damaged("the file ends early"))?;
         let file = ColdFile::decode(header).map_err(damaged)?;
         match file.layout {
-            _ if file.bytes != bytes => Err(damaged("its length is not that in its header")),
+            _ if file.bytes != bytes => Err(damaged("its length does not match its header")),
             ColdFileLayout::Batches { blocks } => {
                 Ok((file, bytes - u64::from(blocks) * ENTRY_BYTES as u64..bytes))
             }

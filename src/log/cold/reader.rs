@@ -139,7 +139,7 @@ impl ColdReader {
         };
         adds_up
             .then_some(())
-            .ok_or_else(|| corrupt(&self.path, 0, "its blocks are of another file"))
+            .ok_or_else(|| corrupt(&self.path, 0, "its blocks belong to another file"))
     }
 
     /// Skips the blocks that are older than `at`. Returns an offset, `from` or later, such that all records between

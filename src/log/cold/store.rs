@@ -1,4 +1,4 @@
-//! The current list of a replica: loads it, replaces it, and removes the files that it does not name.
+//! Manages a replica's list of cold files: loads it, replaces it, and removes the files that it does not name.
 
 use super::copy::PARTIAL;
 use super::file::EXTENSION;
@@ -32,7 +32,7 @@ pub struct ColdStore {
     pub(super) changing: Mutex<()>,
 }
 
-/// A new list, with the file that it adds. Dropping it removes that file.
+/// A new list of cold files that is not applied yet, with the file that it adds. Dropping the change removes that file.
 #[derive(Debug)]
 pub struct Change {
     /// The generation of the view that the change was made from.
@@ -74,7 +74,7 @@ impl ColdStore {
         Ok(store)
     }
 
-    /// Makes the store use its log's account of free space instead of its own.
+    /// Makes the store share its log's accounting of free disk space instead of tracking it separately.
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }

@@ -149,9 +149,9 @@ impl Backlog {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NothingNew => write!(f, "nothing was written since the last pass"),
+            Self::NothingNew => write!(f, "nothing was written since the last compaction"),
             Self::OpenSegment { bytes } => {
-                write!(f, "the {bytes} new bytes are in the open segment, which no pass reads")
+                write!(f, "the {bytes} new bytes are in the open segment, which is not compacted")
             }
             Self::OpenTransaction { stable } => write!(
                 f,
@@ -165,7 +165,7 @@ impl fmt::Display for Wait {
             }
             Self::BelowRatio { ratio, ratio_min } => write!(
                 f,
-                "{:.0}% of the bytes are new, and min.cleanable.dirty.ratio asks for {:.0}%",
+                "{:.0}% of the bytes are new, and min.cleanable.dirty.ratio requires {:.0}%",
                 (ratio * 100.0).floor(),
                 ratio_min * 100.0
             ),

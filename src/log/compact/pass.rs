@@ -20,7 +20,7 @@ pub struct Pass {
     until: Offset,
     /// The offset from which all tombstones are kept.
     kept_from: Offset,
-    /// The generation and the list that the next step must find.
+    /// The generation and the list of cold files that the next step expects. If they differ, the run is superseded.
     expected: Option<(u64, ColdList)>,
     round: Option<KeyCompactionRound>,
     rounds: u32,
@@ -57,7 +57,7 @@ pub(super) struct RewrittenOffsetRange {
     pub read_records: u64,
 }
 
-/// A new list, and the file that it adds.
+/// A new list of cold files, and the file that it adds.
 type NextColdList = Option<(ColdList, Option<UnlistedColdFile>)>;
 
 impl Pass {

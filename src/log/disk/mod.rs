@@ -99,7 +99,7 @@ pub trait Map: Send + Sync + fmt::Debug + 'static {
     /// Copies `target.len()` bytes from `at`.
     fn load(&self, at: usize, target: &mut [u8]);
     /// Copies `source` to `at`. Readers must not look at a range before it is published to them. On a full
-    /// copy-on-write file system this ends the process (SIGBUS): the log writes with
+    /// copy-on-write file system this kills the process (SIGBUS): the log writes with
     /// [`DiskFile::write_at`] instead.
     fn store(&self, at: usize, source: &[u8]);
     /// Makes the stores durable (msync).

@@ -317,7 +317,7 @@ impl Map for RealMap {
 mod tests {
     use super::*;
 
-    /// Writes `parts` to a device whose calls first return `answers`, in turn, and then write everything.
+    /// Writes `parts` to a device whose calls first return the given results, in turn, and then write everything.
     fn write_to(parts: &[&[u8]], answers: Vec<io::Result<usize>>) -> (io::Result<()>, Vec<u8>) {
         let mut device = Vec::new();
         let mut answers = answers.into_iter();

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 /// The calls that change a disk, or that precede a change, and have not returned yet.
 ///
-/// Their age is counted in the watcher's rounds, so a call reads no clock, and a pause of the whole process is not
-/// mistaken for a stall.
+/// Their age is counted in rounds, which are the periodic checks for a stall. So a call reads no clock, and a pause of
+/// the whole process is not mistaken for a stall.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites(Mutex<PendingWriteRounds>);
 

@@ -1,4 +1,4 @@
-//! Tracks how long each of the journal's files has held copies. Does no I/O.
+//! Tracks how long each of the journal's files has held copies of log entries. Does no I/O.
 //!
 //! A reused file keeps its age, because data from its earlier use may remain after the new rounds.
 

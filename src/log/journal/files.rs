@@ -41,7 +41,8 @@ pub struct JournalFiles {
     pub(super) files: Vec<OpenJournalFile>,
     /// The locations of each log's copies, in the order of its appends.
     pub(super) places: HashMap<LogKey, Vec<JournalEntryLocation>>,
-    /// The last salt that was issued, or `None` if there never was a journal.
+    /// The last salt that was issued, or `None` if there never was a journal. Each reuse of a file gets a new salt,
+    /// which tells its data apart from older data in the same file.
     pub(super) salt: Option<u64>,
 }
 
@@ -101,7 +102,7 @@ impl JournalFiles {
     /// Reads one copy again.
     pub(super) fn entry(&self, place: &JournalEntryLocation) -> Result<Entry, LogError> {
         let file = self.files.iter().find(|file| file.listed.slot == usize::from(place.slot));
-        let OpenJournalFile { path, file, .. } = file.expect("places lie in listed files");
+        let OpenJournalFile { path, file, .. } = file.expect("the file is listed");
         let mut bytes = vec![0; place.len_bytes as usize];
         let at = u64::from(place.position_bytes);
         file.read_at(&mut bytes, at).map_err(|source| read_failed(path, at, source))?;

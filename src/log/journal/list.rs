@@ -73,7 +73,7 @@ impl JournalFileList {
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(data_dir);
         stable::read_optional(disk, &path, MAGIC, VERSION, |_, content| {
-            Self::decode(content).ok_or_else(|| "its fields do not fit together".into())
+            Self::decode(content).ok_or_else(|| "its fields are inconsistent".into())
         })
     }
 }

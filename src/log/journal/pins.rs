@@ -25,7 +25,7 @@ struct JournalFilePin {
     last: RaftIndex,
 }
 
-/// The logs that have not synced their segments since their last copy.
+/// The logs that have entries which are durable only in the journal. They pin the files that hold those entries.
 #[derive(Debug, Default)]
 pub(super) struct JournalFilePins {
     by_log: HashMap<LogKey, JournalFilePin>,

@@ -1,4 +1,4 @@
-//! The bytes of a round: a header, and copies of entries. Pure: no file, no clock.
+//! The encoding of a round, which is one group commit of the journal: a header, and copies of log entries. Does no I/O.
 
 use super::LogKey;
 use crate::log::batch::{self, BatchLimits};

@@ -43,7 +43,7 @@ impl std::fmt::Display for JournalTrouble {
         match self {
             Self::Failed(error) => write!(f, "the journal has failed: {error}"),
             Self::NoRoom => f.write_str("the disk has too little free space for the journal"),
-            Self::ShortOfFiles => f.write_str("the process may open no file for the journal"),
+            Self::ShortOfFiles => f.write_str("the journal has hit the open file limit"),
             Self::AllNeeded(_) => f.write_str("all files of the journal are still needed"),
         }
     }
@@ -68,7 +68,7 @@ pub struct JournalStatus {
 /// A flag that is set once the round with a log's copies is synced.
 pub(super) type JournalSyncedFlag = Arc<AtomicBool>;
 
-/// Copies that wait for their round.
+/// Copies of log entries that wait to be written and synced in the journal's next round.
 #[derive(Debug, Default)]
 struct StagedJournalRound {
     body: Vec<u8>,
@@ -158,7 +158,7 @@ impl Journal {
         })
     }
 
-    /// Makes the journal use the account of free space that the logs share, instead of its own.
+    /// Makes the journal share the logs' accounting of free disk space instead of tracking it separately.
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }

@@ -25,19 +25,19 @@ const LIMIT_MAX: u32 = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProducersError {
     /// The bytes are damaged.
-    #[error("table of producers is damaged: {reason}")]
+    #[error("producer table is damaged: {reason}")]
     Damaged {
         /// A description of the damage.
         reason: &'static str,
     },
     /// The bytes were written by a newer version of duramen.
     #[error(
-        "table of producers has format version {found}, this program reads up to {supported}; use a newer duramen"
+        "producer table has format version {found}, this binary reads up to {supported}; use a newer duramen"
     )]
     UnknownVersion {
         /// The version found.
         found: u32,
-        /// The highest version that this program reads.
+        /// The highest version that this binary reads.
         supported: u32,
     },
 }
@@ -48,12 +48,12 @@ pub(super) fn damaged(reason: &'static str) -> ProducersError {
 
 impl From<TryGetError> for ProducersError {
     fn from(_: TryGetError) -> Self {
-        damaged("it ends early")
+        damaged("it is truncated")
     }
 }
 
 impl ProducerTable {
-    /// Returns the oldest format that can hold the table. Older programs read only format 1.
+    /// Returns the oldest format that can hold the table. Older versions read only format 1.
     pub(super) fn version(&self) -> u32 {
         if self.has_transactions() { VERSION } else { 1 }
     }
@@ -91,10 +91,10 @@ impl ProducerTable {
         let applied = Offset(bytes.try_get_u64()?);
         let count = bytes.try_get_u32()?;
         if producers_max == 0 || producers_max > LIMIT_MAX {
-            return Err(damaged("its limit makes no sense"));
+            return Err(damaged("its limit is invalid"));
         }
         if applied.0 > i64::MAX as u64 {
-            return Err(damaged("its end is no offset"));
+            return Err(damaged("its end offset is invalid"));
         }
         let mut table = Self { applied, ..Self::new(producers_max) };
         let mut before = -1;
@@ -107,7 +107,7 @@ impl ProducerTable {
             let (producer, last) = decode_producer(&mut bytes, applied)?;
             table.producers.insert(id, producer);
             if table.by_position.insert(last, id).is_some() {
-                return Err(damaged("two producers share a place in the log"));
+                return Err(damaged("two producers have a batch at the same offset"));
             }
         }
         if !bytes.is_empty() {
@@ -115,13 +115,9 @@ impl ProducerTable {
             table.by_position.retain(|_, id| !table.transactions.producers.contains_key(id));
         }
         if table.by_position.len() > producers_max as usize {
-            return Err(damaged("its limit makes no sense"));
+            return Err(damaged("its limit is invalid"));
         }
-        if bytes.is_empty() {
-            Ok(table)
-        } else {
-            Err(damaged("more follows than it has producers"))
-        }
+        if bytes.is_empty() { Ok(table) } else { Err(damaged("it has trailing bytes")) }
     }
 }
 
@@ -133,7 +129,7 @@ fn decode_producer(
     let epoch = bytes.try_get_i16()?;
     let count = bytes.try_get_u8()?;
     if epoch < 0 || !(1..=BATCHES_KEPT).contains(&usize::from(count)) {
-        return Err(damaged("a producer's epoch or number of batches makes no sense"));
+        return Err(damaged("a producer's epoch or number of batches is invalid"));
     }
     let mut kept = VecDeque::with_capacity(BATCHES_KEPT);
     let mut next = Offset(0);
@@ -148,7 +144,7 @@ fn decode_producer(
             return Err(damaged("a batch's sequence is negative"));
         }
         if batch.base_offset < next || batch.base_offset >= applied {
-            return Err(damaged("a batch's place in the log makes no sense"));
+            return Err(damaged("a batch's offset is invalid"));
         }
         next = batch.base_offset.next();
         kept.push_back(batch);
@@ -182,10 +178,10 @@ pub fn read_snapshot_state(bytes: Bytes) -> Result<(Offset, ProducerTable), Prod
     let offset = Offset(content.try_get_u64()?);
     let table = ProducerTable::decode(content)?;
     if offset.0 > i64::MAX as u64 {
-        return Err(damaged("its start is no offset"));
+        return Err(damaged("its start offset is invalid"));
     }
     if version != table.version() {
-        return Err(damaged("its content is not of its format"));
+        return Err(damaged("its content does not match its format version"));
     }
     Ok((offset, table))
 }

@@ -58,7 +58,7 @@ pub(super) struct ProducerSequenceState {
 
 impl ProducerSequenceState {
     fn newest(&self) -> &RecentBatch {
-        self.kept.back().expect("a producer is remembered for a batch")
+        self.kept.back().expect("a producer has at least one batch")
     }
 }
 
@@ -87,7 +87,7 @@ impl ProducerTable {
     /// # Panics
     /// If `producers_max` is 0.
     pub fn new(producers_max: u32) -> Self {
-        assert!(producers_max > 0, "a table for nobody");
+        assert!(producers_max > 0, "producers_max must be positive");
         Self {
             producers_max,
             applied: Offset(0),

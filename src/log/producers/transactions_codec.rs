@@ -50,7 +50,7 @@ impl PartitionTransactionTable {
             };
             let is_open = bytes.try_get_u8()?;
             if producer_id <= before || producer.epoch < 0 || is_open > 1 {
-                return Err(damaged("a producer of transactions makes no sense"));
+                return Err(damaged("a transactional producer is invalid"));
             }
             before = producer_id;
             all.producers.insert(producer_id, producer);
@@ -62,7 +62,7 @@ impl PartitionTransactionTable {
             let first_offset = Offset(bytes.try_get_u64()?);
             let since = Timestamp(bytes.try_get_i64()?);
             if !(0..=producer.epoch).contains(&epoch) || first_offset >= applied {
-                return Err(damaged("an open transaction makes no sense"));
+                return Err(damaged("an open transaction is invalid"));
             }
             Arc::make_mut(&mut all.open).push(OpenTransaction {
                 producer_id,
@@ -72,7 +72,7 @@ impl PartitionTransactionTable {
             });
         }
         if all.producers.is_empty() {
-            return Err(damaged("more follows than it has producers"));
+            return Err(damaged("it has trailing bytes"));
         }
         let mut before = Offset(0);
         for _ in 0..bytes.try_get_u32()? {
@@ -80,7 +80,7 @@ impl PartitionTransactionTable {
             let first = Offset(bytes.try_get_u64()?);
             let marker = Offset(bytes.try_get_u64()?);
             if producer_id < 0 || marker <= first.max(before) || marker >= applied {
-                return Err(damaged("an aborted transaction makes no sense"));
+                return Err(damaged("an aborted transaction is invalid"));
             }
             before = marker;
             all.aborted.push(AbortedRange { producer_id, first, marker });

@@ -34,7 +34,7 @@ pub struct Files {
     pub cold: Option<Arc<ColdStore>>,
 }
 
-/// A store or a cold file.
+/// A file that can be checked: a segment's data file or a cold file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     /// The file's name in the replica's directory.

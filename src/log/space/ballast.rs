@@ -51,8 +51,9 @@ impl BallastFile {
         self.wanted_bytes.saturating_sub(self.bytes())
     }
 
-    /// Frees a step for a write that began when the file had `before_bytes`, but keeps `kept_bytes`. Returns whether
-    /// another attempt may succeed. Writes that fail together share one step. Blocks.
+    /// Shrinks the file by one step, but not below `kept_bytes`, after a write has found the disk full. Returns whether
+    /// a retry may succeed. `before_bytes` is the file's size when that write began, so that writes which fail together
+    /// free only one step. Blocks.
     pub fn shrink(&self, before_bytes: u64, kept_bytes: u64) -> bool {
         let _resizing = self.resizing.lock();
         let bytes = self.bytes();

@@ -1,5 +1,5 @@
-//! The account of a file system's free space. All writers of a node share one, so that together they stop at the
-//! reserve. A log that is opened alone has its own.
+//! Tracks a file system's free space. All writers of a node share one account, so that together they leave the
+//! configured reserve free. A log that is opened outside a node has its own.
 //!
 //! The reserve belongs to the writes that free space. Each [`Priority`] may use more of it than the one before.
 
@@ -34,7 +34,7 @@ const FREEING_BYTES: u64 = 4 << 20;
 /// The priority of a write, which determines how much of the remaining space it may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Priority {
-    /// Writes that only save time later, such as zeros ahead and the journal. They stop well before the reserve.
+    /// Writes that only save time later, such as preallocation and the journal. They stop well before the reserve.
     Optional,
     /// Clients' records. They stop at the reserve.
     #[default]
@@ -74,7 +74,8 @@ struct DiskSpaceLedger {
 #[derive(Debug, Clone, Copy)]
 struct FreeSpaceMeasurement {
     free_bytes: u64,
-    /// The value of [`DiskSpaceLedger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later write.
+    /// The value of [`DiskSpaceLedger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later
+    /// write.
     settled_bytes: u64,
 }
 

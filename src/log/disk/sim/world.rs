@@ -381,7 +381,7 @@ impl SimFileSystem {
     pub(super) fn flip(&mut self, path: &Path, at: u64, bit: u8) {
         let id = *self.names.get(path).expect("the file to damage exists");
         let node = self.node(id);
-        assert!(at < node.seen.len(), "byte {at} is behind the end of {}", path.display());
+        assert!(at < node.seen.len(), "byte {at} is past the end of {}", path.display());
         node.seen.flip(at, bit);
         if at < node.durable.len() {
             node.durable.flip(at, bit);
