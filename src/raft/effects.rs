@@ -25,7 +25,8 @@ pub struct RaftConfig {
     pub seed: u64,
 }
 
-/// Looks up the sizes of entries, so that messages keep to a byte limit. The engine itself sees only handles.
+/// Looks up the sizes of entries, so that messages keep to a byte limit. The Raft library cannot do that itself,
+/// because its entries hold placeholders instead of payloads.
 pub trait EntrySizes {
     /// Returns how many entries from `low` on, below `high`, fit into `bytes_max`, but at least one. The entries were
     /// proposed, but may not be written yet.
@@ -41,7 +42,7 @@ pub struct RecoveredRaftState {
     pub terms: RunLengthTerms,
 }
 
-/// The placeholder that the engine carries instead of a payload.
+/// The placeholder that the Raft library carries instead of a payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PayloadPlaceholder {
     /// Records in the entry; 0 if it came from a peer and was not parsed.
@@ -105,7 +106,7 @@ pub struct ReadIndexResult {
     pub index: RaftIndex,
 }
 
-/// The actions that one step of the engine requires of the caller, in the order of the fields. Messages may be sent at
+/// The actions that one step of the replica requires of the caller, in the order of the fields. Messages may be sent at
 /// once: those that must wait are held back until [`super::PartitionRaft::persisted`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RaftStepEffects {
@@ -164,20 +165,20 @@ pub enum RaftError {
     #[error("this replica is not the leader of its partition")]
     NotLeader,
     /// The leader accepts no proposals during a hand-over.
-    #[error("leadership of the partition is being handed over; try again at the next leader")]
+    #[error("leadership of the partition is being transferred; retry on the next leader")]
     HandingOver,
     /// A membership change is not valid for the current members.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// A message from another replica is invalid.
-    #[error("a message of {from} is refused: {fault}")]
+    #[error("a message from {from} was rejected: {fault}")]
     Peer {
         /// The replica that claims to have sent it.
         from: ReplicaId,
         /// The reason why the message is invalid.
         fault: InvalidPeerMessage,
     },
-    /// The engine rejected the request.
+    /// The Raft library rejected the request.
     #[error("raft engine: {0}")]
     Engine(#[from] raft::Error),
 }

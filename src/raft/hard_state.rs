@@ -49,12 +49,12 @@ pub struct PendingChange {
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
 pub enum HardStateError {
     /// The bytes are too short, too long or invalid.
-    #[error("a vote file of {len_bytes} bytes is not whole")]
+    #[error("a vote file of {len_bytes} bytes is truncated or invalid")]
     Torn { len_bytes: usize },
     /// The file was written by a newer version of duramen.
     #[error(
-        "a vote file of layout {version}; this program knows 1 to {HARD_STATE_VERSION}: start the \
-         newer program that wrote it"
+        "the vote file has version {version}; this binary reads 1 to {HARD_STATE_VERSION}: use the \
+         newer binary that wrote it"
     )]
     Version {
         /// The layout version that was found.

@@ -61,7 +61,7 @@ pub(super) trait RaftMembership: Sized {
     /// [`ChangeError`] if the change is not valid. Every replica then ignores it.
     fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError>;
 
-    /// Whether the engine accepts these members.
+    /// Whether the Raft library accepts these members.
     fn is_sound(&self) -> bool;
 
     /// Encodes the flags, then the four sets, each sorted and preceded by its count. Big-endian.
@@ -246,7 +246,7 @@ impl MembershipChange {
         change
     }
 
-    /// Converts a change from the engine's type.
+    /// Converts a change from the Raft library's type.
     pub(super) fn of_engine(change: &ConfChangeV2) -> Self {
         let step = |single: &ConfChangeSingle| {
             let replica = ReplicaId::from_raw(single.node_id)?;
@@ -278,7 +278,7 @@ pub(super) fn decode_with_index(bytes: &[u8]) -> Option<(Membership, RaftIndex)>
 
 /// Writes a count as four big-endian bytes.
 pub(super) fn put_count(bytes: &mut Vec<u8>, count: usize) {
-    bytes.put_u32(u32::try_from(count).expect("what is kept is bounded far below this"));
+    bytes.put_u32(u32::try_from(count).expect("counts are limited to far below u32::MAX"));
 }
 
 /// Reads what [`put_count`] wrote; `None` if it is cut short or exceeds `max`.

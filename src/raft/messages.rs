@@ -25,22 +25,22 @@ pub enum InvalidPeerMessage {
     #[error("it is for another replica or group")]
     Address,
     /// The sender of a response, or the receiver of a snapshot, is not a member.
-    #[error("it answers, and is no member of the group here")]
+    #[error("it involves a replica that is not a member of the group")]
     Stranger,
     /// A field is set that this kind of message does not have, or a field is out of bounds.
     #[error("a field is out of its bounds for this kind of message")]
     Field,
     /// Entries with gaps, or with terms that decrease or exceed the message's term.
-    #[error("its entries do not follow each other")]
+    #[error("its entries are not contiguous")]
     Entries,
     /// Internal bytes that this module never wrote.
     #[error("an internal entry, or the members in a snapshot, cannot be read")]
     Unreadable,
     /// The message refers to entries that do not exist here, or have another term.
-    #[error("it contradicts the log here")]
+    #[error("it contradicts the local log")]
     Log,
     /// A response to a request that was not sent.
-    #[error("it answers what was not asked")]
+    #[error("it responds to a request that was not sent")]
     Unasked,
 }
 
@@ -79,7 +79,7 @@ fn has_no_term(kind: PeerKind) -> bool {
     matches!(kind, PeerKind::TransferLeader | PeerKind::ReadIndex)
 }
 
-/// Converts a message for the engine, if it is valid.
+/// Validates a peer's message, and converts it to the Raft library's type.
 pub(super) fn to_engine_message(
     message: &PeerMessage,
     view: &MessageValidationContext<'_>,
@@ -187,7 +187,7 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
     Ok(made)
 }
 
-/// Converts a snapshot for the engine, with the newer of its members and those known here.
+/// Converts a snapshot to the Raft library's type. It gets the newer of two memberships: its own, or this replica's.
 fn to_engine_snapshot(
     snapshot: &PeerSnapshot,
     term: Term,
@@ -217,8 +217,8 @@ fn to_engine_snapshot(
     Ok(made)
 }
 
-/// Decodes the snapshot data that [`to_engine_snapshot`] wrote: the members, the index of the change that led to them, and the state
-/// of the log.
+/// Decodes the snapshot data that [`to_engine_snapshot`] wrote: the members, the index of the change that led to them,
+/// and the state of the log.
 pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes)> {
     let (rest, len) = snapshot.data.split_last_chunk::<8>()?;
     let len = usize::try_from(u64::from_be_bytes(*len)).ok()?;
@@ -227,7 +227,7 @@ pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, R
     Some((membership, at, Bytes::copy_from_slice(state)))
 }
 
-/// Rejects messages that would make the engine panic, or count entries that do not exist.
+/// Rejects messages that would make the Raft library panic, or count entries that do not exist.
 fn check_against_log(
     message: &PeerMessage,
     view: &MessageValidationContext<'_>,
@@ -247,7 +247,7 @@ fn check_against_log(
     if fits { Ok(()) } else { Err(InvalidPeerMessage::Log) }
 }
 
-/// Converts a message of the engine; `None` if it has no receiver.
+/// Converts an outgoing message from the Raft library's type. Returns `None` if it has no receiver.
 pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<PeerMessage> {
     let to = ReplicaId::from_raw(made.to)?;
     let (kind, _) = *KINDS.iter().find(|(_, kind)| *kind == made.get_msg_type())?;
@@ -288,14 +288,14 @@ pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<Pe
     Some(message)
 }
 
-/// The change in an entry that the engine made here, or that [`to_engine_message`] made for it.
+/// Decodes the membership change in an entry that the Raft library or [`to_engine_message`] created.
 fn change_of(entry: &Entry) -> Option<MembershipChange> {
     let mut change = ConfChangeV2::default();
     change.merge_from_bytes(&entry.data).ok()?;
     Some(MembershipChange::of_engine(&change))
 }
 
-/// Converts the content of an engine's entry.
+/// Converts an entry's content from the Raft library's type.
 pub(super) fn content_of(entry: &Entry) -> RaftEntryContent {
     match entry.get_entry_type() {
         EntryType::EntryNormal => PayloadPlaceholder::decode(&entry.data)

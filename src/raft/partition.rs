@@ -4,7 +4,7 @@
 //! Ordering rules, which the tests check:
 //!
 //! - A vote and the entries of a step are durable before any message that depends on them is sent.
-//! - Persist, then commit, then apply, then answer. Commit moves only inside `persisted`.
+//! - Persist, then commit, then apply, then respond. Commit moves only inside `persisted`.
 //! - `advance` and `advance_append` of the engine are never called: they count entries as
 //!   persisted that are not.
 //! - The engine is polled again after each `persisted`: only then does it report what is committed.

@@ -149,7 +149,7 @@ impl PartitionRaft {
             state.hard.membership_index = index;
             changed = true;
             drop(state);
-            let change = MembershipChange::decode(&pending.change).expect("encoded by this room");
+            let change = MembershipChange::decode(&pending.change).expect("encoded by this module");
             // An invalid change is rejected by every replica, and has no effect.
             if let Ok(members) = self.engine.apply_conf_change(&change.to_engine()) {
                 self.storage.0.borrow_mut().hard.membership = Membership::of_engine(&members);

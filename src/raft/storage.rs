@@ -22,7 +22,7 @@ pub(super) struct RaftStorageState {
     pub sizes: Rc<dyn EntrySizes>,
 }
 
-/// Shared between the engine, which reads, and [`super::PartitionRaft`], which writes.
+/// The Raft state that the Raft library reads and [`super::PartitionRaft`] writes.
 #[derive(Clone)]
 pub(super) struct Storage(pub Rc<RefCell<RaftStorageState>>);
 

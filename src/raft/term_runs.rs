@@ -38,10 +38,7 @@ impl RunLengthTerms {
         };
         let ordered = runs.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1);
         assert!(ordered, "term runs grow in index and term");
-        assert!(
-            runs.last().is_some_and(|run| run.0 <= last),
-            "no run begins behind the last entry"
-        );
+        assert!(runs.last().is_some_and(|run| run.0 <= last), "no run begins after the last entry");
         Self { first, last, before: Term(0), runs }
     }
 

@@ -128,7 +128,7 @@ fn followers_learn_what_is_committed_from_the_next_entry_or_a_heartbeat() {
     raft.persisted(no_op);
     raft.receive(&yes(2, 2, 1)).expect("fine");
     raft.receive(&yes(3, 2, 1)).expect("fine");
-    commits_sent(&mut raft); // to one that it had to find out about
+    commits_sent(&mut raft); // discard the messages that were sent so far
     for index in 2..4 {
         raft.propose(PayloadPlaceholder { records: 1, bytes: 6 }).expect("it leads");
         let next = commits_sent(&mut raft);
