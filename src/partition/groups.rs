@@ -15,7 +15,8 @@ use std::sync::atomic::AtomicU32;
 #[derive(Debug, Default)]
 pub struct Groups {
     replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
-    /// The newest incarnation in the catalogue from which the partitions' [`Wanted`] replicas come.
+    /// The highest replica incarnation that the catalogue had assigned when the partitions' [`Wanted`] replicas were
+    /// last updated. A member with a higher one was added later, so a leader must not remove it.
     pub planned_incarnation: Arc<AtomicU32>,
 }
 

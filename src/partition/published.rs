@@ -312,7 +312,8 @@ impl Published {
         self.high_watermark.send_modify(|_| {});
     }
 
-    /// Publishes whether new records reach only other replicas, and wakes the readers that wait for them here.
+    /// Publishes whether this replica is left behind: another replica leads, and this one cannot store new records.
+    /// Wakes the readers that are waiting here, so that they can move to another replica.
     pub(crate) fn set_left_behind(&self, is_left_behind: bool) {
         let was_left_behind = self.readers.set_left_behind(is_left_behind);
         if is_left_behind && !was_left_behind {

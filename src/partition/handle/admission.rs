@@ -74,7 +74,7 @@ impl PartitionHandle {
         }
     }
 
-    /// Records a refusal for load. Such refusals are logged once a second at most.
+    /// Records that a request was rejected due to overload. Such rejections are logged at most once a second.
     fn note_overload(&self, message: &str, what: Load) {
         let now = self.inner.clock.monotonic();
         let mut overload = self.inner.overload.lock();
@@ -83,7 +83,7 @@ impl PartitionHandle {
         overload.streak = Some(OverloadFacts { what, since, last: now });
         overload.unlogged += 1;
         if overload.last_logged.take(now, OVERLOAD_LOG_INTERVAL) {
-            warn!(self.inner.logger, "requests are refused for load"; "requests" => overload.unlogged,
+            warn!(self.inner.logger, "overloaded; rejecting requests"; "requests" => overload.unlogged,
                 "in_flight" => self.inner.raft.in_flight(), "last" => message);
             overload.unlogged = 0;
         }

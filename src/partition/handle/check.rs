@@ -42,7 +42,7 @@ pub(super) fn check_batches(
     let whole = batch::validate(raw, limits).map_err(invalid)?;
     if whole.batch_count() > 1 && whole.producers().next().is_some() {
         let message =
-            "a batch with a producer id goes alone in its request: send one request for each";
+            "a batch with a producer id must be alone in its request: send one request for each";
         return Err(ProduceError::Invalid { message: message.into() });
     }
     Ok(whole)

@@ -291,7 +291,7 @@ impl PartitionHandle {
         }
     }
 
-    /// The facts that explain the partition's state.
+    /// Collects the data from which `duramen explain` diagnoses the partition's state.
     pub fn facts(&self) -> PartitionFacts {
         let Inner { raft, published, overload, .. } = &*self.inner;
         PartitionFacts {
@@ -484,7 +484,7 @@ impl PartitionApi for PartitionHandle {
             .tell(ReadIndex { answer })
             .map_err(|refused| unavailable(refused.to_string()))?;
         answered.await.unwrap_or_else(|_| {
-            Err(unavailable("the partition went down before it knew what is current".into()))
+            Err(unavailable("the partition stopped before it confirmed the read index".into()))
         })
     }
 

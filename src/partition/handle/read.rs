@@ -71,7 +71,7 @@ impl PartitionHandle {
         let _turn = self.inner.cold_reads.acquire().await;
         match tokio::task::spawn_blocking(read).await {
             Ok(outcome) => outcome.map_err(|error| self.to_read_error(error)),
-            Err(error) => Err(ReadError::Io { message: format!("the read was given up: {error}") }),
+            Err(error) => Err(ReadError::Io { message: format!("the read was aborted: {error}") }),
         }
     }
 

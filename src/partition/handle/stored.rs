@@ -126,6 +126,6 @@ impl PartitionHandle {
 
 /// Returns a retriable error for reads during a reset. "Out of range" would make consumers reset their offsets.
 pub(super) fn log_reset_error() -> ReadError {
-    let message = "the replica replaces its records by those of its leader".into();
+    let message = "the replica is replacing its records with its leader's".into();
     ReadError::Unavailable { message, retry_after: RETRY_AFTER }
 }

@@ -143,7 +143,7 @@ async fn step(
     Ok(if is_stable && is_at_end { IndexCatchUpStatus::AtEnd } else { IndexCatchUpStatus::Behind })
 }
 
-/// Reads one chunk into a part of the index, and returns the offset at which that part continues.
+/// Reads one chunk into the stable or unstable section of the index, and returns that section's next offset.
 async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,

@@ -1,7 +1,8 @@
 //! The keys of a table's replica, each with the offset of its newest record. Does no I/O.
 //!
-//! It has two parts. One has the committed records below the stable offset. The other has all records from there on,
-//! so that an open transaction holds back only the keys that transactions have written.
+//! The index has two sections. The stable section has the committed records below the last stable offset. The unstable
+//! section has all records from there on, so that an open transaction holds back only the keys that transactions have
+//! written.
 
 use crate::log::batch::{self, BatchError, Unpacked};
 use crate::log::compact::key_hash;
@@ -75,7 +76,7 @@ pub enum KeyLookupResult {
     Behind,
 }
 
-/// One of the two parts of an index.
+/// A section of a key index: the records below the last stable offset, or those from there on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyIndexSection {
     Stable,
@@ -93,7 +94,7 @@ pub struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// The offset up to which a part has read.
+    /// Returns the offset up to which a section has been indexed.
     pub fn end_of(&self, part: KeyIndexSection) -> Offset {
         match part {
             KeyIndexSection::Stable => self.stable_end,
@@ -101,7 +102,7 @@ impl KeyIndex {
         }
     }
 
-    /// Adds the next records of a part. [`KeyIndex::advance`] must be called afterwards.
+    /// Adds the next records of a section. [`KeyIndex::advance`] must be called afterwards.
     pub fn add(&mut self, part: KeyIndexSection, records: &[KeyedRecord]) {
         if part == KeyIndexSection::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
@@ -117,7 +118,7 @@ impl KeyIndex {
         }
     }
 
-    /// Records that all records of a part below `end` have been added.
+    /// Records that all records of a section below `end` have been added.
     pub fn advance(&mut self, part: KeyIndexSection, end: Offset) {
         match part {
             KeyIndexSection::Stable => self.stable_end = end,
@@ -125,7 +126,7 @@ impl KeyIndex {
         }
     }
 
-    /// Frees the unstable entries that the stable part has overtaken. Visits every key of the unstable part.
+    /// Frees the entries of the unstable section that the stable section now covers. Visits every unstable key.
     pub fn prune(&mut self) {
         self.unstable.retain(|_, record| record.offset >= self.stable_end);
         self.unstable.shrink_to(4 * self.unstable.len());

@@ -220,7 +220,7 @@ impl Table {
         }
     }
 
-    /// Adds the records of a part up to `end`.
+    /// Adds the records up to `end` to the stable or unstable section of the index.
     fn add(&self, generation: u64, part: KeyIndexSection, records: &[KeyedRecord], end: Offset) {
         for some in records.chunks(RECORDS_AT_ONCE) {
             self.change(generation, |indexed| indexed.index.add(part, some));

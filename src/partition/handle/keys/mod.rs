@@ -173,5 +173,5 @@ fn deep_copy_record(record: Record) -> Record {
 }
 
 fn retriable_error(why: &str) -> ReadError {
-    ReadError::Unavailable { message: format!("{why}: ask again"), retry_after: RETRY_AFTER }
+    ReadError::Unavailable { message: format!("{why}: try again"), retry_after: RETRY_AFTER }
 }

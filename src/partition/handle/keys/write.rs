@@ -91,7 +91,7 @@ impl PartitionHandle {
             };
             if let Some((why, advice)) = table.status().state.trouble() {
                 let message = format!(
-                    "the partition's leader cannot judge conditions, because {why}; {advice}"
+                    "the partition's leader cannot evaluate conditions, because {why}; {advice}"
                 );
                 return Err(KeyError::NoConditions(message));
             }
