@@ -50,7 +50,7 @@ pub(super) struct PendingColdCopy {
 }
 
 impl HistoryStateMachine {
-    /// Whether all files of a snapshot are here.
+    /// Whether all files of a snapshot have been copied to this replica.
     pub fn has_copied(&self, list: &ColdList) -> bool {
         self.wanted.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
     }

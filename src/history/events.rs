@@ -65,7 +65,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// Returns the event's name in taps.
+    /// Returns the event's name as `duramen tap` shows it.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Opened { .. } => "Opened",
@@ -190,18 +190,18 @@ impl CompactionFailure {
         Self { state: CompactionState::Failed, reason }
     }
 
-    /// Describes a failure. `what` names the operation that failed, such as "the pass".
+    /// Describes a failure. `what` names the operation that failed, such as "compaction".
     pub fn from_log_error(what: &str, error: &LogError) -> Self {
         let cause = with_causes(error);
         let (state, reason) = match error {
             LogError::DiskFull { .. } => (
                 CompactionState::DiskFull,
-                format!("{what} stopped: {cause}; it is tried again when the disk has room"),
+                format!("{what} stopped: {cause}; it is retried when the disk has room"),
             ),
             LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
                 (CompactionState::Damaged, with_repair_advice(&format!("{what} stopped: {cause}")))
             }
-            _ => (CompactionState::Failed, format!("{what} failed, and is tried again: {cause}")),
+            _ => (CompactionState::Failed, format!("{what} failed and will be retried: {cause}")),
         };
         Self { state, reason }
     }

@@ -47,7 +47,7 @@ impl TombstoneExpiryState {
         self.asked_at.is_some()
     }
 
-    /// The replicas that were noted last.
+    /// Returns the partition's replicas, as the catalogue last listed them.
     pub fn replicas(&self) -> &[ReplicaId] {
         &self.replicas
     }

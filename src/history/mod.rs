@@ -178,8 +178,8 @@ impl HistoryStateMachine {
     fn invariants(&self) -> [(bool, &'static str); 4] {
         let is_copied = self.wanted.as_ref().is_some_and(|wanted| wanted.is_copied);
         [
-            (self.pass.is_none() || !self.is_copying, "a pass and a copy never run together"),
-            (self.wanted.is_none() || !self.may_list(), "no pass changes a list that is replaced"),
+            (self.pass.is_none() || !self.is_copying, "compaction and copying never overlap"),
+            (self.wanted.is_none() || !self.may_list(), "a pending copy freezes the file list"),
             (self.measuring.is_none() || !self.is_busy(), "only an idle replica measures"),
             (!is_copied || !self.is_copying, "no copy runs for files that are all here"),
         ]
@@ -251,7 +251,7 @@ impl HistoryStateMachine {
         let is_requested = self.is_requested(requests);
         let mut status = CompactionStatus { is_requested, ..self.status.clone() };
         if status.reason.is_empty() {
-            status.reason = "the replica has not looked at its segments yet".into();
+            status.reason = "the replica has not checked its segments yet".into();
         }
         // Even an empty list carries the counters, which must not decrease.
         let Some(list) = list else { return Some(status) };

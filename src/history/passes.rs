@@ -120,7 +120,7 @@ pub(super) enum CompactionRequestState {
     New,
     /// The open segment was closed at this offset.
     Upto(Offset),
-    /// The compaction run has finished. The next housekeeping run releases the log.
+    /// The compaction run has finished. The next housekeeping run removes the segments that the cold files now cover.
     Passed,
 }
 
@@ -154,7 +154,7 @@ impl HistoryStateMachine {
         (plan, commands)
     }
 
-    /// Whether the file that a compaction run has written may be listed.
+    /// Whether the file that a compaction run has written may be added to the list of cold files.
     pub fn may_list(&self) -> bool {
         self.pass.is_some_and(|pass| !pass.is_cancelled)
     }
@@ -218,7 +218,7 @@ impl HistoryStateMachine {
             return None;
         }
         if !facts.is_current || !facts.has_current_settings {
-            let reason = "passes wait until the node has caught up with its cluster's catalogue";
+            let reason = "compaction waits until the node has caught up with the catalogue";
             self.record_wait_reason(State::Queued, reason.into(), measuring.held);
             return None;
         }
@@ -267,13 +267,13 @@ impl HistoryStateMachine {
         let decided = done.measured.ok_or_else(not_compacted);
         match decided.and_then(|measured| self.decide(&measured, facts)) {
             Ok((until, _)) if until > facts.compactable => {
-                let reason = "passes wait until the index of keys has read the closed segments";
+                let reason = "compaction waits until the key index has read the closed segments";
                 self.record_wait_reason(State::Queued, reason.into(), held);
             }
             Ok((until, is_requested)) => {
                 self.pass = Some(CompactionRunState { is_requested, is_cancelled: false });
                 self.retry_at = Duration::ZERO;
-                self.enter_state(State::Queued, "a pass waits for those of other partitions");
+                self.enter_state(State::Queued, "compaction is queued behind other partitions");
                 self.end_request();
                 out.push(Command::Pass { until, kept_from });
             }
@@ -312,7 +312,7 @@ impl HistoryStateMachine {
         Err(match (it.verdict, held_by) {
             (Verdict::Due, _) if now >= self.pause_until => return Ok((backlog.until, false)),
             (Verdict::Due, _) => {
-                (State::Queued, "a pass changed nothing; the next follows soon".into())
+                (State::Queued, "compaction changed nothing; it runs again soon".into())
             }
             (_, Some(node)) if backlog.unstable_bytes > 0 => {
                 waits_for(&facts.names.of(node), "still needs records of closed segments")
@@ -344,7 +344,7 @@ impl HistoryStateMachine {
     fn defer_for_backup(&mut self) {
         self.wants_reminder = true;
         if self.policy.has_passes && !self.status.state.is_trouble() {
-            self.enter_state(State::Queued, "passes wait until a backup has ended");
+            self.enter_state(State::Queued, "compaction waits until a backup has finished");
         }
     }
 
@@ -356,7 +356,7 @@ impl HistoryStateMachine {
 
     pub(super) fn on_compaction_started(&mut self) {
         if self.may_list() {
-            self.enter_state(State::Running, "a pass runs");
+            self.enter_state(State::Running, "compaction is running");
         }
     }
 
@@ -401,7 +401,7 @@ fn not_compacted() -> (State, String) {
 }
 
 fn waits_for(node: &str, why: &str) -> (State, String) {
-    (State::Follower, format!("passes wait for the follower on {node}, which {why}"))
+    (State::Follower, format!("compaction waits for the follower on {node}, which {why}"))
 }
 
 const fn state_of(wait: &Wait) -> State {

@@ -21,7 +21,7 @@ pub(super) async fn run_compaction(
         // The run fails instead of waiting, because retention is blocked while a run is queued.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
             CompactionRunOutcome::Rejected(CompactionFailure::failed(format!(
-                "no pass can run: {refused}"
+                "compaction cannot run: {refused}"
             )))
         }
         // The compaction run has not begun, because a run that has begun always gets a reply from its thread.

@@ -106,7 +106,7 @@ impl fmt::Debug for HistoryContext {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BackupHoldCounter(Arc<AtomicUsize>);
 
-/// Keeps all records of the node until it is dropped.
+/// A guard that stops retention and compaction on the whole node until it is dropped.
 #[derive(Debug)]
 pub(crate) struct RecordsHold(BackupHoldCounter);
 

@@ -85,7 +85,7 @@ impl ColdCopyTask {
             self.copy_file(file, Progress { done_bytes, total_bytes }).await?;
             done_bytes += file.bytes;
         }
-        info!(self.session.worker.plan.logger, "the leader's cold files are here";
+        info!(self.session.worker.plan.logger, "copied the leader's cold files";
             "peer" => %source.node, "from_node" => self.session.node().names.of(source.node),
             "files" => source.list.files.len(),
             "copied_bytes" => missing_bytes);
@@ -126,7 +126,7 @@ impl ColdCopyTask {
         finished
     }
 
-    /// Works on the replica's directory, inside the fence and off the runtime, if the files are still wanted.
+    /// Runs `work` on a blocking thread while holding the log's write fence, unless the copy has been cancelled.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&HistorySession) -> Result<T, LogError> + Send + 'static,

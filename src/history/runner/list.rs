@@ -1,4 +1,4 @@
-//! The changes of a replica's list of cold files. All are made by jobs of the log, inside the fence.
+//! Changes a replica's list of cold files. Every change runs as a job of the log, and holds the log's write fence.
 
 use super::WrittenFile;
 use crate::actors::log::open_log::OpenLog;
@@ -12,7 +12,7 @@ use slog::info;
 use std::sync::Arc;
 
 impl OpenLog {
-    /// Lists the file that a compaction run has written, unless a backup has begun.
+    /// Adds the file that a compaction run has written to the list of cold files, unless a backup has begun.
     pub(crate) fn switch_cold(&self, written: &WrittenFile) -> Result<(), LogWorkerFailure> {
         let _fenced = self.fence.enter()?;
         self.set_wait_reason(Wait::Tend);

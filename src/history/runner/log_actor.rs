@@ -71,7 +71,7 @@ pub(crate) struct HistoryRunner {
     session: Option<Arc<HistorySession>>,
     /// The cancel flag of the compaction run or the copy. At most one of them is active.
     cancel: Option<Arc<AtomicBool>>,
-    /// The permit for requests to the store that the current turn holds.
+    /// The permits for requests to the object store, which are held for the current sync cycle.
     room: Vec<OwnedSemaphorePermit>,
     /// The timer for [`Event::Look`], and the time that it was set to.
     look: Option<(SpawnHandle, Duration)>,
@@ -338,7 +338,7 @@ impl LogActor {
             TieringLogEvent::ObjectDamaged(why) => {
                 error!(logger, "an object in the store is damaged"; "error" => why);
             }
-            TieringLogEvent::Starts(start) => info!(logger, "the records in the store start later";
+            TieringLogEvent::Starts(start) => info!(logger, "the store's start offset advanced";
                 "partition" => partition, "log_start" => start.0),
         }
     }

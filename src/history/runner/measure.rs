@@ -21,7 +21,7 @@ impl OpenLog {
             match self.log.close_segment() {
                 Ok(()) => done.closed_at = Some(end),
                 Err(error) if error.is_disk_full() => {
-                    done.trouble = Some(self.cold.report_failure("the pass", &error));
+                    done.trouble = Some(self.cold.report_failure("compaction", &error));
                     return Ok(());
                 }
                 Err(error) => return Err(error),
@@ -37,7 +37,7 @@ impl OpenLog {
             None => {}
             Some(Ok(measured)) => done.measured = Some(Box::new(measured)),
             Some(Err(error)) if self.log.is_poisoned() => return Err(error),
-            Some(Err(error)) => done.trouble = Some(self.cold.report_failure("the pass", &error)),
+            Some(Err(error)) => done.trouble = Some(self.cold.report_failure("compaction", &error)),
         }
         Ok(())
     }

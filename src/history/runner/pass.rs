@@ -68,14 +68,14 @@ impl CompactionRunTask {
     pub fn report_spawn_failure(&self, source: io::Error) -> CompactionRunOutcome {
         let file = self.session.worker.plan.directory.display().to_string();
         let error = LogError::WriteFailed { action: "start of a thread", file, source };
-        CompactionRunOutcome::Failed(self.session.report_failure("the pass", &error))
+        CompactionRunOutcome::Failed(self.session.report_failure("compaction", &error))
     }
 
     /// Logs a panic of the compaction run, and returns the outcome for the replica.
     pub fn report_panic(&self, exit: &ExitReason) -> CompactionRunOutcome {
-        error!(self.session.worker.plan.logger, "the pass panicked"; "error" => %exit);
+        error!(self.session.worker.plan.logger, "compaction panicked"; "error" => %exit);
         CompactionRunOutcome::Failed(CompactionFailure::failed(format!(
-            "the pass failed, and is tried again: it {exit}"
+            "compaction failed and will be retried: it {exit}"
         )))
     }
 
@@ -90,13 +90,13 @@ impl CompactionRunTask {
             Ok(true) => {
                 let took = plan.clock.monotonic().saturating_sub(begun);
                 let (end, _, bytes) = self.extent();
-                info!(plan.logger, "a pass ended"; "cold_end" => end.0, "cold_bytes" => bytes,
+                info!(plan.logger, "compaction finished"; "cold_end" => end.0, "cold_bytes" => bytes,
                     "elapsed_ms" => took.as_millis() as u64);
                 CompactionRunOutcome::Finished { took, has_changed }
             }
             Ok(false) => CompactionRunOutcome::Abandoned { has_changed },
             Err(error) => {
-                CompactionRunOutcome::Failed(self.session.report_failure("the pass", &error))
+                CompactionRunOutcome::Failed(self.session.report_failure("compaction", &error))
             }
         }
     }
@@ -140,7 +140,7 @@ impl CompactionRunTask {
         }
     }
 
-    /// Asks the open log to list a change. Returns whether it did.
+    /// Asks the open log to apply a change to the list of cold files. Returns whether it did.
     fn switch(&self, change: Change) -> Result<bool, LogError> {
         let change = Arc::new(Mutex::new(Some(change)));
         let (answer, answered) = sync_channel(1);

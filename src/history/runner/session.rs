@@ -105,7 +105,7 @@ fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
         saved.map_or_else(|| save_floor(disk, directory, local_start), |_| Ok(()))
     });
     if let Err(error) = outcome {
-        warn!(plan.logger, "where tiering began is not on disk"; "error" => with_causes(&error));
+        warn!(plan.logger, "tiering's start offset is not saved"; "error" => with_causes(&error));
     }
     found
 }
