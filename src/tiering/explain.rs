@@ -5,7 +5,7 @@ use crate::diagnosis::explain::{Explanation, NodeObservations, PartitionFacts, R
 use duramen_api::tiering::TieringState as State;
 use duramen_supervision::State as ActorState;
 
-const MEANWHILE: &str = "appends and reads of local records go on, and no local record is removed; \
+const MEANWHILE: &str = "appends and reads of local records continue, and no local record is removed; \
                          readers of older ones are told to try again";
 
 /// Explains a tiered partition while the node's tiering actor is quarantined. Readers of old records wait for that

@@ -1,5 +1,5 @@
-//! A tiered replica's knowledge of its objects. `plan` decides which requests to the store it needs, and `turn` issues
-//! them one after another.
+//! A tiered replica's knowledge of its objects. `plan.rs` decides which requests to the store it needs, and `turn.rs`
+//! issues them one after another.
 
 use super::turn::TieringSyncCycle;
 use crate::history::{Command, HistoryInputs};

@@ -62,7 +62,7 @@ pub enum ObjectStoreResponse {
 }
 
 impl StoreRequest {
-    /// Returns the request's name in taps.
+    /// Returns the request's name as `duramen tap` shows it.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Check => "CheckStore",
@@ -88,7 +88,7 @@ impl fmt::Debug for StoreRequest {
 }
 
 impl ObjectStoreResponse {
-    /// Returns the response's name in taps.
+    /// Returns the response's name as `duramen tap` shows it.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Checked => "StoreChecked",
