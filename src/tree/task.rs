@@ -25,7 +25,7 @@ pub(crate) fn spawn_on<F: Future<Output = ()> + 'static>(
     place: ActorThread,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) {
-    try_spawn(root, name.into(), place, work).expect("the tasks of a node have names of their own");
+    try_spawn(root, name.into(), place, work).expect("task names are unique within a node");
 }
 
 /// Like [`spawn_on`], but for a task that is added and removed at runtime. Fails if the name is taken.
