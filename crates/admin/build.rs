@@ -1,4 +1,4 @@
-//! Lists the files of the web console, which are compiled into the program. `runbooks.md` is a symbolic link to the
+//! Lists the files of the web console, which are compiled into the binary. `runbooks.md` is a symbolic link to the
 //! manual's page, which `cargo package` replaces with a copy.
 
 use std::error::Error;

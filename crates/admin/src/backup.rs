@@ -21,7 +21,7 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'a, Result<pb::FetchResponse, Refusal>>;
 }
 
-/// A node that retains its records for the duration of one backup.
+/// A handle that keeps a node from removing or compacting records for the duration of one backup.
 pub trait BackupHoldHandle: Send {
     /// Performs one step of the backup. After an error, the node no longer retains records for this backup.
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;

@@ -11,7 +11,8 @@ use tokio::time::timeout;
 
 /// The maximum time that a response waits for a change to take effect on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
-/// The retry delay suggested to a client whose listing could not be confirmed.
+/// The retry delay suggested to a client when the controller has not confirmed that this node's users and quotas are
+/// current.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// Changes a user on a client's behalf within `time`. The audit log gets the name and the mechanisms, but no key.
@@ -39,7 +40,7 @@ pub(crate) async fn change_quota(
     change: QuotaChange,
     time: Duration,
 ) -> Result<(), ControlError> {
-    // An invalid name or rate enters neither the controller's log nor the audit log.
+    // Validate first, so that an invalid name or rate is written to neither the controller's log nor the audit log.
     change.check()?;
     let what = change.to_string();
     audit_and_await_change(

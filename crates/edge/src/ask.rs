@@ -30,7 +30,8 @@ impl EdgeCache {
         self.stored.get(&asked.url).await?.find(asked).cloned()
     }
 
-    /// Fetches from the origin, or waits for a concurrent fetch of the same URL under the same public name.
+    /// Fetches from the origin, or waits for a concurrent fetch of the same URL with the same client-facing host and
+    /// protocol.
     pub(super) async fn fetch_coalesced(&self, asked: &CacheRequest) -> Response<Body> {
         let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
         let mut own = None;

@@ -4,10 +4,10 @@
 //! ```text
 //! serve.rs      connections
 //! answer.rs     one request: from memory, from the origin, or passed through
-//! forwarded.rs  what the origin learns of the client and the public name: pure
+//! forwarded.rs  the forwarding headers, which tell the origin about the client (no I/O)
 //! ask.rs        one request to the origin, for all clients that wait for the same URL
-//! variants.rs   the answers of one URL: pure
-//! stored.rs     what may be stored, and when it may be given: pure
+//! variants.rs   the cached responses for one URL (no I/O)
+//! stored.rs     which responses may be cached, and when they may be served (no I/O)
 //! ```
 
 mod answer;
@@ -44,7 +44,8 @@ const COLLECTED_BYTES_MAX: usize = 128 << 20;
 const UNSTORABLE_FOR: Duration = Duration::from_secs(10);
 /// The maximum memory for remembering uncacheable URLs, in bytes.
 const UNSTORABLE_BYTES_MAX: u64 = 4 << 20;
-/// The number of purge counters. URLs are hashed to counters, so many URLs share one.
+/// The number of purge counters, which let a fetch detect that its URL was purged while it was in flight. URLs are
+/// hashed to counters, so many URLs share one.
 const PURGE_COUNTERS: usize = 1024;
 /// The maximum number of entries in a [`CacheListing`].
 const LISTED_MAX: usize = 10_000;

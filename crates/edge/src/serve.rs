@@ -21,11 +21,11 @@ const CONNECTIONS_MAX: usize = 4096;
 const READ_BYTES: usize = 64 << 10;
 /// The maximum time for a client to send a request's head, which is also the idle timeout between requests.
 const HEAD_MAX: Duration = Duration::from_secs(30);
-/// The time that responses in progress get to complete after the drain begins.
+/// The time that responses in progress get to complete after graceful shutdown begins.
 const GRACE: Duration = Duration::from_secs(10);
 
 impl EdgeCache {
-    /// Serves clients until the drain begins, and then gives responses in progress a grace period to complete.
+    /// Serves clients until `drain` signals shutdown, and then gives responses in progress a grace period to complete.
     ///
     /// # Errors
     /// The socket cannot be used.

@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The maximum number of responses for one URL under one public name.
+/// The maximum number of responses for one URL under one `PublicName` (the site address that clients use).
 pub const VARIANTS_MAX: usize = 32;
-/// The maximum number of responses for one URL under all public names.
+/// The maximum number of responses for one URL across all site addresses that clients use.
 pub const ANSWERS_MAX: usize = 1024;
 /// The responses for one URL may use at most the cache's capacity divided by this number, unless there is only one
 /// response.

@@ -95,7 +95,8 @@ impl Backend {
         }
     }
 
-    /// Accepts the connections of the port on `socket`, with TLS if it is [`secured`](Self::secured).
+    /// Creates the listener that accepts the port's connections on `socket`. To enable TLS, pass the configuration that
+    /// [`secured`](Self::secured) returns.
     pub fn listener(
         &self,
         socket: TcpListener,

@@ -54,7 +54,8 @@ impl CallRecorder {
         Self { instruments, metrics, frontend }
     }
 
-    /// Begins a request whose future or stream may be dropped before it responds.
+    /// Starts recording a request, and returns a guard that records it as cancelled if its future or stream is dropped
+    /// before it responds.
     pub fn open(self: &Arc<Self>, head: CallLabels) -> OpenCall {
         OpenCall { begun: self.begin(head), calls: Some(Arc::clone(self)) }
     }
@@ -64,8 +65,8 @@ impl CallRecorder {
         self.instruments.begin(method, trace)
     }
 
-    /// Attributes the messages that this thread sends to `call`, until the returned guard is dropped. The guard must
-    /// not be held across an `await`.
+    /// Attributes the actor messages that this thread sends to the request `call`, until the returned guard is dropped.
+    /// The guard is thread-local, so it must not be held across an `await`.
     pub fn enter(&self, call: Call) -> ScopeGuard {
         enter_scope(WorkScope::of_call(self.frontend, call))
     }

@@ -1,5 +1,6 @@
 //! Reads and writes by key, for gRPC and HTTP. A read queries a local or remote replica of each partition that may hold
-//! the key. A write goes to the leader of the key's partition. Start reading at `KeyRequestHandler::get` and `KeyRequestHandler::put`.
+//! the key. A write goes to the leader of the key's partition. Start reading at `KeyRequestHandler::get` and
+//! `KeyRequestHandler::put`.
 
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{CallError, NodeLinks, with_topic_id};
@@ -197,7 +198,8 @@ impl KeyRequestHandler {
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let name = &asked.topic;
         by.auth.check(Action::Produce, name)?;
-        // The response to a conditional write reveals whether the key exists.
+        // A conditional write also requires the `consume` permission, because its response reveals whether the key
+        // exists.
         if asked.condition.is_some() {
             by.auth.check(Action::Consume, name)?;
         }

@@ -4,8 +4,8 @@
 //! [`duramen_api::partition::Partition`], and translate the responses. Start reading at `backend.rs`, and then at the
 //! `serve.rs` of a protocol.
 //!
-//! Administrative requests are in `duramen-admin`, which is not optimised. The `admin.rs` of each protocol is the
-//! interface between the two crates.
+//! Administrative requests are in `duramen-admin`, which is compiled without optimisation. The `admin.rs` of each
+//! protocol is the interface between the two crates.
 
 pub mod backend;
 pub mod cache;

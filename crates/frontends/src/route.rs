@@ -142,7 +142,7 @@ impl PartitionRouter {
         }
     }
 
-    /// Rejects an append of a client that floods the partition.
+    /// Rejects an append if its client is being throttled for sending the partition far more data than usual.
     pub(crate) fn admit_flood(
         &self,
         topic: &str,
@@ -189,8 +189,8 @@ impl PartitionRouter {
         }
     }
 
-    /// As [`PartitionRouter::readable`], once the replica has every record that was acknowledged before this call. It waits at
-    /// most `time` for them.
+    /// Like [`PartitionRouter::readable`], but first waits up to `time` until the replica has every record that was
+    /// acknowledged before this call.
     ///
     /// # Errors
     /// Those of [`PartitionRouter::readable`], or no majority has confirmed the topic or the partition's end.

@@ -1,7 +1,7 @@
 //! `duramen.v1.Observe`: exposes a node's internal state to operators.
 //!
-//! A tap is a bounded queue that drops messages when it is full. A client that does not read blocks nothing: its stream
-//! is simply not polled.
+//! A *tap* streams copies of actor messages to a client, through a bounded queue that drops messages when it is full. A
+//! client that does not read blocks nothing: its stream is simply not polled.
 
 use crate::observe as words;
 use duramen_api::observe::{Action, ObserveApi};

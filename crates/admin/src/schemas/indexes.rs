@@ -1,9 +1,10 @@
 //! Determines which Protobuf schema ids have ambiguous message indexes.
 //!
-//! A nested message that follows a `map<K, V>` field has one index in the text, and another in a descriptor. Earlier
-//! releases gave both spellings the same id, so the records of such an id can use either numbering. When such a text
-//! gets a new id, its digest gets a suffix. The suffix distinguishes the id from an old one, and prevents a leader of
-//! an earlier release from assigning it to the other spelling.
+//! A Protobuf record identifies its message type by indexes into its schema. A `map<K, V>` field adds an implicit entry
+//! message, so a nested message declared after it has one index in the `.proto` text, and another in a descriptor.
+//! Earlier releases gave both forms of the schema the same id, so the records of such an id can use either numbering.
+//! When such a schema gets a new id, its digest gets a suffix. The suffix distinguishes the id from an old one, and
+//! prevents a leader of an earlier release from assigning it to the other form.
 
 use super::work::{RegistryRequestContext, RegistryResult};
 use duramen_api::schemas::StoredSchema;

@@ -70,7 +70,8 @@ impl RegistryRequestContext<'_> {
         if indexes::hash_of(stored) != indexes::hash_of(&candidate.stored) {
             return false;
         }
-        // Only a Protobuf digest omits something that records depend on: the message indexes.
+        // Equal digests prove equivalence, except in Protobuf. Its digest does not cover the order of nested messages,
+        // by which records identify their message type.
         if stored.definition.format != Format::Protobuf {
             return true;
         }

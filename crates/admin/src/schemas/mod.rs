@@ -119,7 +119,7 @@ impl SchemaRegistry {
         deadline: Instant,
     ) -> Result<pb::SchemaResponse, Refusal> {
         let give_up_at = Instant::now() + LEADER_WAIT_MAX;
-        // A retried deletion would fail, or delete the next version.
+        // Deletions are not idempotent: a retry would fail, or would delete another version.
         let is_repeatable = asked.method != "DELETE";
         loop {
             let attempt = match self.serve_locally(client, request).await {

@@ -159,7 +159,8 @@ impl RegistryRequestContext<'_> {
             if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) };
         let found = self.find(&subject, which, is_imported || self.request.query.deleted);
         self.check_may_read_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
-        // Other registries hold schemas whose references were deleted.
+        // Accept a dangling reference in a forced import, because other registries can hold schemas whose references
+        // were deleted.
         if found.is_err() && is_imported && self.request.query.force && version > 0 {
             return Ok(Reference { name, subject: subject.to_string(), version });
         }
@@ -276,7 +277,8 @@ impl RegistryRequestContext<'_> {
             candidate.id.is_none_or(|id| id == version.id)
                 && candidate.version.is_none_or(|it| it == *number)
         };
-        // Serializers register the schemas that they import, even if they may only read them.
+        // Look for an existing version before requiring write permission, because serializers register the schemas that
+        // they import even if they may only read them.
         let existing = self.search(subject, &candidate, false).version();
         // If the existing id lacks the imported schema's ambiguous indexes, continue to the import, which rejects it.
         let loses_ambiguity = candidate

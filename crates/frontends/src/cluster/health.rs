@@ -6,8 +6,8 @@ use duramen_metadata::cluster::NodeState;
 use std::fmt;
 use std::time::Duration;
 
-/// How long a health probe waits for a majority of the controller's group to confirm the leader. Clients probe the next
-/// node in the meantime.
+/// How long a health probe waits for a majority of the controller's Raft group to confirm its leader. A client with
+/// several addresses does not depend on this timeout, because it probes its next node in the meantime.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// Detects unhealthy nodes and replicas. It can be called from any thread, and never waits for an actor or a disk.

@@ -25,7 +25,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a request waits for a node that is still reading its catalogue. A single node takes milliseconds.
+/// How long a request waits for a starting node to load the catalogue (the cluster metadata). In a single-node cluster,
+/// loading takes milliseconds.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 /// How often [`wait_until`] checks its condition.
 const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -103,13 +104,14 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Returns a member's gossip state, or `None` if gossip does not know it. `None` is meaningless while gossip sees
-    /// no other node.
+    /// Returns a member's gossip state, or `None` if gossip does not know the member. Until gossip has found at least
+    /// one other node, `None` does not imply that the member is down.
     pub(crate) fn gossip_state(&self, node: NodeId) -> Option<Seen> {
         if self.control.node() == Some(node) {
             return Some(Seen::Alive);
         }
-        // A node that has just joined can vote before gossip has spread its id.
+        // Fall back to the node's UUID, because a node that has just joined can vote before gossip has spread its node
+        // id.
         let by_uuid =
             || self.presence.now().get(&self.control.catalogue().nodes.get(&node)?.uuid).cloned();
         self.presence.of(node).or_else(by_uuid).map(|present| present.seen)
@@ -206,7 +208,8 @@ impl ClusterView {
             id: topic.id.0,
             replication_factor: topic.replication_factor,
             settings: Some(pb::TopicSettings {
-                // Kafka's aliases for settings are only stored so that Kafka clients read back the values they set.
+                // Omit Kafka's aliases for settings. They are only stored so that Kafka clients read back the values
+                // they set.
                 values: (topic.settings.0.clone().into_iter())
                     .filter(|(key, _)| {
                         native_setting_name(key).is_none() && !is_hidden_setting(key)

@@ -293,7 +293,7 @@ impl Resolver {
         let is_wanted = answer.metadata.recursion_desired || is_of_node;
         let upstream =
             if has_alias { self.upstream.as_ref() } else { self.upstream_for(client.ip()) };
-        // Nodes find each other through the system resolver, so it has the correct address of a node.
+        // Look up a node's host name with the system resolver, because that is how the nodes find each other.
         let asks_machine = is_of_node || has_alias && is_wanted && upstream.is_none();
         if asks_machine && kind.is_ip_addr() {
             // Many machines resolve their own name to a loopback address, which is useless to remote clients.
@@ -311,7 +311,8 @@ impl Resolver {
         }
         let upstream = if is_wanted { upstream } else { None };
         let Some(upstream) = upstream else {
-            // A resolver that receives an alias can query another server for its target.
+            // A response with only the alias (CNAME) is still useful, because the client's resolver can query another
+            // server for the alias target.
             return if has_alias { ResponseCode::NoError } else { ResponseCode::Refused };
         };
         match upstream.resolve(name, kind).await {
@@ -459,10 +460,10 @@ mod tests {
     #[test]
     fn a_malformed_query_gets_an_error_and_anything_else_gets_nothing() {
         let mut packet = Message::query().to_vec().unwrap();
-        packet[5] = 1; // It says that it has a question.
+        packet[5] = 1; // Set the question count to 1.
         let error = Message::from_vec(&format_error_response(&packet).unwrap()).unwrap();
         assert_eq!(error.metadata.response_code, ResponseCode::FormErr);
-        packet[2] |= 0x80; // An answer.
+        packet[2] |= 0x80; // Mark the packet as a response.
         assert_eq!(
             (format_error_response(&packet), format_error_response(&packet[..11])),
             (None, None)

@@ -81,7 +81,8 @@ impl DnsFaults {
         self.0.0.store(Arc::default());
     }
 
-    /// Draws the fault for the next response for this name. The first matching rule whose random draw hits is used.
+    /// Chooses the fault, if any, to inject into the next response for this name. Each matching rule fires with its own
+    /// probability, and the first one that fires is used.
     pub(super) fn draw(&self, name: &Name) -> Option<DnsFaultKind> {
         let faults = self.0.0.load();
         let mut concerned = faults.iter().filter(|fault| fault.name.zone_of(name)).peekable();

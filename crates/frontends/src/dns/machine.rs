@@ -15,7 +15,7 @@ const CACHE_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of concurrent lookups. Each blocks a thread, for many seconds if the system's name servers do not
 /// respond.
 const LOOKUPS_MAX: usize = 16;
-/// How long a query waits for a lookup. Clients retry after five seconds.
+/// How long a query waits for a lookup. It is well below the five seconds after which DNS clients retry.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// The TTL of these records, in seconds. They change when a node fails.
+/// The TTL of the cluster's records, in seconds. It is short because the records change when a node fails.
 pub const TTL: u32 = 5;
 const ZONE: &str = "duramen";
 
@@ -86,7 +86,7 @@ impl ClusterZone {
             ZoneName::Host(ip) => vec![(*ip).into()],
             ZoneName::Service(name) => {
                 let found = self.directory.as_ref()?.find(name)?;
-                // Several ports of one host have the same address record.
+                // Deduplicate the IP addresses, because a service may be registered on several ports of one host.
                 let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
                 let hosts = distinct.into_iter().map(RData::from);
                 found.into_iter().filter_map(registered_srv_record).chain(hosts).collect()
@@ -142,8 +142,8 @@ impl ClusterZone {
         self.control.catalogue().nodes.get(&node.id)?.labels.get(KAFKA_LABEL).cloned()
     }
 
-    /// Returns an SRV record for each node that leads a partition of the topic. The topic name also matches in another
-    /// case, because resolvers may change the case of a name.
+    /// Returns an SRV record for each node that leads a partition of the topic. The topic name is also matched
+    /// case-insensitively, because resolvers may change the case of a name.
     fn leaders(&self, topic: &str) -> Option<Vec<RData>> {
         let view = self.topics.topic(topic).or_else(|| {
             let catalogue = self.control.catalogue();

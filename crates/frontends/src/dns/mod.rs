@@ -3,12 +3,12 @@
 //!
 //! ```text
 //! serve.rs          packets and connections
-//! └─ answer.rs      one query: who may ask, its records, the size of the answer
+//! └─ answer.rs      one query: authorization, record lookup, response truncation
 //!    ├─ records.rs  the record file
 //!    ├─ members.rs  the names of nodes and topics
 //!    ├─ upstream.rs all other names: another server, and a cache
 //!    ├─ machine.rs  the targets of aliases, by this machine's own resolver
-//!    └─ faults.rs   rules that spoil answers, for tests of clients
+//!    └─ faults.rs   fault injection, for testing clients
 //! ```
 
 mod answer;

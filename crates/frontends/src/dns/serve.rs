@@ -71,7 +71,8 @@ pub struct DnsFrontend {
 }
 
 impl DnsFrontend {
-    /// Serves queries on both sockets until the drain begins. TCP connections then have the grace period to finish.
+    /// Serves queries on both sockets until graceful shutdown begins. TCP connections then have the grace period to
+    /// finish.
     ///
     /// # Errors
     /// Fails if a socket cannot be registered with the runtime.
@@ -82,7 +83,8 @@ impl DnsFrontend {
         udp: std::net::UdpSocket,
         drain: Drain,
     ) -> LocalBoxFuture<'static, io::Result<()>> {
-        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
+        // polls it, together with everything that it calls.
         Box::pin(self.run(tcp, udp, drain))
     }
 

@@ -21,7 +21,7 @@ const ENTRY_BYTES: usize = 512;
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 /// The number of attempts for each query, since packets can be lost.
 const TRIES: u32 = 2;
-/// The timeout of each attempt. Clients retry after five seconds.
+/// The timeout of each attempt. All attempts together stay below the five seconds after which DNS clients retry.
 const TRY_MAX: Duration = Duration::from_millis(1500);
 /// The largest packet size, in bytes, that avoids fragmentation on any path.
 pub const UDP_BYTES_MAX: u16 = 1232;

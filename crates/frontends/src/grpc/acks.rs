@@ -35,8 +35,9 @@ pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     /// Extracts the data to retain from a request.
     fn tag(&self, request: &Self::Request) -> Self::Tag;
 
-    /// Returns a request's lane. Requests in the same lane must not overtake each other, and all requests to a
-    /// partition share a lane. Two partitions may collide on a lane, which occasionally causes a needless rejection.
+    /// Returns a request's lane, a key that identifies its partition for the purpose of ordering. Requests in the same
+    /// lane must not overtake each other. The key may be a hash, so two partitions can share a lane, which occasionally
+    /// causes a needless rejection.
     fn lane(&self, request: &Self::Request) -> u64;
 
     /// Returns a future to wait for in the rare case that a request cannot be proposed immediately. No later requests
@@ -139,8 +140,9 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         }
     }
 
-    /// Returns the future that a request must wait for before it is proposed, if any. A request whose lane is paused
-    /// after a rejection does not wait, so that a series of such requests causes only one wait.
+    /// Returns the future that a request must wait for before it is proposed, if any. If its partition is paused
+    /// because an earlier request was rejected, the request does not wait, so that a series of such requests causes
+    /// only one wait.
     fn prepare(&mut self, request: &D::Request) -> Option<PrepareFuture> {
         let preparing = self.dialect.prepare(request)?;
         self.pauses
@@ -167,8 +169,8 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         self.outstanding.push_back((tag, lane, begun, waiting));
     }
 
-    /// Pauses a lane if its newest request was rejected, for example by a plugin, while older requests are still
-    /// outstanding.
+    /// Pauses a partition's lane if its newest request has already been rejected, for example by a plugin, while older
+    /// requests are still outstanding. Otherwise the next request could overtake the rejected one.
     fn pause_if_newest_rejected(&mut self, lane: u64, cx: &mut Context<'_>) {
         if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
             && let OutstandingAck::Ack(ack) = waiting

@@ -1,5 +1,5 @@
-//! Routes each call to the service named in its path. The two log services are called without boxing or a routing
-//! table. The other services are not on a hot path.
+//! Routes each gRPC call to the service named in its path. `log.v1.Log` and `duramen.v1.Log` are on the hot path, so
+//! they are called without boxing or a routing table.
 
 use super::admin::BoxedService;
 use super::log::DuramenLogService;
@@ -39,7 +39,8 @@ use tonic::server::NamedService;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-/// The largest message from a client outside `duramen.v1.Log`: gRPC's default, which clients of `log.v1` expect.
+/// The maximum size of a client's message to services other than `duramen.v1.Log`. It is gRPC's default limit, which
+/// clients of `log.v1` expect.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
@@ -229,8 +230,8 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
         let header =
             if needed == Needed::Nothing { None } else { basic_auth_header(call.headers()) };
         let password = header.zip(self.client.as_ref().map(|client| client.peer));
-        // Calls from other nodes must not be held back, because they deliver the catalogue that clients are waiting
-        // for.
+        // While the node starts, client calls wait until it knows the access policy. Calls from other nodes must not
+        // wait, because they deliver the catalogue that contains the policy.
         let is_held =
             !matches!(needed, Needed::Nothing | Needed::Node) && self.authenticator.holds_clients();
         if password.is_none() && !is_held {

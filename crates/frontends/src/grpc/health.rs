@@ -22,7 +22,7 @@ pub struct HealthSwitch(HealthReporter);
 
 impl HealthSwitch {
     /// Keeps the status of the node and of `services` in sync with the node's readiness. A degraded node counts as
-    /// serving. Once the drain begins, everything is reported as not serving.
+    /// serving. Once graceful shutdown begins, everything is reported as not serving.
     pub(super) async fn follow(
         &self,
         services: &[&'static str],

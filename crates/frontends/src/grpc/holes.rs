@@ -6,7 +6,7 @@ use duramen_api::partition::{Chunk, Partition, PartitionApi};
 use duramen_model::{Offset, batch};
 use std::ops::Range;
 
-/// The maximum number of records that are counted back from the end by reading them.
+/// The maximum number of records that a fetch of "the last N records" reads in order to find its start offset.
 const COUNTED_RECORDS_MAX: u64 = 10_000;
 /// The maximum number of bytes that a fetch reads to count records back from the end of a partition.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
@@ -15,7 +15,7 @@ const COUNTING_READS_MAX: usize = 256;
 /// The size of each read when a fetch counts records back from the end of a partition, in bytes.
 const COUNTING_READ_BYTES: usize = 256 << 10;
 
-/// Truncates a chunk that was read at `from` to the batches before its first hole.
+/// Truncates a chunk that was read at `from` to the batches before its first hole (an offset without a record).
 ///
 /// # Errors
 /// Fails if the hole is at `from`, or in the batch that contains `from`.

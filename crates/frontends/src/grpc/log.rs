@@ -178,7 +178,8 @@ impl pb::log_server::Log for DuramenLogService {
         let auth = AuthContext::of(request.extensions());
         let pb::MetadataRequest { topics: asked, probe } = request.into_inner();
         let topics = &self.proposer.route.topics;
-        // A stale catalogue is returned too, because its partitions can be read without a majority.
+        // Respond even if the catalogue is still stale after this wait, because clients can read committed records
+        // while the cluster has no majority.
         let mut is_current = wait_until(|| topics.is_current()).await;
         let may_use = |name: &str| AuthContext::TOPIC_USES.iter().any(|it| auth.may(*it, name));
         if let Some(name) = asked.iter().find(|name| topics.may_lack(name, 0) && may_use(name)) {

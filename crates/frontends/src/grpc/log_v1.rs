@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The maximum number of records, and below it of bytes, that a consume stream reads ahead.
+/// The maximum number of records that a consume stream reads ahead. `READ_AHEAD_BYTES` limits their total size.
 const READ_AHEAD_RECORDS: usize = 1024;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
@@ -63,8 +63,8 @@ fn propose(
     })
 }
 
-/// Converts an authorization denial to the form that proglog's server uses. That server has a single log, which it
-/// calls `*`.
+/// Converts an authorization denial to the form used by proglog, the reference server of `log.v1`. That server has a
+/// single log, which it calls `*`.
 fn denial_to_rejection(denied: Denied) -> Refusal {
     denied.of_the_book().into()
 }

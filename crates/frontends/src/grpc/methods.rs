@@ -80,7 +80,8 @@ pub static PROTOCOL: Protocol = Protocol {
         ("upload_part", "duramen.v1.Restores/UploadPart"),
         ("restore_positions", "duramen.v1.Restores/RestorePositions"),
         ("finish_restore", "duramen.v1.Restores/FinishRestore"),
-        // These metric labels are released. In them, "book" stands for `log.v1`.
+        // The `book_` prefix stands for proglog's API, `log.v1`. These metric labels are released, so they cannot be
+        // renamed.
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
         ("book_consume", "log.v1.Log/Consume"),

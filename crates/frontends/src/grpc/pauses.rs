@@ -43,7 +43,7 @@ impl LanePauses {
         self.0.is_empty()
     }
 
-    /// Returns the error for a request in this lane if the lane is paused.
+    /// If the partition identified by `lane` is paused, returns the error with which to reject its requests.
     pub fn rejection_for(&mut self, lane: u64, now: Instant) -> Option<Refusal> {
         let pause = self.0.get(&lane)?;
         if !pause.is_expired(now) {
@@ -53,7 +53,8 @@ impl LanePauses {
         None
     }
 
-    /// Pauses the lane of a rejected request, before the client has learned of the rejection.
+    /// Pauses the partition of a rejected request, so that the requests which the client sent before learning of the
+    /// rejection are rejected too.
     ///
     /// # Errors
     /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.

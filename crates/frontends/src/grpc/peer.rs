@@ -80,7 +80,8 @@ pub struct PeerServiceDeps {
     pub control: Arc<dyn ControlApi>,
     /// Provides the end offsets of the partitions that this node leads.
     pub ends: Arc<dyn EndOffsetsApi>,
-    /// The cold files and the compaction of this node's replicas.
+    /// Provides the compaction status of this node's replicas, and their cold files (the immutable files that replace
+    /// closed segments).
     pub compaction: Option<Arc<dyn CompactionApi>>,
     /// Checks the integrity of the replicas' files.
     pub integrity: Option<Arc<dyn IntegrityApi>>,
@@ -100,7 +101,7 @@ impl PeerService {
         Self { parts: Arc::new(parts), strangers: Arc::default() }
     }
 
-    /// Wraps the service for the gRPC port. It serves until the drain begins.
+    /// Wraps the service for the gRPC port. It serves until graceful shutdown begins.
     pub(super) fn serve(self, drain: Drain) -> PeerServer<DrainablePeerService> {
         PeerServer::new(DrainablePeerService { service: self, drain })
             .max_decoding_message_size(FRAME_BYTES_MAX)
@@ -275,7 +276,7 @@ fn sanitize_text(text: &str) -> String {
     if short.is_empty() { "none".into() } else { short }
 }
 
-/// The peer service together with its port's drain signal.
+/// The peer service together with its port's shutdown signal.
 pub(super) struct DrainablePeerService {
     service: PeerService,
     drain: Drain,
@@ -400,8 +401,8 @@ impl Peer for DrainablePeerService {
         let extensions = request.extensions().clone();
         let asked = parse_join_request(request.into_inner())?;
         check_name(&extensions, Some(&asked.node.name))?;
-        // Accept joins only once this node has saved its own membership. Otherwise a founding node that is killed
-        // before saving would leave other members behind.
+        // Accept joins only once this node has saved its own membership. Otherwise a node that bootstraps a cluster and
+        // is killed before saving would forget the cluster that the other nodes have joined.
         self.service.local_identity()?;
         let answer = self.service.parts.control.join_here(asked).await.map_err(Refusal::from)?;
         Ok(Response::new(match answer {
@@ -499,7 +500,8 @@ impl Peer for DrainablePeerService {
         let sought = partitions.collect::<Result<Vec<_>, Status>>()?;
         let ends = &self.service.parts.ends;
         let topic_ids = || sought.iter().map(|(at, _)| ends.topic_id(&at.topic));
-        // The catalogue can change while records are read, so the ids are compared before and after.
+        // A topic can be deleted and recreated while its offsets are read, so check the topic ids both before and
+        // after.
         let ids_before: Vec<_> = topic_ids().collect();
         let extents = ends.extents_here(sought.clone()).await;
         let ids_after: Vec<_> = topic_ids().collect();

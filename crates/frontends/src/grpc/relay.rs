@@ -28,7 +28,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 const FETCH: &str = "/duramen.v1.Log/FetchOnce";
 const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
-/// The methods that any node forwards on its own initiative. The node that handles the call authorizes the client.
+/// The methods that a node forwards to the responsible node even if the client names no target. The node that handles
+/// the call authorizes the client.
 const PASSED_ON: [&str; 3] =
     ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
 

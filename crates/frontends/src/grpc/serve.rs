@@ -163,9 +163,9 @@ pub struct GrpcFrontend {
 }
 
 impl GrpcFrontend {
-    /// Serves connections until the drain begins. The health service then reports the drain, clients are asked to
-    /// disconnect, long-lived streams end, and open calls have the grace period to finish. Dropping the future closes
-    /// everything immediately.
+    /// Serves connections until `drain` signals graceful shutdown. The health service then reports `NOT_SERVING`,
+    /// clients are asked to disconnect, long-lived streams end, and open calls have the grace period to finish.
+    /// Dropping the future closes everything immediately.
     ///
     /// # Errors
     /// Fails if the socket cannot be registered with the runtime.
@@ -175,7 +175,8 @@ impl GrpcFrontend {
         socket: std::net::TcpListener,
         drain: Drain,
     ) -> BoxFuture<'static, io::Result<()>> {
-        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
+        // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
@@ -435,7 +436,8 @@ async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
         if seen == PREFACE.len() {
             return Ok(true);
         }
-        // Only part of the preface has arrived. The socket stays readable, so readiness would not signal the rest.
+        // Only part of the preface has arrived. Sleep instead of waiting for readiness, because the peeked bytes keep
+        // the socket readable.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

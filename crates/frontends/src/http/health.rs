@@ -35,7 +35,8 @@ pub async fn readyz(
         Condition::Ready | Condition::Degraded => StatusCode::OK,
         Condition::NotReady => StatusCode::SERVICE_UNAVAILABLE,
     };
-    // The details include topic names, and a TLS port with optional client certificates may be open to everybody.
+    // Hide the details from TLS clients without a certificate. The details include topic names, and a port with
+    // optional client certificates may be open to everybody.
     let is_stranger = app.backend.tls.is_some() && client.caller.proof == Proof::None;
     let verbose = !is_stranger
         && query.is_some_and(|query| {

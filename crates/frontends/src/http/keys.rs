@@ -177,7 +177,8 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
     let listed = |name: HeaderName| {
         headers.contains_key(&name).then(|| tags(headers, name).collect::<Vec<_>>())
     };
-    // Keys have no modification date. `If-Match` takes precedence over a date condition (RFC 9110, section 13.1.4).
+    // Keys have no modification date, so `If-Unmodified-Since` cannot be evaluated. It can only be ignored if the
+    // request also has `If-Match`, which takes precedence (RFC 9110, section 13.1.4).
     let has_date = headers.contains_key(header::IF_UNMODIFIED_SINCE);
     match (listed(IF_MATCH).as_deref(), listed(IF_NONE_MATCH).as_deref()) {
         (Some(["*"]), None) => return Ok(Some(IfAbsent(false))),

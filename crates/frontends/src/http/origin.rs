@@ -25,7 +25,7 @@ impl HostNames {
     }
 }
 
-/// Checks that a request comes from a program, or from a page of this port.
+/// Checks that a request comes from a client other than a browser, or from a web page that this port has served.
 ///
 /// `names` is `None` if TLS or access control already protects against DNS rebinding, in which a web site points its
 /// own name to the node.

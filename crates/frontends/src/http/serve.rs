@@ -108,8 +108,9 @@ pub struct HttpAppState {
 }
 
 impl HttpFrontend {
-    /// Serves connections until the drain begins. `/readyz` then reports the drain, connections accept no further
-    /// requests, and open requests have the grace period to finish. Dropping the future closes everything immediately.
+    /// Serves connections until `drain` signals graceful shutdown. `/readyz` then reports the shutdown, connections
+    /// accept no further requests, and open requests have the grace period to finish. Dropping the future closes
+    /// everything immediately.
     ///
     /// # Errors
     /// Fails if the socket cannot be registered with the runtime.
@@ -119,7 +120,8 @@ impl HttpFrontend {
         socket: std::net::TcpListener,
         drain: Drain,
     ) -> BoxFuture<'static, io::Result<()>> {
-        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
+        // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
@@ -257,7 +259,8 @@ impl HttpPortHandler {
             }
         };
         let mut reply = self.handle_request(client, request).await?;
-        // A page that embeds a URL as an image or script sends no Origin, so the browser must withhold the response.
+        // A page that embeds a URL as an image or script sends no `Origin` header, and so passes the origin check. This
+        // header tells the browser to withhold the response from such a page.
         let policy = http::HeaderValue::from_static("same-origin");
         reply.headers_mut().insert("cross-origin-resource-policy", policy);
         Ok(if is_kept { with_connection_close(reply) } else { reply })

@@ -119,7 +119,8 @@ fn build_response(parts: &[PartitionAppendResult]) -> Response {
         return Json(MultiAppendResponseBody { partitions }).into_response();
     };
     let error = if parts.iter().any(|part| part.result.is_ok()) {
-        // Do not use the partition's own status, because clients resend the whole request after 429 and 503.
+        // Do not use the failed partition's HTTP status. Clients resend the whole request after 429 and 503, which
+        // would duplicate the records that other partitions have stored.
         let message = format!(
             "only some of the records are stored; send again only those that `partitions` lists \
              with an error. Partition {}: {error}",

@@ -1,7 +1,7 @@
 //! The interface to the handlers of administrative requests, which are in `duramen-admin`. Those requests are still
 //! listed in this crate's request table, so their permissions are checked before they reach a handler.
 //!
-//! The re-exports are all that those handlers use of the Kafka port.
+//! This module also re-exports everything that those handlers need from the Kafka port.
 
 pub use super::brokers::{broker_id, split};
 pub use super::errors::{

@@ -107,7 +107,8 @@ pub fn control_error_code(error: &ControlError) -> Code {
     }
 }
 
-/// Returns the code for a denied request. The code is retriable if the node merely cannot decide yet.
+/// Returns the code for a denied request. The code is retriable if the node cannot authorize the request yet, for
+/// example because it has not loaded the access policy.
 pub fn denial_error_code(denied: &Denied) -> Code {
     match denied {
         Denied::NotKnownYet { .. } => Code::NotLeaderOrFollower,

@@ -1,4 +1,5 @@
-//! Kafka's feature flags, which `ApiVersions` lists. They follow from the cluster's protocol, and no request sets them.
+//! Kafka's feature flags, which `ApiVersions` lists. They are derived from the cluster's protocol version, and no
+//! request can set them.
 
 use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_SINCE};
 use kafka_protocol::messages::ApiVersionsResponse;
@@ -18,7 +19,8 @@ const FEATURES: [(&str, &[(i16, u32)]); 4] = [
 /// Adds the features that this build supports, and those finalized at the cluster's `protocol`, which is `None` if the
 /// node does not know it yet.
 pub fn announce(response: &mut ApiVersionsResponse, protocol: Option<u32>) {
-    // Clients trust the response with the highest epoch, and the protocol only increases.
+    // Use the cluster's protocol version as the features epoch. Clients trust the response with the highest epoch, and
+    // the protocol version only increases.
     response.finalized_features_epoch = protocol.map_or(-1, i64::from);
     for (name, levels) in FEATURES {
         response.supported_features.push(

@@ -19,13 +19,15 @@ pub struct FirstLeaderWait(Mutex<Option<WaitPeriod>>);
 
 #[derive(Debug, Clone, Copy)]
 struct WaitPeriod {
-    /// The incarnation of the catalogue's newest replica when the period began.
+    /// The incarnation number of the most recently created replica when the period began. A change means that replicas
+    /// have been added since.
     last_incarnation: u32,
     end: Instant,
 }
 
 impl FirstLeaderWait {
-    /// Returns the end of the period. A new one begins if replicas were added to the catalogue since the last began.
+    /// Returns the time at which requests stop waiting for first leaders. The wait starts over if replicas have been
+    /// added to the catalogue since it began.
     fn deadline(&self, last_incarnation: u32, now: Instant) -> Instant {
         let mut period = self.0.lock();
         period.take_if(|period| period.last_incarnation < last_incarnation);

@@ -48,7 +48,8 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
         return Err(Code::NotLeaderOrFollower);
     }
     here.readable().map_err(|error| read_error_code(&error))?;
-    // A replica whose actors are down has no term, but its committed records stay readable.
+    // Skip the epoch check if the client sent no epoch, or if the replica has no term because its actors are down. Its
+    // committed records stay readable in that case.
     let Some(term) = (known_epoch > NO_EPOCH).then(|| here.leads()).flatten() else {
         return Ok(());
     };
@@ -65,8 +66,8 @@ pub async fn confirmed_end(
     time: Duration,
 ) -> Result<Offset, ConfirmLeadershipError> {
     let Some(term) = here.leads() else {
-        // Without a term, the read index is still available for a partition that is out of service and has no other
-        // replica.
+        // The replica is not an active leader. If it is out of service but is the partition's only replica, no other
+        // leader can exist, so it still provides a read index.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
         if here.is_follower() {
             return Err(ConfirmLeadershipError::NotLeader);

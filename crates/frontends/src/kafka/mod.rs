@@ -2,11 +2,11 @@
 //! reading at `serve.rs` and `table.rs`.
 //!
 //! ```text
-//! serve.rs        a connection: requests in, answers out in their order
-//! ├─ frame.rs     length and header of requests and answers
+//! serve.rs        a connection: reads requests, and writes responses in the same order
+//! ├─ frame.rs     length and header of requests and responses
 //! ├─ memory.rs    when a large request may be read
-//! ├─ faults/      errors, delays and lost answers that tests have requested
-//! ├─ table.rs     one row for each request that is answered
+//! ├─ faults/      injected errors, delays and lost responses, for testing clients
+//! ├─ table.rs     one row for each supported request
 //! ├─ shape/       the fields of each request, which are checked before it is decoded
 //! ├─ admin.rs     passes administrative requests on to `duramen-admin`
 //! └─ produce.rs, fetch/, metadata.rs, …   one module for each other request

@@ -76,8 +76,8 @@ pub async fn handle_list_offsets(
     ListOffsetsResponse::default().with_topics(topics)
 }
 
-/// Responds with the partition's end offset, whichever epoch is requested. Consumers continue unless they are beyond
-/// it. That is correct because a readable record is never replaced.
+/// Responds with the partition's end offset, whichever epoch is requested, so consumers only detect truncation if their
+/// position is beyond the end. That is correct because consumers only see committed records, which are never replaced.
 pub async fn handle_offset_for_leader_epoch(
     session: &mut KafkaSession,
     asked: OffsetForLeaderEpochRequest,
@@ -135,8 +135,8 @@ impl KafkaSession {
         let here = self.leader_to_read(topic, partition, known_epoch)?;
         let time = self.app.limits.request_deadline;
         let found = async {
-            // A new leader does not immediately know what its predecessor acknowledged, and an old leader does not
-            // immediately know that it was replaced.
+            // Confirm leadership with a majority first. A new leader does not immediately know what its predecessor
+            // acknowledged, and an old leader does not immediately know that it was replaced.
             let end = confirmed_end(&here, time).await.map_err(|why| match why {
                 ConfirmLeadershipError::NotLeader => Code::NotLeaderOrFollower,
                 ConfirmLeadershipError::NotYet => Code::OffsetNotAvailable,

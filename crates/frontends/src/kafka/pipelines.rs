@@ -2,8 +2,9 @@
 //! Kafka allows.
 //!
 //! A producer sends several batches without waiting. If the first were rejected and the second accepted as the
-//! producer's new starting point, the first could never be stored. So a batch may only resume its producer if no
-//! earlier batch on its connection is in flight or was rejected. All other batches require a known producer.
+//! producer's new starting point, the first could never be stored. So a batch may only set a new starting sequence
+//! number if no earlier batch on its connection is in flight or was rejected. Any other batch is only accepted if the
+//! partition already knows its producer.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -17,8 +18,8 @@ const PRODUCER_AT: usize = 43;
 /// How long a rejected batch holds back later ones. After that, its client has abandoned it or sent it to another
 /// leader.
 const REJECTED_FOR: Duration = Duration::from_secs(60);
-/// The maximum number of pipelines per connection, which exceeds the number of partitions in a cluster. Beyond it, no
-/// producer on the connection can resume.
+/// The maximum number of producer and partition pairs tracked per connection, which exceeds the number of partitions in
+/// a cluster. Beyond it, no producer on the connection can resume at an arbitrary sequence number.
 const PIPELINES_MAX: usize = 16_384;
 
 /// Tracks the idempotent batches of one connection, for each producer and partition. Clones share their state.
@@ -55,7 +56,8 @@ pub struct InFlightIdempotentBatch {
     pipelines: ProducerPipelines,
     key: PipelineKey,
     number: EpochSequence,
-    /// Whether the producer may resume at this batch if the partition does not know the producer.
+    /// Whether a partition that does not know the producer may accept this batch's sequence number as the producer's
+    /// new starting point.
     pub may_resume: bool,
 }
 

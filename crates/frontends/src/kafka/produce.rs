@@ -34,7 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-/// The oldest version that uses the only record batch format that is stored.
+/// The oldest supported version of `Produce`. Earlier versions predate record batches, the only format that the log
+/// stores.
 const VERSION_MIN: i16 = 3;
 /// The first version of `Produce` whose response can include the current leader.
 const NAMES_LEADER: i16 = 10;
@@ -372,8 +373,9 @@ impl KafkaSession {
         }
     }
 
-    /// Logs a batch that was rejected for misplaced records. librdkafka shows only the error code, so the node tells
-    /// the operator which setting is missing.
+    /// Logs a batch that was rejected because its keys belong to another partition of a table (a topic with a key
+    /// index). librdkafka shows only the error code, so the node's log tells the operator which partitioner to
+    /// configure.
     fn report_misplaced(&self, topic: &str, refusal: &BatchRejection) {
         let kind = duramen_api::partition::FaultKind::Misplaced;
         if let Some(log) = &self.app.invalid_requests

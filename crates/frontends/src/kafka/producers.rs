@@ -55,7 +55,8 @@ impl KafkaSession {
 }
 
 fn to_kafka(producer: ProducerState) -> response::ProducerState {
-    // Markers have the transaction's number in the place of the coordinator's epoch.
+    // A transaction marker stores the transaction's number in the field where Kafka stores the coordinator epoch, so
+    // report that number.
     let last_marker =
         if producer.last_marker == 0 { -1 } else { producer.last_marker.cast_signed() };
     response::ProducerState::default()

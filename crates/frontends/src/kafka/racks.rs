@@ -31,8 +31,9 @@ type RackCheckKey = (u32, u32, bool);
 #[derive(Debug, Default)]
 pub struct RackCheckSchedule {
     due: HashMap<RackCheckKey, Instant>,
-    /// The time until which this node serves the connection from none of its followers. It is set when a follower fails
-    /// to confirm that it is up to date, because each further confirmation could take as long as the failed one.
+    /// The time until which this node refuses the connection's fetches from follower replicas. It is set when a
+    /// follower fails to confirm that it is up to date, because each further confirmation could take as long as the
+    /// failed one.
     behind_until: Option<Instant>,
 }
 

@@ -141,7 +141,8 @@ pub async fn handshake(
     let mechanism = Mechanism::ALL.into_iter().find(|known| known.name() == &*asked.mechanism);
     let is_raw = session.version == RAW_HANDSHAKE;
     let has_signed_in = session.auth.caller().proof == Proof::Token;
-    // As in Kafka, raw tokens are only for a connection's one and only sign-in.
+    // As in Kafka, raw SASL tokens do not support re-authentication: they can neither follow nor be followed by another
+    // authentication.
     let is_repeated = session.sasl.framing == SaslFraming::RawCompleted || is_raw && has_signed_in;
     if is_repeated {
         session.is_ending = true;
@@ -202,7 +203,7 @@ pub async fn authenticate_raw(
 /// changed, or the access token expired.
 pub async fn until_invalid(auth: &AuthContext) -> Denied {
     while let Some(left) = auth.token_lifetime() {
-        // Without access control an expired token does no harm.
+        // An expired token only closes the connection while access control is on.
         if left.is_zero() && auth.is_judged() {
             return Denied::Unauthenticated(TokenError::Expired.to_string());
         }

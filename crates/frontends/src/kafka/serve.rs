@@ -67,8 +67,8 @@ pub struct KafkaFrontend {
 }
 
 impl KafkaFrontend {
-    /// Serves connections until the drain begins. Open requests then have the grace period to finish. Dropping the
-    /// future closes everything immediately.
+    /// Serves connections until `drain` signals graceful shutdown. Open requests then have the grace period to finish.
+    /// Dropping the future closes everything immediately.
     ///
     /// # Errors
     /// Fails if the socket cannot be registered with the runtime.
@@ -78,7 +78,8 @@ impl KafkaFrontend {
         socket: std::net::TcpListener,
         drain: Drain,
     ) -> BoxFuture<'static, io::Result<()>> {
-        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
+        // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
@@ -185,8 +186,8 @@ pub(super) struct PendingKafkaResponse {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
-    /// Serves requests until the client or the drain ends the connection. Requests that precede an unreadable one still
-    /// get their responses.
+    /// Serves requests until the client disconnects or graceful shutdown begins. Requests that precede an unreadable
+    /// one still get their responses.
     pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
         let ended = self.run_to_end(drain).await;
         drop(self.frames);
@@ -387,7 +388,7 @@ async fn write(
 ) -> io::Result<()> {
     let written = async {
         stream.write_all_buf(&mut answer).await?;
-        // TLS may hold back the end of what was written.
+        // Flush, because the TLS layer may still buffer the last bytes.
         stream.flush().await
     };
     let written = tokio::time::timeout(time, written).await;

@@ -141,7 +141,7 @@ pub struct KafkaSession {
     pub pipelines: ProducerPipelines,
     /// The connection's transactional producers.
     pub producers: KnownProducers,
-    /// The time of the response to the connection's `ApiVersions` request.
+    /// The time of the response to the connection's `ApiVersions` request, used to detect delayed `EndTxn` requests.
     pub greeting: ApiVersionsTimestamp,
     /// Whether the client identified itself as librdkafka in `ApiVersions`.
     pub is_librdkafka: bool,
@@ -223,8 +223,8 @@ impl KafkaSession {
         }
     }
 
-    /// Returns the error code for a group request that this node cannot decide yet. Clients either retry here or look
-    /// up the coordinator again.
+    /// Returns the error code for a group request that this node cannot authorize yet. Clients either retry here or
+    /// look up the coordinator again.
     pub(super) fn not_ready_code(&self) -> Code {
         if self.app.topics.is_cut_off() {
             Code::NotCoordinator

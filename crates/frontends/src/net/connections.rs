@@ -127,7 +127,7 @@ impl Drop for OpenConnection {
     }
 }
 
-/// The part of the table that a connection occupies.
+/// The kind of capacity that a connection uses: the port's ordinary limit, or the reserve beyond it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionClass {
     /// A connection that any client may use.
@@ -153,7 +153,7 @@ struct ConnectionTableEntry {
     slot: ConnectionSlot,
     connection: AbortHandle,
     class: ConnectionClass,
-    /// The lease on the runtime of the connection's shard thread, or `None` if the connection runs on the acceptor's
+    /// The runtime of the shard thread that serves the connection, or `None` if the connection runs on the acceptor's
     /// own thread.
     lease: Option<Arc<ShardRuntimeLease>>,
 }
@@ -237,7 +237,7 @@ impl ConnectionTable {
         self.evicted.take()
     }
 
-    /// Closes the connections on shard threads that no longer lend their runtime. The connections stop counting as open
+    /// Closes the connections whose shard thread has stopped or been replaced. The connections stop counting as open
     /// even if their thread hangs.
     pub fn close_stranded(&mut self) {
         let is_stranded = |entry: &mut ConnectionTableEntry| {

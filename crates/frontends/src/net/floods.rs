@@ -1,5 +1,5 @@
-//! Tracks flooded partitions, which receive far more than usual. It counts what each client sends to them, and can
-//! throttle one client. While no partition is flooded, a request costs one atomic load.
+//! Tracks flooded partitions, which receive far more data than usual. This module counts what each client sends to
+//! them, and can throttle one client per partition. While no partition is flooded, a request costs one atomic load.
 
 use super::authenticator::AuthContext;
 use super::quota::QuotaClient;
@@ -42,8 +42,8 @@ impl Floods {
         self.0.load().iter().find(|flood| is_it(&flood.partition)).cloned()
     }
 
-    /// Like [`Floods::find`], but creates a flood if there is none. A new flood only takes effect once it is
-    /// [set](Floods::set).
+    /// Like [`Floods::find`], but creates the counters if the partition has none. New counters only take effect once
+    /// they are passed to [`set`](Floods::set).
     pub fn of(&self, partition: &PartitionName, clock: &Arc<dyn Clock>) -> Arc<Flood> {
         self.find(partition.0.as_str(), partition.1).unwrap_or_else(|| {
             let partition = partition.clone();

@@ -1,4 +1,5 @@
-//! Accepts connections for a front end, up to a limit. During a drain they get a grace period to finish.
+//! Accepts connections for a front end, up to a limit. During graceful shutdown (the drain), open connections get a
+//! grace period to finish.
 
 use super::acceptor::Acceptor;
 use super::certificate_watch::CertificateWatch;
@@ -57,7 +58,8 @@ fn is_served(mut addr: SocketAddr) -> bool {
     let is_local = || std::net::UdpSocket::bind((addr.ip(), 0)).is_ok();
     addr.port() != 0
         && is_local()
-        // A connection whose own port happens to be the probed one is connected to itself.
+        // Ignore a TCP self-connection, which succeeds without a listener if the ephemeral source port happens to equal
+        // the probed port.
         && std::net::TcpStream::connect_timeout(&addr, PROBE_MAX)
             .is_ok_and(|stream| stream.local_addr().is_ok_and(|own| own != addr))
 }
@@ -71,7 +73,7 @@ const PLACING_MAX: usize = 16;
 /// because those threads may hang.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
 
-/// Counts the connections of a port. Shared with metrics and explanations.
+/// Counts the connections of a port, for metrics and `duramen explain`.
 #[derive(Debug, Default)]
 pub struct ConnectionCounters {
     open: AtomicUsize,
@@ -106,8 +108,8 @@ impl std::fmt::Debug for ExtraConnectionsFn {
 }
 
 impl ConnectionCounters {
-    /// Creates the counters of a port that leaves some file descriptors for other uses. A port that serves probes
-    /// leaves fewer.
+    /// Creates the counters of a port that shares the process's file descriptor limit, and stops accepting before that
+    /// limit is reached. A port that serves health probes may get closer to the limit.
     pub fn sharing(files: &Arc<OpenFiles>, is_for_probes: bool) -> Self {
         Self { files: Arc::clone(files), is_for_probes, ..Self::default() }
     }
@@ -195,7 +197,7 @@ pub struct Admitted {
     pub is_kept: bool,
 }
 
-/// Accepts connections until the drain begins.
+/// Accepts connections until graceful shutdown begins.
 #[derive(Debug)]
 pub struct Listener {
     /// The bound sockets. Their connections share one table.
@@ -220,8 +222,9 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Serves every connection with `serve`, on the runtime of its shard, until the drain begins. Connections then have
-    /// the grace period to finish, and the rest are closed. Dropping the future closes all of them immediately.
+    /// Serves every connection with `serve`, on the runtime of its shard thread, until graceful shutdown begins.
+    /// Connections then have the grace period to finish, and the rest are closed. Dropping the future closes all of
+    /// them immediately.
     ///
     /// # Errors
     /// Fails if a socket cannot be registered with the runtime, or the handshake thread exits.
@@ -322,7 +325,8 @@ impl Listener {
         client: UnassignedConnection,
         placed: ShardAssignment,
     ) {
-        // Sockets, timers and tasks belong to the runtime that is current when they are made.
+        // Enter the shard thread's runtime, because sockets, timers and tasks belong to the runtime that is current
+        // when they are created.
         let runtime = placed.runtime();
         let _entered = runtime.as_ref().map(Handle::enter);
         let (peer, admitted) = match client {
@@ -389,7 +393,8 @@ impl Listener {
         let handle = open.begin(slot, class, placed, Some(lives), connection);
         let logger = self.logger.clone();
         let watch = CertificateWatch { secured, shown, peer, caller, farewell, logger };
-        // The watch runs on the thread of its connection, and ends with it.
+        // The task that watches the certificate's validity runs on the connection's thread, and exits when the
+        // connection closes.
         tokio::spawn(watch.run(handle, ended, self.drain.clone()));
     }
 
@@ -455,7 +460,7 @@ impl ActiveConnections {
     }
 }
 
-/// A connection that has no shard yet.
+/// A connection that has not been assigned to a shard thread yet.
 enum UnassignedConnection {
     Plain(TcpStream, SocketAddr),
     Tls(Box<DetachedTlsClient>),

@@ -1,5 +1,6 @@
-//! Distributes a node's connections over its shard threads. The acceptors run on shard 0. Each other shard lends its
-//! runtime for as long as its actor lives. A connection never moves to another shard.
+//! Distributes a node's connections over its shard threads, each of which has its own runtime. The acceptors run on
+//! shard 0. Every other shard registers its runtime with the pool for as long as its actor is running, and that
+//! registration is called a lease. A connection never moves to another shard.
 
 use duramen_model::Chance;
 use std::fmt;
@@ -19,14 +20,14 @@ pub struct ShardPool {
     /// The shard threads other than shard 0, which runs the acceptors.
     others: Vec<PooledShard>,
     start: Box<dyn Fn(usize) + Send + Sync>,
-    /// Notifies the listeners when a shard stops lending its runtime.
+    /// Notifies the listeners when a shard thread's runtime is removed from the pool.
     ended: watch::Sender<()>,
     draws: AtomicU64,
 }
 
 struct PooledShard {
     lease: watch::Sender<Option<Arc<ShardRuntimeLease>>>,
-    /// Whether the shard has not run yet, and is therefore worth waiting for.
+    /// Whether the shard thread has not been started yet. A new connection only waits for a thread's first start.
     is_unused: AtomicBool,
 }
 
@@ -41,7 +42,7 @@ pub(super) struct ShardRuntimeLease {
     has_ended: AtomicBool,
 }
 
-/// Lends a shard's runtime until it is dropped. Then the connections on it are closed.
+/// Keeps a shard thread's runtime registered with the pool. Dropping the guard closes the connections on that runtime.
 #[derive(Debug)]
 pub struct Lent {
     pool: Arc<ShardPool>,
@@ -83,7 +84,7 @@ impl ShardPool {
             ..ShardRuntimeLease::default()
         });
         let shard = &self.others[number - 1];
-        // End the shard's previous lease here, because a thread that hangs cannot end its lease itself.
+        // Unregister the shard's previous runtime here, because a thread that hangs cannot do that itself.
         if let Some(earlier) = shard.lease.send_replace(Some(Arc::clone(&lease))) {
             self.end(&earlier);
         }
@@ -126,7 +127,7 @@ impl ShardPool {
         }
     }
 
-    /// Returns a receiver that is notified whenever a shard stops lending its runtime.
+    /// Returns a receiver that is notified whenever a shard thread's runtime is removed from the pool.
     pub(super) fn watch_lease_ends(&self) -> watch::Receiver<()> {
         self.ended.subscribe()
     }

@@ -1,6 +1,7 @@
-//! The connection pool for calls to other nodes. A node has one [`NodeLinks`], which gives each call TLS or the node's
-//! proof, keep-alive and a timeout, and replaces failed connections. A node limits the number of calls per connection,
-//! and workers wait in their calls, so the pool opens as many connections as the open calls need.
+//! The connection pool for calls to other nodes. A node has one [`NodeLinks`], which authenticates each call by TLS or
+//! the nodes' shared secret, applies keep-alive and a timeout, and replaces failed connections. A node limits the
+//! number of calls per connection, and forwarded dequeues are long polls, so the pool opens as many connections as the
+//! open calls need.
 
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
@@ -70,7 +71,7 @@ impl From<CallError> for Refusal {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Refused { status, .. } => Self::of_leader(status),
-            // Both cases must use `UNAVAILABLE`, because workers give up on any other code.
+            // Both cases must use `UNAVAILABLE`, because queue workers do not retry after any other code.
             CallError::Unreachable { .. } => Self::unavailable(error.to_string()),
             CallError::Unanswered { .. } => Self::interrupted(error.to_string()),
         }
@@ -170,7 +171,7 @@ impl NodeLinks {
         })
     }
 
-    /// Builds a request with this node's proof, marked so that it is not forwarded again.
+    /// Builds a request that authenticates the caller as a node, and is marked so that it is not forwarded again.
     pub(crate) fn forwarded_request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
@@ -207,7 +208,8 @@ pub fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
     name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
 }
 
-/// Adds the topic's id to a call that names a partition. The name alone can mean another topic at the receiver.
+/// Adds the topic's id to a call that names a partition. If the topic was deleted and recreated, the name alone could
+/// mean a different topic at the receiver.
 pub(crate) fn with_topic_id<Q>(mut request: Request<Q>, id: u32) -> Request<Q> {
     request.metadata_mut().insert(TOPIC_ID, MetadataValue::from(id));
     request

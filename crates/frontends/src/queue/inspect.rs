@@ -10,8 +10,8 @@ use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
 use duramen_model::released_texts::MESSAGE;
 
-/// The maximum number of shard queries without messages in one list request. After that, the client continues from the
-/// returned cursor.
+/// The maximum number of empty results from queue shards that one list request reads through. After that, the client
+/// continues from the returned cursor.
 const LIST_STEPS_MAX: usize = 32;
 
 impl QueueRouter {

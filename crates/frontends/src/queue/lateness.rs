@@ -46,20 +46,22 @@ pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, ShardDelayState>);
 /// The reason the shards of a queue are asked which messages they would deliver next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OfferQueryPurpose {
-    /// A dequeue, which waits for a slow shard only when that shard's turn has come.
+    /// A dequeue, which only waits for a slow shard at scheduled intervals.
     Dequeue,
-    /// A peek, which waits for every slow shard and takes no turn, because it delivers nothing.
+    /// A peek, which waits for every slow shard. It delivers nothing, so it does not postpone the next dequeue that
+    /// waits for such a shard.
     Peek,
 }
 
-/// The shards that one request queries for their offers. Each slow shard comes with its timeout.
+/// The queue shards that one request queries for the messages they would deliver next. Each slow shard comes with its
+/// timeout.
 #[derive(Debug, Default)]
 pub(super) struct ShardQueryPlan {
     /// The shards that are queried immediately, and skipped if they are late.
     pub prompt: Vec<u32>,
     /// Slow shards that the request waits for.
     pub due: Vec<(u32, Duration)>,
-    /// The other slow shards, which are only queried if no shard offers anything.
+    /// The other slow shards, which are only queried if no other shard has a message ready.
     pub last: Vec<(u32, Duration)>,
 }
 

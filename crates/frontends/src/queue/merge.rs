@@ -31,7 +31,8 @@ use tokio::time::{sleep, timeout};
 const WATCH: Duration = Duration::from_secs(1);
 /// The pause before a shard is polled for messages again after a failure.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// The maximum number of attempts after a request's wait has elapsed, when other workers took the offered messages.
+/// The maximum number of retries after a dequeue's wait has elapsed. A retry is needed when other workers lease a
+/// shard's messages between this node's query and its own attempt to lease them.
 const OVERTAKEN_MAX: u32 = 3;
 
 type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
@@ -158,8 +159,8 @@ impl QueueRouter {
         }
     }
 
-    /// Starts a watch on each shard that wakes the wait list when it has a message. A running watch carries over to the
-    /// next request in the list.
+    /// Starts a long poll on each queue shard, which wakes the first waiting request when the shard has a message. A
+    /// poll that is still running is reused by the next waiting request.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     fn watch(&self, scope: &QueueRequestScope, queue: &str, wait_list: &Arc<WaitList>) {
         let mut watched = wait_list.watched.lock();

@@ -319,7 +319,8 @@ impl QueueRouter {
         Ok(pb::SettleResponse { settled, stores_errors })
     }
 
-    /// Resolves a message's result record, and checks that the client may append it.
+    /// Resolves the topic and partition of the record that a worker appends as a message's result, and checks that the
+    /// client may append it.
     async fn resolve_result_record(
         &self,
         produce: &pb::ProducedResult,

@@ -1,4 +1,4 @@
-//! Asks the shards of a namespace what they would deliver next.
+//! Queries each queue shard of a namespace for its *offer*: a preview of the messages that it would deliver next.
 
 use super::QueueRouter;
 use super::convert::limit;
@@ -100,7 +100,7 @@ impl QueueRouter {
         })
     }
 
-    /// Collects the offers of these shards, skipping those that are late.
+    /// Queries these shards for the messages they would deliver next, skipping shards that respond late.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     async fn collect_prompt_offers(
         &self,
@@ -143,7 +143,7 @@ impl QueueRouter {
         answers
     }
 
-    /// Collects the offers of these slow shards, each within its own timeout.
+    /// Queries these slow shards for the messages they would deliver next, each within its own timeout.
     async fn collect_slow_offers(
         &self,
         scope: &QueueRequestScope,

@@ -1,7 +1,8 @@
 //! The order in which the shards of a namespace deliver a queue's messages.
 //!
-//! The shards take turns, so that no fairness key holds up another. A shard whose messages all have the same key, or
-//! none, gives its turn to the shard of that key with the best rank. Without fairness keys that is a merge by priority.
+//! The shards are visited round-robin, so that the messages of one fairness key (such as a tenant) cannot starve those
+//! of another. If a shard's next messages all have the same key, or no key, its turn goes to whichever shard with that
+//! key has the highest-priority message. Without fairness keys, the result is a merge by priority.
 
 use duramen_client::wire::pb::duramen::v1::ShardOffer;
 

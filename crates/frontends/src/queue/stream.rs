@@ -1,4 +1,5 @@
-//! Handles `DequeueStream`, which dequeues repeatedly for as long as the worker has credit.
+//! Handles `DequeueStream`, which dequeues repeatedly for as long as the worker has credit, the number of further
+//! messages that it has agreed to receive.
 
 use super::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
@@ -9,7 +10,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-/// The pause after an empty dequeue, which a leader that is shutting down returns immediately.
+/// The pause after an empty dequeue. It prevents a busy loop, because a leader that is shutting down responds without
+/// waiting.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 type DequeueResponseSender = mpsc::Sender<Result<pb::DequeueResponse, Status>>;

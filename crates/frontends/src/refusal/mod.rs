@@ -81,15 +81,16 @@ impl Refusal {
         }
     }
 
-    /// Sets the detailed reason. The message must contain that reason's released text, which released clients match on.
+    /// Sets the detailed reason. The message must contain that reason's fragment from `released_texts`, because older
+    /// clients recognise the error by its text.
     #[must_use]
     pub fn because(self, reason: DetailedReason) -> Self {
         Self { detailed_reason: Some(reason), ..self }
     }
 
-    /// Infers the detailed reason from the message, for an error whose released type has no field for it. `Forbidden`
-    /// is never a candidate, because its text cannot be distinguished from a missing permission for a name that
-    /// contains `": "`.
+    /// Infers the detailed reason from the message, for public error types that cannot gain a field for it without
+    /// breaking compatibility. `Forbidden` is never a candidate, because its text cannot be distinguished from a
+    /// missing permission for a name that contains `": "`.
     fn infer_detailed_reason(self, candidates: &[DetailedReason]) -> Self {
         Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }

@@ -88,7 +88,8 @@ impl AdminService {
 
     /// Changes the catalogue, and records the caller in the audit log.
     async fn change(&self, by: &AdminCaller, command: Command) -> Result<Outcome, Refusal> {
-        // Responses describe the catalogue after the change, and a node with a stalled disk cannot apply the change.
+        // Reject the change if this node's disk has stalled. The node could not apply the change to its own catalogue,
+        // from which it builds the response.
         if self.view.leadership.conditions().is_own_disk_stalled()
             && self.view.control.leader() != self.view.control.node()
         {

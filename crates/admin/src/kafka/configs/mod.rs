@@ -26,8 +26,9 @@ const DELETE: &str = "delete";
 const DURABILITY: &str = "durability";
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DEFAULT: i8 = 5;
-/// The size limit of [`UNLIMITED`], written in another unit. This spelling keeps a topic without retention limits from
-/// being mistaken for a compacted topic by any version.
+/// The size limit of [`UNLIMITED`], written in another unit. Older versions store `cleanup.policy=compact` as exactly
+/// the `UNLIMITED` strings, so a topic that merely has no retention limits needs a different string, or it would be
+/// reported as compacted.
 const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
 /// A setting as it is reported to Kafka clients.

@@ -1,5 +1,5 @@
-//! Converts between Kafka's plain numbers for retention and segments, and the native values with units that take
-//! effect.
+//! Converts Kafka's retention and segment settings, which are plain numbers, to and from duramen's own (native)
+//! settings, which have units. Only the native settings take effect.
 
 use super::{TopicDefaults, key_of};
 use duramen_metadata::cluster::{TopicSettings, UNLIMITED};

@@ -169,8 +169,8 @@ impl GroupsService {
         group: &str,
         auth: &AuthContext,
     ) -> Option<(DescribedGroup, Vec<GroupPartitionProgress>)> {
-        // An unconfirmed description suffices here, because the coordinator confirms its leadership when the committed
-        // offsets are fetched next.
+        // Describe the group without a quorum check of the coordinator's leadership. That check happens next anyway,
+        // when the committed offsets are fetched.
         let Ok(GroupResponse::Described(described)) = self.parts.groups.describe_hint(group).await
         else {
             return None;

@@ -1,5 +1,5 @@
-//! Computes the released `troubles` field, which lists what currently keeps a group from making progress. This module
-//! is pure. Diagnoses that also consider the group's history are made in `duramen_api::lag`.
+//! Computes the `troubles` field of a group description, which lists what currently keeps the group from making
+//! progress. This module does no I/O. Diagnoses that also consider the group's history are made in `duramen_api::lag`.
 
 use crate::cluster::join_names;
 use duramen_api::groups::{DescribedGroup, GroupState};

@@ -7,8 +7,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-/// A message to enqueue. Newer fields have defaults, so that an array of the first seven values remains a valid
-/// request.
+/// A message to enqueue. Clients may also send it as a JSON array of its first seven field values, so the fields that
+/// were added later need defaults.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NewMessage {

@@ -40,7 +40,8 @@ pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> QueueH
     Ok(ignored.respond_with(status, DeliveriesResponseBody::new(messages, None)))
 }
 
-/// An acknowledgement. Newer fields have defaults, so that an array of the first two values remains a valid request.
+/// A worker's acknowledgement of a message. Clients may also send it as the JSON array `[id, ack]`, so the fields that
+/// were added later need defaults.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AckRequestBody {

@@ -2,9 +2,9 @@
 //! that users can test how their clients react. `docs/faults.md` is the manual.
 //!
 //! ```text
-//! rule.rs     one fault, and how gRPC and HTTP spell it
-//! inject.rs   what it does to a request
-//! wrap.rs     applies it around the handlers that the request table marks
+//! rule.rs     one fault, and its representation in the gRPC and HTTP APIs
+//! inject.rs   applies a fault to a request
+//! wrap.rs     injects faults around the handlers that the request table marks with `faults`
 //! ```
 
 mod inject;

@@ -1,7 +1,7 @@
 //! Tracks the partitions of a fetch: what the client requested from each, what was read, and which are due to be read.
 //!
-//! If a partition is not due, it has nothing to send, its [`FetchPartitionOffsets`] are current, and its next change will mark it as
-//! due.
+//! A partition is *due* if it must be read before the next response. Any other partition has nothing to send, its
+//! [`FetchPartitionOffsets`] are current, and its next change will mark it as due.
 
 use super::request::{PartitionFetchParams, TopicKey};
 use crate::kafka::errors::OK;
@@ -27,7 +27,7 @@ pub struct FetchedPartitions {
     free: Vec<u32>,
     /// The slot of each partition, by topic and partition index. Empty if the list serves only one request.
     slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
-    /// The slots that are due to be read. May contain duplicates and free slots.
+    /// The slots of the partitions that must be read before the next response. May contain duplicates and free slots.
     due: Vec<u32>,
     /// The slots that the response to the current request may have to report.
     answered: Vec<u32>,
@@ -239,7 +239,7 @@ impl FetchedPartitions {
         self.due.extend(0..self.parts.len() as u32);
     }
 
-    /// Takes the slots that are due, deduplicated and sorted by rank.
+    /// Takes the slots of the partitions that must be read, deduplicated and in the order in which to read them.
     pub fn take_due(&mut self) -> Vec<u32> {
         let mut due = std::mem::take(&mut self.due);
         self.changes.take(&mut due);

@@ -1,11 +1,11 @@
 //! Handles `Fetch`, which returns stored batches as they are on disk, from any number of partitions.
 //!
 //! ```text
-//! request.rs    what a request asks for
-//! sessions.rs   what a connection keeps between its requests, and the limits for that
+//! request.rs    decodes the request
+//! sessions.rs   fetch sessions, and the limits on the state cached between requests
 //! listing.rs    the partitions of a fetch, and which of them must be read
-//! read.rs       reads those
-//! response.rs   the answer
+//! read.rs       reads the partitions
+//! response.rs   encodes the response
 //! ```
 //!
 //! A partition is read when a request first lists it, and afterwards only when it has changed. If there is too little
@@ -126,7 +126,8 @@ impl KafkaSession {
             let policy = self.pass.generation();
             listing.check_policy(policy);
             self.read_due(listing, progress).await;
-            // Records that were read under an earlier policy are not sent before they are checked again.
+            // If the access policy has changed since the records were read, check the client's permissions again before
+            // sending them.
             if policy != self.pass.generation() {
                 continue;
             }

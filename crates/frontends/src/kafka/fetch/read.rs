@@ -155,7 +155,8 @@ impl KafkaSession {
             skip_hole(part, progress);
         }
         if part.found.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
-            // The replica's actors are down. If there are other replicas, new records go to one of them.
+            // The replica's actors are down. If the partition has other replicas, new records go to one of them, so
+            // redirect the consumer instead of letting it wait here.
             confirmed_end(&here, Duration::ZERO).await.map_err(|_| Code::NotLeaderOrFollower)?;
         }
         if let Some((_, reader)) = &part.attached {
@@ -203,7 +204,8 @@ async fn read_batches(
         if found.next >= if isolation == Isolation::Everything { written } else { stable } {
             return Ok(());
         }
-        // The first batch of a response may have any size.
+        // As in Kafka, the first batch of a response may exceed the size limit, so that the consumer always makes
+        // progress.
         let is_first = progress.bytes == 0;
         let room = progress.remaining_bytes().min(wanted.bytes_max.saturating_sub(found.bytes));
         // If the previous read returned more bytes than now remain, it stopped at its limit. The next batch would then

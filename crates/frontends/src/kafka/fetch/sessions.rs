@@ -1,7 +1,7 @@
 //! Fetch sessions (KIP-227), and the limits on the state that connections cache between fetches.
 //!
-//! A session belongs to its connection, which has at most one. The listing of a client without a session is also cached
-//! if it has many partitions, so that only the differences from its last request are read.
+//! A session belongs to its connection, which has at most one. For a client without a session, a long partition list is
+//! cached too, so that only the partitions that have changed since its last request are read.
 
 use super::listing::FetchedPartitions;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
@@ -96,7 +96,8 @@ impl FetchCache {
         &self.budget.metrics.fetches
     }
 
-    /// Raises a charge to `partitions`, evicting idle fetches if necessary. Returns whether there was room.
+    /// Grows a connection's share of the cache budget to `partitions`, evicting idle fetches if necessary. Returns
+    /// whether there was room.
     fn raise(&self, charge: &mut FetchCacheCharge, partitions: usize, now: Instant) -> bool {
         partitions <= SESSION_PARTITIONS_MAX
             && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))

@@ -31,7 +31,7 @@ use std::time::Duration;
 const OK: i16 = 0;
 /// The generation id of a member that belongs to no generation.
 const NO_GENERATION: i32 = -1;
-/// The `FindCoordinator` key type of a group. Other key types are for transactions.
+/// The `FindCoordinator` key type that looks up a group's coordinator, as opposed to a transaction coordinator.
 pub(super) const KEY_OF_GROUP: i8 = 0;
 /// The first version of `JoinGroup` in which a new member must obtain a member id before it joins.
 const JOIN_NEEDS_ID: i16 = 4;

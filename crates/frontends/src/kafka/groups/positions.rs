@@ -108,8 +108,8 @@ fn readable<C: GroupRequestContext>(
     Ok(TopicPartition { topic, partition: u32::try_from(index).map_err(|_| unknown)? })
 }
 
-/// Returns whether the code means that the node cannot decide yet. Clients only retry if such a code is reported for
-/// the whole group.
+/// Returns whether the error code means that this node cannot authorize the request yet. Clients only retry if such a
+/// code is reported for the whole group.
 fn is_undecided(code: Code) -> bool {
     matches!(code, Code::CoordinatorLoadInProgress | Code::NotCoordinator)
 }

@@ -1,15 +1,15 @@
 //! `ShareFetch` and `ShareAcknowledge`.
 //!
 //! ```text
-//! ┌─▶ exchange: acknowledgements and the partitions' ends, for locked offsets
-//! │     ├─ some ─▶ read ─▶ exchange again, if there were holes or not all did fit ─▶ answer
-//! └─────┴─ none ─▶ wait for a partition, for the object store, or for the coordinator
+//! ┌─▶ send acknowledgements and end offsets to the coordinator, which locks offsets for this member
+//! │     ├─ some locked ─▶ read them ─▶ report offsets that had no record or did not fit ─▶ respond
+//! └─────┴─ none locked ─▶ wait for a partition, for the object store, or for the coordinator
 //! ```
 //!
 //! A lock counts as a delivery, and the member must acknowledge before it expires. So a fetch does all its waiting,
 //! including for a quota, before it locks records, and it releases the lock of every record that it does not send.
 //!
-//! Any node accepts acknowledgements, because the locks are not kept by the partition's leader.
+//! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
 use super::part::{SentExchangeSummary, ShareFetchPartition, read_rejection};
 use super::read::{ResponseSizeBudget, ShareReadResult};
@@ -48,11 +48,10 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of round trips to the share coordinator after a fetch's wait has elapsed. Extra round trips are
 /// needed to skip offsets without records, and to find the start of a group that begins at a timestamp.
 const LATE_EXCHANGES_MAX: u32 = 4;
-/// The divisor of the lock duration that gives the time allowed for reading locked records. After that time, the locks
-/// are released.
+/// Reading locked records may take the lock duration divided by this number. After that time, the locks are released.
 const READ_SHARE_OF_LOCK: u32 = 3;
-/// The divisor of the lock duration that gives the time allowed for finding a group's time-based start offset, while
-/// records of other partitions are locked.
+/// While a fetch holds locks on records, the search for a group's time-based start offset in other partitions may take
+/// the lock duration divided by this number.
 const SEARCH_SHARE_OF_LOCK: u32 = 10;
 /// How long one fetch waits for the client's quota. Acknowledgements on the same connection wait behind it.
 const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -167,7 +166,8 @@ impl KafkaSession {
         closed.collect::<FuturesUnordered<_>>().count().await;
     }
 
-    /// Releases the unsent records of earlier requests that had lost contact with the coordinator.
+    /// Releases the locks on records that earlier fetches may have acquired but did not send, because they lost contact
+    /// with the coordinator.
     async fn release_unsent(&mut self) {
         while let Some((group, exchange)) = self.shares.unsent().front() {
             let relayed =
@@ -327,8 +327,8 @@ impl KafkaSession {
             let search_max = fetch.terms.lock / SEARCH_SHARE_OF_LOCK;
             let search = self.find_start_offsets(fetch, &led, &outcomes);
             let has_begun = if has_locked {
-                // The search may wait for the object store. Its loads continue after the timeout, so a later fetch
-                // completes it.
+                // Limit the search for start offsets, because it may wait for the object store while the locks expire.
+                // Its downloads continue after the timeout, so a later fetch completes it.
                 timeout(search_max, search).await.unwrap_or(false)
             } else {
                 search.await
@@ -437,8 +437,8 @@ impl KafkaSession {
         is_needed
     }
 
-    /// Reads the locked records, and tells the coordinator which ones are not delivered. Returns whether a hole was
-    /// skipped.
+    /// Reads the locked records, and tells the coordinator which ones are not delivered. Returns whether any offsets
+    /// without a record were skipped.
     async fn read_locked(
         &self,
         fetch: &mut ShareFetchState<'_>,

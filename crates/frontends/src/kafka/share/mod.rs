@@ -4,13 +4,13 @@
 //! ```text
 //! members.rs    ShareGroupHeartbeat, ShareGroupDescribe
 //! offsets.rs    describing, changing and deleting a group's offsets
-//! request.rs    ShareFetch and ShareAcknowledge as they come …
-//! sessions.rs   … what a node keeps between them
-//! fetch.rs      … their exchanges with the coordinator
-//! part.rs       … the state of each of their partitions
-//! stored.rs     … loading records from the object store before they are locked
-//! read.rs       … the batches that hold the locked records
-//! response.rs   … and their answers
+//! request.rs    decodes ShareFetch and ShareAcknowledge
+//! sessions.rs   the share sessions that a node keeps between these requests
+//! fetch.rs      handles both requests, and calls the coordinator
+//! part.rs       the state of each partition in a request
+//! stored.rs     loads records from the object store before they are locked
+//! read.rs       reads the batches that hold the locked records
+//! response.rs   encodes the responses
 //! ```
 
 mod fetch;

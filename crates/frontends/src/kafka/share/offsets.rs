@@ -1,4 +1,4 @@
-//! Describes, alters and deletes a share group's start offsets. All records before a start offset are settled.
+//! Describes, alters and deletes a share group's start offsets. No record before a start offset is delivered again.
 
 use super::{share_rejection, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};

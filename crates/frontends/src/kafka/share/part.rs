@@ -74,8 +74,9 @@ impl ShareFetchPartition {
         }
     }
 
-    /// Puts the records that were read into the response, with the rest of the last batch if `later` has locked it.
-    /// They are sent even if their locks have expired meanwhile, because the delivery has been counted.
+    /// Puts the records that were read into the response. `later` is the outcome of a follow-up request to the
+    /// coordinator, which may have locked the rest of the last batch too. Records are sent even if their locks have
+    /// expired meanwhile, because their delivery count has already been incremented.
     pub fn deliver(
         &mut self,
         found: ShareReadResult,

@@ -1,4 +1,5 @@
-//! Reads the batches that hold locked records. The coordinator has locked offsets without knowing what they hold.
+//! Reads the batches that hold the records locked for a share fetch. The coordinator locks offset ranges without
+//! reading the log, so some locked offsets may have no record.
 
 use bytes::Bytes;
 use duramen_api::groups::share::{AcquiredRecordRange, ShareOffsetRange};
@@ -10,8 +11,8 @@ use duramen_model::batch::{self, BatchHeader};
 /// The size of the first read. Later reads are sized by the records seen so far.
 const READ_BYTES_MIN: usize = 32 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of reads that follow a range of offsets without records beyond the locked offsets, in order to
-/// skip the whole range in one step.
+/// The maximum number of extra reads made to find the end of a gap (offsets without records) that extends beyond the
+/// locked offsets, so that the group can skip the whole gap in one step.
 const HOLE_READS_MAX: u32 = 64;
 
 /// The used and maximum size of a response, in bytes.
@@ -107,7 +108,8 @@ impl ShareReadResult {
         self.next = end;
     }
 
-    /// Adds the batches of one read, which ends at `end`. Returns `None` if it stopped at a batch with records.
+    /// Adds the batches of one read, which ends at `end`. Returns `None` if reading must stop, because a batch is
+    /// invalid, does not fit into the response, or lies beyond the locked offsets.
     fn add_batches(
         &mut self,
         read: &Bytes,
@@ -124,7 +126,7 @@ impl ShareReadResult {
             self.hole_until(offsets.start);
             let wanted = self.first_unread_range(locked)?;
             if wanted.start < offsets.end {
-                // The first batch of a response may have any size.
+                // The first batch of a response may exceed the size limit, so that the consumer always makes progress.
                 if room.used > 0 && room.used + bytes.len() > room.max {
                     self.unsent_from = Some(wanted.start);
                     return None;
@@ -138,8 +140,9 @@ impl ShareReadResult {
         Some(())
     }
 
-    /// Returns the remaining offsets of the last batch, provided that the locked records began at a batch boundary. If
-    /// they did not, other members are acquiring records too, and have the rest by now.
+    /// Returns the offsets of the last batch that are not locked yet, so that the fetch can acquire the whole batch.
+    /// Returns `None` for a redelivery, or if the locked range began in the middle of a batch, which means that other
+    /// members are acquiring records too and have the rest by now.
     pub fn rest_of_batch(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
         let AcquiredRecordRange(last, count) = locked.last()?;
         let (batch, _) = self.batches.last()?;

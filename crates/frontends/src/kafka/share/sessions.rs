@@ -1,5 +1,5 @@
-//! Share sessions: the partitions that a member reads at this node, and the epoch of its next request. A session ends with
-//! the connection that opened it, though others may use it.
+//! Share sessions: the partitions that a member reads at this node, and the epoch of its next request. Any connection
+//! may use a session, but the session ends with the connection that opened it.
 
 use super::request::{ShareRequest, TopicIdPartition};
 use crate::kafka::errors::{Code, KafkaError};

@@ -1,6 +1,6 @@
-//! Enlists the partitions of a `Produce` request in its transaction. A batch can only open a transaction in its
-//! partition with the number issued by the coordinator, so a late batch cannot open a transaction that nothing will
-//! end.
+//! Adds (enlists) the partitions of a `Produce` request to its transaction. The coordinator numbers a producer's
+//! transactions, and a batch needs that number to open a transaction in its partition. A delayed batch therefore cannot
+//! open a transaction that nothing will end.
 
 use super::code;
 use crate::kafka::errors::Code;
@@ -33,7 +33,8 @@ impl KafkaSession {
             return Ok(None);
         }
         let Some(Ok(Found::Here(here))) = found else { return Ok(None) };
-        // Anybody who reads the topic can learn the producer id, and only the coordinator knows who owns it.
+        // With access control, only skip the coordinator if it has already accepted this producer on this connection.
+        // Anybody who reads the topic can learn a producer id, and only the coordinator knows who owns it.
         let is_accepted = !self.auth.is_judged() || self.producers.0.contains_key(&producer.id);
         if is_accepted && here.has_open_transaction(producer.id, producer.epoch) {
             return Ok(None);

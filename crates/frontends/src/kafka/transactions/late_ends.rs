@@ -37,8 +37,9 @@ impl LateEndTxnCheck {
 
 /// The monotonic time of the response to a connection's `ApiVersions` request.
 ///
-/// A connection that is delayed as a whole delivers its `ApiVersions` and its `EndTxn` together. So the time is only
-/// confirmed once a response is sent while no further request has arrived.
+/// The time serves as evidence that the client was still using the connection then. If the network delays all of a
+/// connection's data, however, its `ApiVersions` and its stale `EndTxn` arrive together. So the time only counts (is
+/// confirmed) once a response is sent while no further request has arrived.
 #[derive(Debug, Default)]
 pub struct ApiVersionsTimestamp {
     unconfirmed: Option<Duration>,

@@ -95,12 +95,13 @@ impl KafkaSession {
         self.app.transactions.as_deref().ok_or(TransactionError::Mirror)
     }
 
-    /// Returns `code` for a denial, or a retriable code if the node merely cannot decide yet.
+    /// Returns `code` if access is denied, or a retriable code if the node cannot authorize the request yet.
     fn denied_as(&self, denied: &Denied, code: Code) -> Code {
         if matches!(denied, Denied::NotKnownYet { .. }) { self.not_ready_code() } else { code }
     }
 
-    /// Checks that the client may produce with this id. Its coordinator checks who owns it.
+    /// Checks that the client may produce with this transactional id. The coordinator separately checks which principal
+    /// owns the id.
     fn requester(&self, id: &str) -> Result<TransactionCaller, Code> {
         let auth = &self.auth;
         if !auth.is_judged() {
@@ -183,7 +184,8 @@ impl KafkaSession {
             Ok(TransactionGrant { number, .. }) if enlists => {
                 *self.producers.number_mut(producer.id) = number
             }
-            // A live client retries the request, whereas an abandoned connection does not.
+            // The `EndTxn` may be a delayed request from an earlier transaction. Reject it, but accept a retry on this
+            // connection: only a client that is still waiting for the response will send one.
             Err(TransactionError::Unconfirmed(number)) => {
                 self.app.late_ends.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;

@@ -56,7 +56,7 @@ impl AuthContext {
             return;
         };
         let Caller { subject, peer, .. } = &self.caller;
-        // A caller that is only a node is named by its certificate.
+        // Another node has no subject name, so identify it by the node name in its certificate.
         let node = || peer.as_ref().map(|name| format!("duramen://peer/{name}"));
         audit.note(AuditNote {
             kind,

@@ -1,5 +1,5 @@
-//! Decides what a list shows to its caller. An entry is left out only if the policy denies it, never because the node
-//! cannot decide.
+//! Filters lists, such as that of topics, by the caller's permissions. An entry is omitted only if the access policy
+//! denies it. If the node cannot evaluate the policy, the request fails instead of returning an incomplete list.
 
 use super::AuthContext;
 use duramen_metadata::access::{ANYONE, Action, Denied};

@@ -1,5 +1,6 @@
-//! Authenticates requests by certificate, token or password, or by the proof that nodes send each other, and checks
-//! their permissions. One table for each protocol says what its methods need. Rejections go to the audit log.
+//! Authenticates requests by certificate, token or password, or by a secret that the cluster's nodes share, and checks
+//! their permissions. Each protocol has a table of the permissions that its methods require. Rejections go to the audit
+//! log.
 
 mod audit;
 mod listing;
@@ -64,7 +65,7 @@ pub struct Credentials<'r> {
     pub authorization: Option<&'r [u8]>,
     /// The result of [`Authenticator::check_basic`], for an authorization that [`is_basic`].
     pub password: Option<&'r PasswordVerdict>,
-    /// The proof that nodes with the same `gossip.key` send each other.
+    /// The secret with which a caller proves that it is a node with the same `gossip.key`.
     pub node_proof: Option<&'r [u8]>,
 }
 
@@ -166,7 +167,7 @@ impl Authenticator {
         self.gate.is_open()
     }
 
-    /// Returns the proof that this node sends to other nodes.
+    /// Returns the secret with which this node authenticates itself to other nodes.
     pub fn proof(&self) -> &PeerProof {
         &self.proof
     }
@@ -219,7 +220,7 @@ impl Authenticator {
                 if matches!(failed.denied, Denied::Unauthenticated(_)) {
                     self.denials.failed_token(protocol);
                 }
-                // Without access control invalid credentials do no harm.
+                // Invalid credentials only fail the request while access control is on.
                 if !self.gate.is_open() {
                     return Err(auth.record_failed_sign_in(failed));
                 }
@@ -276,7 +277,8 @@ pub struct AuthContext {
     caller: Caller,
     /// The token's expiry time, and the key that verified it.
     token: Option<(Timestamp, KeyFingerprint)>,
-    /// The generation of the user whose password was verified.
+    /// The generation of the user whose password was verified. It is compared with the current one to detect a password
+    /// change.
     user: Option<u64>,
     /// Whether the caller is another node, which may forward its clients' requests.
     is_node: bool,
@@ -406,7 +408,8 @@ impl AuthContext {
                     let subject = self.caller.to_string();
                     return Err(self.record_denial(Denied::NotNode { subject }, "be a node"));
                 }
-                // No ACL can make a node out of a user, or out of a client without a certificate on a TLS port.
+                // A caller that used a password, or that has no certificate on a TLS port, is never treated as a node,
+                // whatever the ACLs grant it.
                 if self.user.is_some() || self.has_tls() {
                     let denied = Denied::Forbidden {
                         subject: self.caller.to_string(),
@@ -503,14 +506,15 @@ impl AuthContext {
         gate.map_or(Ok(()), |gate| gate.check(&caller, action, object))
     }
 
-    /// Explains a decision that does not follow from the cluster's policy alone, as [`Gate::ground`] does. Returns an
-    /// empty string for any other decision.
+    /// Explains an authorization decision that does not follow from the cluster's ACLs alone, for example one based on
+    /// `access.admins`. Returns an empty string for any other decision. See [`Gate::ground`].
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()
     }
 
-    /// Like [`Gate::basis`], but returns an empty string if there is no gate.
+    /// Describes the basis on which this node authorizes requests; see [`Gate::basis`]. Returns an empty string for a
+    /// request that this process made itself.
     pub fn basis(&self, on: bool, generation: u64) -> String {
         self.authenticator
             .as_ref()

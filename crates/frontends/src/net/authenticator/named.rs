@@ -20,7 +20,7 @@ impl AuthContext {
     /// audited.
     ///
     /// # Errors
-    /// The node cannot decide.
+    /// Fails if the node cannot evaluate the permission, for example because it does not know the access policy yet.
     pub fn permits_named(&self, action: Action, named: Named, name: &str) -> Result<bool, Denied> {
         match self.evaluate_named(action, named, name) {
             Err(Denied::Forbidden { reason: None, .. }) => Ok(false),

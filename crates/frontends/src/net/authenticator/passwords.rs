@@ -127,7 +127,7 @@ impl PasswordVerifier {
 
     fn is_log_due(&self, user: &Arc<str>, now: Duration) -> bool {
         let mut logged = self.logged.lock();
-        // Deleted users leave their entries behind.
+        // Bound the table's size, because the entries of deleted users are never removed individually.
         if logged.len() >= 2 * USERS_MAX {
             logged.clear();
         }
@@ -210,7 +210,7 @@ impl VerifiedPasswordCache {
 
 impl Authenticator {
     /// Sets the users, or `None` if this node does not know the current ones. Open streams notice the new users when
-    /// the access gate next signals a change.
+    /// they are next notified of an access control change.
     pub fn set_users(&self, users: Option<Arc<Users>>) {
         self.passwords.users.store(users);
     }

@@ -1,11 +1,12 @@
-//! Holds clients back while a starting node learns whether access control was turned on during its absence. The gate
-//! rejects their requests in the meantime, so ports wait here first, and clients of a cluster without access control
-//! see no error.
+//! Delays client requests while a starting node learns whether access control was turned on while it was down. The
+//! permission check rejects all requests until then, so ports wait here first, and clients of a cluster without access
+//! control see no error.
 
 use super::Authenticator;
 use std::time::Duration;
 
-/// The maximum time that a member of a cluster without access control waits to hear from the others.
+/// The maximum time that a starting node delays clients while it waits for other nodes to confirm that access control
+/// is still off.
 pub const START_HOLD_MAX: Duration = Duration::from_secs(3);
 
 impl Authenticator {

@@ -88,8 +88,8 @@ impl StreamPass {
         action: Action,
         object: &str,
     ) -> Result<Arc<str>, Denied> {
-        // Nodes write their own audit records on nobody's behalf. Without
-        // access control a caller need not prove that it is a node.
+        // A node forwards its own audit records without a client name, and needs no ACL for them. Without access
+        // control, the caller does not have to prove that it is a node.
         let is_note = self.is_forwarded
             && named.is_empty()
             && action == Action::Produce

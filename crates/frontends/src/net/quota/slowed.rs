@@ -92,7 +92,8 @@ impl ThrottledClients {
 
     pub fn collect_metrics(&mut self, snapshot: &mut Snapshot, now: Duration) {
         self.named.retain(|_, slowed| slowed.until + KEPT > now);
-        // A subject may be named like an address, and a series must not appear twice.
+        // Sum the counts by label, because a user's name may equal another client's IP address, and a metric series
+        // must not appear twice.
         let mut series: BTreeMap<(String, Quota), u64> = BTreeMap::new();
         for ((client, quota), slowed) in &self.named {
             *series.entry((client.to_string(), *quota)).or_default() += slowed.requests;

@@ -12,8 +12,9 @@ use std::time::Duration;
 /// The maximum number of tracked clients. Beyond it, those that have been idle longest are forgotten.
 const CLIENTS_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
-/// A client's byte debt is forgiven once it has been quiet for this long. Kafka's window of 11 s has the same effect.
-/// The requests that caused the debt were given the full throttle time, so clients that honour it keep to their rate.
+/// The idle time after which the bytes that a client used beyond its quota (its debt) are forgotten. Kafka's quota
+/// window of 11 s has the same effect. The requests that caused the debt were given the full throttle time, so clients
+/// that honour it keep to their rate.
 const DEBT_KEPT: Duration = Duration::from_secs(15);
 
 /// The per-second limits for each client, from the node's settings. `None` means unlimited.
@@ -194,8 +195,9 @@ impl ByteBucket {
         }
     }
 
-    /// Returns why a request is rejected. A rejected request counts as activity: otherwise a client that keeps retrying
-    /// would get one request of any size through whenever its debt is forgotten.
+    /// Returns an error if a request of `bytes` exceeds the quota. A rejected request counts as activity. Otherwise a
+    /// client that keeps retrying would appear idle, have its excess usage forgotten, and get another request of any
+    /// size through.
     fn check(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
         let over = self.wait_for(bytes, now)?;
         self.note_activity(bytes, now);
