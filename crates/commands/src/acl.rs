@@ -110,7 +110,7 @@ fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
     let mut policy = Policy::default();
     if object.starts_with(ROLE_PREFIX) && actions.is_empty() {
         if *deny {
-            let what = "--deny works with rules only: a role can be removed, but not denied";
+            let what = "--deny applies only to ACL rules: a role can be removed, but not denied";
             return Err(Failure::new(FailureClass::BadInput, what).advice(
                 "`duramen acl remove SUBJECT role:NAME` removes a role; `duramen acl add SUBJECT \
                  OBJECT ACTIONS --deny` denies",
@@ -135,7 +135,7 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     let asked = about.request_blocking(async |admin| admin.change_access(request).await);
     let state = asked.map_err(|failure| match failure.class {
         _ if failure.has_reason(DetailedReason::UnknownAcl) => {
-            failure.advice("`duramen acl list` shows what it holds")
+            failure.advice("`duramen acl list` shows the current policy")
         }
         // The error for a rejected policy already says what to do.
         FailureClass::BadInput | FailureClass::Runtime => Failure { advice: None, ..failure },
@@ -147,7 +147,7 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
         let notes =
             block_on(unconfirmed_node_notes(about, state.generation)).unwrap_or_else(|failure| {
                 vec![format!(
-                    "the other nodes were not asked whether they enforce the policy: {}",
+                    "could not check whether the other nodes enforce the policy: {}",
                     failure.error
                 )]
             });
@@ -156,7 +156,8 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns a note for each node that does not confirm in time that it enforces this generation of the policy.
+/// Returns a note for each node that does not confirm within `CONFIRM_MAX` that it enforces the policy. The policy's
+/// generation, which counts its changes, shows whether a node has received the latest change.
 async fn unconfirmed_node_notes(
     about: &ClusterCommonArgs,
     generation: u64,
@@ -176,8 +177,8 @@ async fn unconfirmed_node_notes(
                 Err(_) => format!("no confirmation within {} s", CONFIRM_MAX.as_secs()),
             };
         Some(format!(
-            "{} was not reached, and may let every client in until it hears from the \
-             others; stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({why})",
+            "{} was not reached, and may allow every client until it reconnects to the cluster; \
+             stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({why})",
             duramen_model::NodeId(node.id).named_at(&node.name, &node.rpc_addr)
         ))
     });
@@ -229,7 +230,7 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge where the file of a policy is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the policy file")]
 fn load(file: &std::path::Path, about: &ClusterCommonArgs) -> Result<(), Failure> {
     let what = || format!("cannot read the policy from {}", file.display());
     let advice = "write the lines of a policy as `duramen acl list --table` prints them";
@@ -274,11 +275,11 @@ fn format_access_explanation(tested: &TestAccessResponse) -> String {
         text.push_str("  no rule applies, so the request is denied\n");
     }
     for rule in &tested.rules {
-        writeln!(text, "  {rule}").expect("a string accepts any text");
+        writeln!(text, "  {rule}").expect("writing to a String cannot fail");
     }
     let now = if tested.refusal.is_empty() { "it passes" } else { &tested.refusal };
     let why = if tested.why.is_empty() { String::new() } else { format!(": {}", tested.why) };
-    writeln!(text, "at this node, now: {now}{why}").expect("a string accepts any text");
+    writeln!(text, "at this node, now: {now}{why}").expect("writing to a String cannot fail");
     text
 }
 

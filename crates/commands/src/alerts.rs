@@ -23,8 +23,8 @@ pub struct AlertsArgs {
 /// The alerts of a cluster, as they are printed.
 #[derive(Debug, Default, Serialize)]
 struct ClusterAlerts {
-    /// The alerts of the node that the command connected to. Programs rely on this field holding no other node's
-    /// alerts.
+    /// The alerts of the node that the command connected to. Scripts that read the JSON output expect only that node's
+    /// alerts here, so the rest go into `other_nodes`.
     alerts: Vec<Alert>,
     /// The node that the command connected to, if it could be identified among the members.
     node: Option<NodeName>,
@@ -68,7 +68,8 @@ pub fn run(
     shape.print(&cluster, ClusterAlerts::as_text)
 }
 
-/// Collects the alerts through the first node that returns its own. If no node does, returns the first failure.
+/// Tries the given addresses in order, and collects the cluster's alerts through the first node that returns its own
+/// alerts. If all nodes fail, returns the first failure.
 async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
     let options = node.options()?;
     let first_failure = match gather_at(node, &options).await {
@@ -112,7 +113,8 @@ impl ClusterAlerts {
             match reply {
                 _ if entry == Some(id) => self.node = Some(node),
                 MemberReply::Response(AlertsResponse { alerts }) => {
-                    // A node of an earlier release does not report its id, so it is recognised by its alerts.
+                    // If the connected node runs an earlier release, it does not report its id. In that
+                    // case, recognise its reply by comparing the alerts with those that it has already returned.
                     let is_entry = entry.is_none()
                         && self.node.is_none()
                         && !alerts.is_empty()
@@ -154,7 +156,7 @@ impl ClusterAlerts {
             alerts.into_iter().map(|(alert, node)| paragraph(alert, node)).collect();
         match (paragraphs.is_empty(), missing.is_empty()) {
             (true, true) => return "no alerts\n".into(),
-            (true, false) => return format!("no alerts at the nodes that responded\n{missing}"),
+            (true, false) => return format!("no alerts on the nodes that responded\n{missing}"),
             (false, true) => {}
             (false, false) => paragraphs.push(missing),
         }

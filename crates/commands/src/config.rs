@@ -81,10 +81,10 @@ fn show(loaded: &Loaded, origin: bool) -> String {
         let (its_section, name) = field.section_and_name();
         if its_section != section {
             section = its_section;
-            write!(text, "\n[{section}]\n").expect("a string accepts any text");
+            write!(text, "\n[{section}]\n").expect("writing to a String cannot fail");
         }
         let mut line = format!("{name} = {}", field.show_toml(&loaded.settings));
-        // Secrets are not shown. The file stays valid, as if it did not set the key.
+        // Print a comment in place of a secret's value, so that the output is still a valid configuration file.
         if fields::is_secret(field.key) && !line.ends_with("\"none\"") {
             line = format!("# {name} is set (not shown)");
         }

@@ -145,7 +145,7 @@ fn as_table(described: &DescribeResponse, names: &NodeNameMap) -> String {
         let mut line = String::new();
         for (column, cell) in row.iter().enumerate() {
             let width = rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-            write!(line, "{cell:<width$}  ").expect("a string accepts any text");
+            write!(line, "{cell:<width$}  ").expect("writing to a String cannot fail");
         }
         text.push_str(line.trim_end());
         text.push('\n');
@@ -165,7 +165,7 @@ fn remarks(described: &DescribeResponse) -> String {
                 "\npartition {}: this copy lacks {lag} records; the source ends at {end}",
                 partition.id
             )
-            .expect("a string accepts any text");
+            .expect("writing to a String cannot fail");
         }
     }
     for partition in &described.partitions {
@@ -189,7 +189,7 @@ fn remarks(described: &DescribeResponse) -> String {
     }
     for partition in described.partitions.iter().filter(|partition| !partition.reason.is_empty()) {
         writeln!(text, "\npartition {}: {}", partition.id, partition.reason)
-            .expect("a string accepts any text");
+            .expect("writing to a String cannot fail");
     }
     text
 }

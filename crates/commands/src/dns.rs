@@ -111,7 +111,7 @@ pub fn run(args: DnsArgs) -> Result<(), Failure> {
 
 fn as_text(faults: &DnsFaults) -> String {
     if faults.faults.is_empty() {
-        return "no rules: all answers are sent as they are\n".into();
+        return "no rules: all responses are sent unchanged\n".into();
     }
     let row = |fault: &DnsFault| {
         let delay = match fault.delay_ms {

@@ -24,5 +24,5 @@ pub fn run(args: &HealthArgs) -> Result<(), Failure> {
         return stdout::write_text("alive, but not ready\n");
     }
     let failure = Failure::new(FailureClass::Temporary, "the node is not ready");
-    Err(failure.advice("`duramen explain node` says what it waits for"))
+    Err(failure.advice("`duramen explain node` shows what it is waiting for"))
 }

@@ -153,7 +153,8 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
 impl NodeKeepArgs {
     fn run(&self) -> Result<(), Failure> {
         let Self { names, yes, about } = self;
-        // List the topics first, because a node that knows only part of its cluster so far would still return a status.
+        // List the topics first, to make sure that the node has the cluster's metadata. The status request alone would
+        // succeed even on a node that knows only some of the members so far.
         let mut status = about.request_blocking(async |admin| {
             admin.list_topics(ListTopicsRequest::default()).await?;
             admin.cluster_status(ClusterStatusRequest {}).await
@@ -191,7 +192,7 @@ fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, 
     if !surplus.is_empty()
         && let Some(name) = unfit
     {
-        let error = format!("no node leaves: {name:?} is not an active node that is alive");
+        let error = format!("no node was removed: {name:?} is not an active node that is alive");
         return Err(Failure::new(FailureClass::BadInput, error)
             .advice("`duramen node list` shows the name and state of each node"));
     }
@@ -248,7 +249,7 @@ fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Fa
     });
     found.map_err(|error| {
         Failure::new(FailureClass::BadInput, error.to_string())
-            .advice("`duramen node list` shows the number, name and address of each node")
+            .advice("`duramen node list` shows the id, name and address of each node")
     })
 }
 
@@ -259,7 +260,7 @@ fn confirmation_prompt(node: &NodeStatus, what: &str) -> String {
     let lives = match node.presence.as_str() {
         _ if node.state == "removed" => "was already removed",
         "alive" => "is ALIVE",
-        "suspect" => "has not answered recently",
+        "suspect" => "has not responded recently",
         "unknown" => "has not been seen",
         _ => "is dead",
     };

@@ -61,7 +61,7 @@ fn rate(text: &str) -> Result<u64, String> {
     }
     match text.parse::<ByteSize>() {
         Ok(ByteSize(0)) => Err("a rate is at least 1 byte; `none` removes it, and `duramen acl` \
-            keeps a user out"
+            denies a user access"
             .into()),
         Ok(size) => Ok(size.bytes()),
         Err(expected) => Err(format!("expected {expected}, or none")),
@@ -121,7 +121,7 @@ fn sentence(quota: &pb::UserQuota) -> String {
     let [write, read] = [quota.write_bytes_per_second, quota.read_bytes_per_second]
         .map(|rate| rate.map_or_else(|| unset.to_owned(), per_second));
     let title = title(&quota.user, quota.is_default);
-    format!("{title} at each node: {write} for writing, {read} for reading\n")
+    format!("{title} on each node: {write} for writing, {read} for reading\n")
 }
 
 fn table(listed: &pb::ListQuotasResponse) -> String {
@@ -153,7 +153,7 @@ mod tests {
         let rates = pb::UserQuota { write_bytes_per_second: Some(1 << 20), ..Default::default() };
         let ada = pb::UserQuota { user: "ada".into(), ..rates.clone() };
         let default = pb::UserQuota { is_default: true, ..rates };
-        let text = "the quota of ada at each node: 1MiB/s for writing, the default for reading\n";
+        let text = "the quota of ada on each node: 1MiB/s for writing, the default for reading\n";
         assert_eq!(sentence(&ada), text);
         assert!(sentence(&default).ends_with("no limit for reading\n"));
         let text = table(&pb::ListQuotasResponse { quotas: vec![default, ada] });

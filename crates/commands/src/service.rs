@@ -120,7 +120,8 @@ async fn deregister(
     let ended = about.request_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
     about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
         if services.is_empty() {
-            return "it was not registered; `duramen service list` shows what is\n".into();
+            return "it was not registered; `duramen service list` shows all registrations\n"
+                .into();
         }
         let line = |one: &ServiceRegistration| {
             format!("deregistered {} {}\n", one_line(&one.name), one_line(&one.address))

@@ -109,14 +109,14 @@ fn token(new: &TokenNewArgs) -> Result<(), Failure> {
     stdout::write(format!("{token}\n").as_bytes())
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are read")]
+#[allow(clippy::disallowed_methods, reason = "reads token keys")]
 fn read(file: &Path) -> Result<SigningKeys, Failure> {
     let what = || format!("cannot read the keys from {}", file.display());
     let text = fs::read(file).and_then(text_of).map_err(|error| Failure::io(what(), &error))?;
     SigningKeys::read(&text).map_err(|error| bad_input(format!("{}: {error}", file.display())))
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are written")]
+#[allow(clippy::disallowed_methods, reason = "writes token keys")]
 fn make(file: &Path, kid: Option<String>, kind: KeyAlgorithmArg) -> Result<(), Failure> {
     let kind = match kind {
         KeyAlgorithmArg::Eddsa => KeyKind::EdDsa,

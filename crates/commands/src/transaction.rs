@@ -82,7 +82,7 @@ async fn find(about: &ClusterCommonArgs, id: String) -> Result<Transaction, Fail
     let request = ListTransactionsRequest { id: Some(id.clone()), states, ..Default::default() };
     list(about, request).await?.transactions.pop().ok_or_else(|| {
         Failure::new(FailureClass::BadInput, format!("there is no transactional id {id:?}"))
-            .advice("`duramen transaction list --all` shows all")
+            .advice("`duramen transaction list --all` shows all transactional ids")
     })
 }
 

@@ -46,7 +46,7 @@ pub fn run(args: UserArgs) -> Result<(), Failure> {
                 .request_blocking(async |admin| admin.set_user(request).await)
                 .map_err(with_advice)?;
             let text = format!(
-                "user {} has its password; `duramen acl add` gives it permissions\n",
+                "the password of user {} is set; `duramen acl add` grants permissions\n",
                 one_line(&name)
             );
             about.shape.print(&serde_json::json!({ "name": name }), |_| text)

@@ -1,5 +1,6 @@
-//! Reads all nodes' copies of their audit logs from the cluster's topic,
-//! and checks that each node's lines form one chain without gaps.
+//! Reads and verifies the topic `_audit`, to which every node copies the lines of its local audit log.
+//!
+//! Each line contains the hash of the line before it, so the lines of one node must form a hash chain without gaps.
 
 use super::CUT_OFF;
 use crate::support::names::NodeNameMap;
@@ -29,8 +30,8 @@ pub(super) struct AuditLogCopies {
     earlier: Vec<(String, NodeAuditChain)>,
     /// The names of the current cluster's nodes.
     names: NodeNameMap,
-    /// The number of restores before the last batch, derived from the batch's term. A node cannot choose the term of
-    /// its copies.
+    /// The number of times that the cluster had been restored when the most recently read batch was written. It is
+    /// derived from the batch's Raft term, which the node that copies the lines cannot forge.
     restores: u64,
     faults: Vec<(AuditLineAuthor, String)>,
     more_faults: u64,
@@ -45,7 +46,7 @@ pub(super) struct AuditLineAuthor {
     restores: u64,
 }
 
-/// The lines of one node.
+/// The hash chain formed by the audit lines that one node has copied to the topic.
 #[derive(Debug, Default)]
 struct NodeAuditChain {
     first: u64,
@@ -131,7 +132,8 @@ impl AuditLogCopies {
         Ok(())
     }
 
-    /// Begins new chains if the term shows that the cluster was restored or recovered.
+    /// Starts new hash chains if a batch's Raft term shows that the cluster was restored or recovered. The nodes of the
+    /// restored cluster reuse the node ids, but have new audit logs.
     fn enter_term(&mut self, term: u32) {
         let restores = u64::from(term) / TERM_STEP;
         if restores > self.restores {
@@ -268,7 +270,7 @@ impl AuditLogCopies {
             // Writing to a `String` cannot fail.
             let _ = writeln!(
                 text,
-                "{node}: {count} lines, numbers {first} to {last}: each follows the one before"
+                "{node}: {count} lines, numbers {first} to {last}: the hash chain is intact"
             );
         }
         if text.is_empty() {

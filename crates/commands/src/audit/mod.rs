@@ -17,7 +17,7 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-/// The explanation for a log that ends before its last copied line.
+/// The cause to report if a node's local audit log lacks lines that the node has already copied to the topic `_audit`.
 const CUT_OFF: &str = "lines were removed at the end, or the log was restored from an older copy";
 
 /// A file that is in the data directory of every node.
@@ -107,8 +107,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             let mut copies = AuditLogCopies::default();
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
-            // Compare first, because the report fails on any past inconsistency for as long as the affected copies are
-            // retained.
+            // Compare the local log with its copies before building the report. The report fails for as long as the
+            // topic retains any inconsistent line, which would otherwise prevent the comparison.
             if place.of.data_dir.is_some() {
                 let mut own = Vec::new();
                 let end = place.read(|entry| {
@@ -121,8 +121,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             stdout::write((copies.report()? + same.as_str()).as_bytes())
         }
         AuditCommand::Verify { cluster: false, place, .. } => {
-            // Read the number of the last copied line before the log itself, because a running node writes a line
-            // before it copies it.
+            // A running node writes each line to its log before it copies the line to `_audit`. Read the number of the
+            // last copied line first, so that a line copied in the meantime does not appear to be missing from the log.
             let copied = audit::last_copied_line(&place.directory()?);
             let mut first = None;
             let mut count = 0u64;
@@ -141,7 +141,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
                 return stdout::write(b"no lines: nothing was recorded yet\n");
             };
             stdout::write(
-                format!("{count} lines, numbers {first} to {last}: each follows the one before\n")
+                format!("{count} lines, numbers {first} to {last}: the hash chain is intact\n")
                     .as_bytes(),
             )
         }

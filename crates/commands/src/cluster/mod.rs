@@ -98,8 +98,8 @@ async fn status_of(about: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> 
 
 /// Fails if any member refuses to finish the upgrade.
 ///
-/// An older node reports the upgrade as finished even though it is itself holding the upgrade back. A newer member
-/// refuses instead, and names such nodes.
+/// A node that still runs the older release knows no newer protocol, so it reports the upgrade as finished. An upgraded
+/// member refuses instead, and names the nodes that still need upgrading, so the request is repeated on every member.
 async fn check_none_is_newer(about: &ClusterCommonArgs) -> Result<(), Failure> {
     // If the members cannot be listed, accept the first node's response.
     let Ok(status) = status_of(about).await else { return Ok(()) };
@@ -133,7 +133,7 @@ pub(crate) fn as_text(status: &ClusterStatus) -> String {
     );
     if !status.topics.is_empty() {
         let topics = ListTopicsResponse { topics: status.topics.clone() };
-        write!(text, "\n{}", topics_table(&topics)).expect("a string accepts any text");
+        write!(text, "\n{}", topics_table(&topics)).expect("writing to a String cannot fail");
     }
     if status.protocol_available > status.protocol {
         write!(
@@ -142,14 +142,14 @@ pub(crate) fn as_text(status: &ClusterStatus) -> String {
              after that, no node can go back to its previous version\n",
             status.protocol_available
         )
-        .expect("a string accepts any text");
+        .expect("writing to a String cannot fail");
     }
     let verdict = ClusterHealthSummary {
         troubles: status.troubles.clone(),
         notes: status.notes.clone(),
         tolerance: None,
     };
-    write!(text, "\n{}", verdict.as_text()).expect("a string accepts any text");
+    write!(text, "\n{}", verdict.as_text()).expect("writing to a String cannot fail");
     text
 }
 

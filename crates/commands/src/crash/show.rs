@@ -118,11 +118,11 @@ pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error
             "\nmessages of {path}: the last {count} of {all}\n{}",
             rows(shown).trim_end()
         )
-        .expect("a string accepts any text");
+        .expect("writing to a String cannot fail");
     }
     if report.recorders_left_out > 0 {
         writeln!(text, "\n{} more actors are not in the report", report.recorders_left_out)
-            .expect("a string accepts any text");
+            .expect("writing to a String cannot fail");
     }
     text.push_str(&backtrace(&report.reason.backtrace));
     Ok(text)
@@ -132,7 +132,10 @@ fn head(report: &Report) -> String {
     let Report { at, path, event, generation, reason, restarts, mailbox, in_flight, .. } = report;
     let build = |name: &str| report.build.get(name).map_or("unknown", String::as_str);
     let mut rows = vec![
-        vec!["actor".into(), format!("{path}, life {generation}, {restarts} restarts before")],
+        vec![
+            "actor".into(),
+            format!("{path}, incarnation {generation}, {restarts} restarts before"),
+        ],
         vec!["when".into(), at.clone()],
         vec![event.clone(), format!("{}: {}", reason.kind, reason.text)],
     ];
@@ -142,7 +145,7 @@ fn head(report: &Report) -> String {
     }
     rows.push(vec![
         "waiting".into(),
-        format!("{mailbox} messages in the mailbox, {in_flight} requests without an answer"),
+        format!("{mailbox} messages in the mailbox, {in_flight} requests in flight"),
     ]);
     for RecordedActor { path, wait, .. } in &report.recorders {
         if let Some(RecordedWait { what, since }) = wait {

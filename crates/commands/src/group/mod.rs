@@ -123,7 +123,8 @@ fn reset_target(text: &str) -> Result<ResetTarget, String> {
             });
         }
     };
-    let count = digits.parse::<u32>().map_err(|_| format!("{text:?} has no number of records"))?;
+    let count =
+        digits.parse::<u32>().map_err(|_| format!("{text:?} is not a valid number of records"))?;
     Ok(ResetTarget::By(sign * i64::from(count)))
 }
 
@@ -152,7 +153,8 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
                 block_on(about.request_cluster(async |cluster| cluster.groups().await))?;
             for address in missing {
                 eprintln!(
-                    "note: {address} does not answer, or waits for a coordinator: groups may be missing"
+                    "note: {address} is not responding, or is waiting for a coordinator: groups \
+                     may be missing"
                 );
             }
             about.shape.print(&ListGroupsResponse { groups }, as_table)
@@ -167,7 +169,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         }
         GroupCommand::Reset(reset) => self::reset(reset),
         GroupCommand::Delete(GroupDeleteArgs { name, yes, about }) => {
-            let what = format!("this deletes the group {name} with all its positions");
+            let what = format!("this deletes the group {name} with all its committed offsets");
             let consent = Consent::obtain(&what, &name, yes)?;
             let deleted = about.request_cluster(async |cluster| {
                 cluster
@@ -175,7 +177,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
                     .await
             });
             block_on(deleted).map_err(|failure| with_group_advice(failure, &name))?;
-            consent.print_note(&format!("group {name} was deleted with all its positions"));
+            consent.print_note(&format!("group {name} was deleted with all its committed offsets"));
             if about.shape.is_json() {
                 return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
@@ -202,7 +204,8 @@ fn explanation(group: GroupDescription) -> Explanation {
         ..Explanation::default()
     };
     let findings = group.findings.into_iter().map(|found| {
-        // Scripts recognise a healthy group by these two reasons, which are part of the released interface.
+        // Report the diagnosis `fine` as `idle` or `lag`, because existing scripts recognise a healthy group by these
+        // two reasons.
         let reason = match (&*found.kind, group.unread) {
             ("fine", Some(0)) => "idle".into(),
             ("fine", _) => "lag".into(),
@@ -220,7 +223,7 @@ fn explanation(group: GroupDescription) -> Explanation {
     match all.next() {
         Some(worst) => Explanation { also: all.collect(), ..worst },
         None => {
-            let sentence = "it has read everything where it has a position".into();
+            let sentence = "it has caught up on every partition with a committed offset".into();
             explained("idle".into(), sentence, None, String::new())
         }
     }
@@ -278,8 +281,11 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
     }));
     let positions = moved.map_err(|failure| with_group_advice(failure, &name))?;
     if positions.is_empty() {
-        return Err(Failure::new(FailureClass::BadInput, format!("group {name} has no positions"))
-            .advice("name a topic with --topic"));
+        return Err(Failure::new(
+            FailureClass::BadInput,
+            format!("group {name} has no committed offsets"),
+        )
+        .advice("name a topic with --topic"));
     }
     about.shape.print(&OffsetResetReport { group: name, dry_run, positions }, reset_as_text)
 }
@@ -408,7 +414,7 @@ fn as_text(group: &GroupDescription, names: &NodeNameMap) -> String {
         let heads = ["MEMBER", "CLIENT", "HOST", "PARTITIONS"].map(String::from).to_vec();
         let members = group.members.iter().map(|member| member_row(member, &group.partitions));
         let rows: Vec<_> = std::iter::once(heads).chain(members).collect();
-        write!(text, "\n{}", align(&rows)).expect("a string accepts any text");
+        write!(text, "\n{}", align(&rows)).expect("writing to a String cannot fail");
     }
     let heads = ["TOPIC", "PARTITION", "POSITION", "END", "LAG", "MEMBER", "UNREAD", "OLDEST"];
     let mut rows = vec![heads.map(String::from).to_vec()];

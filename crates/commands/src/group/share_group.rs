@@ -14,7 +14,7 @@ fn offsets(records: &ShareRecords) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
-/// Formats the tables of members, of partitions, and of records that are unsettled or were dropped.
+/// Formats three tables: the members, the partitions, and the records that are still unacknowledged or were dropped.
 pub fn tables(group: &GroupDescription) -> String {
     let members =
         group.members.iter().map(|it| [it.id.clone(), it.client.clone(), it.host.clone()]);

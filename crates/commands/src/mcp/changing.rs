@@ -13,9 +13,9 @@ const VALUE_CHARS_MAX: usize = 64 << 10;
 pub const TOOLS: &[Tool] = &[
     Tool {
         name: "produce",
-        description: "Appends a record for each value to a topic, and answers when they are stored. \
-            They cannot be taken back, and a second call appends them again. In a compacted topic a \
-            record replaces the earlier ones with its key.",
+        description: "Appends a record for each value to a topic, and returns once they are \
+            stored. They cannot be taken back, and a second call appends them again. In a \
+            compacted topic a record replaces the earlier ones with its key.",
         effect: Adds,
         parameters: &[
             required("topic", Text, "The topic."),
@@ -50,9 +50,9 @@ pub const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "reset_group",
-        description: "Sets the positions of a consumer group that has no members, and returns them \
-            before and after. Its consumers then skip records or read them again. It creates a group \
-            that does not exist.",
+        description: "Resets the committed offsets of a consumer group that has no members, and \
+            returns them before and after. Its consumers then skip records or read them again. It \
+            creates a group that does not exist.",
         effect: Disrupts,
         parameters: &[
             required("group", Text, "The group."),
@@ -60,7 +60,7 @@ pub const TOOLS: &[Tool] = &[
                 "to",
                 Text,
                 "start, end, an offset, @TIME such as @10min (ago), or -N or +N records from the \
-                 present position.",
+                 current committed offset.",
             ),
             optional(
                 "topics",
@@ -101,9 +101,9 @@ pub const TOOLS: &[Tool] = &[
             required(
                 "path",
                 Text,
-                "The actor's path from list_actors, or an unambiguous end of it.",
+                "The actor's path from list_actors, or an unambiguous suffix of it.",
             ),
-            required("reason", Text, "Why, for the node's log."),
+            required("reason", Text, "The reason to record in the node's log."),
         ],
         action: Command(|given| {
             let line = ChildCommandLine::new("actor restart").option("reason", given, "reason");

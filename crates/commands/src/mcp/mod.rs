@@ -45,9 +45,9 @@ pub struct McpArgs {
 /// Serves one client until it closes standard input. No node is contacted before a tool is called.
 pub fn run(args: McpArgs, manual: ManualPages) -> Result<(), Failure> {
     let program = SubcommandLauncher {
-        // Resolve the path now, because the executable no longer has one after an upgrade has replaced the file.
+        // Resolve the executable's path at startup, because the lookup stops working once an upgrade replaces the file.
         path: std::env::current_exe()
-            .map_err(|error| Failure::io("cannot find this program's file", &error))?,
+            .map_err(|error| Failure::io("cannot find the path of this executable", &error))?,
         addresses: address::addresses(&args.addr).join(","),
         credentials: args.secure.for_children()?,
         data_dir: args.crash_reports.data_dir,
@@ -55,7 +55,7 @@ pub fn run(args: McpArgs, manual: ManualPages) -> Result<(), Failure> {
     if std::io::stdin().is_terminal() {
         eprintln!(
             "note: waiting for messages of the Model Context Protocol. This command is meant to \
-             be started by an agent's program; see `duramen mcp --help`"
+             be started by an MCP client; see `duramen mcp --help`"
         );
     }
     block_on(async {

@@ -113,8 +113,8 @@ fn as_integer(value: &Value) -> Option<Value> {
     Some((number as i64).into())
 }
 
-/// Converts an integer to a string. A fraction stays a number, because its spelling has been lost and `1.10` is not the
-/// same text as `1.1`.
+/// Converts an integer to a string. A fractional number is left unconverted, because parsing has lost its original
+/// text: `1.10` would become the different string `1.1`.
 fn as_text(value: Value) -> Value {
     as_integer(&value).map_or(value, |number| number.to_string().into())
 }
@@ -150,7 +150,9 @@ impl Arguments {
         given.retain(|_, value| !value.is_null());
         let names: Vec<&str> = parameters.iter().map(|parameter| parameter.name).collect();
         if let Some(unknown) = given.keys().find(|name| !names.contains(&name.as_str())) {
-            return Err(format!("error: there is no parameter {unknown:.60}; known are {names:?}"));
+            return Err(format!(
+                "error: there is no parameter {unknown:.60}; expected one of {names:?}"
+            ));
         }
         for Parameter { name, kind, is_required, description } in parameters {
             if let Some(value) = given.remove(*name).filter(|it| *is_required || !is_empty(it)) {

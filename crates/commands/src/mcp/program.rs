@@ -74,7 +74,7 @@ pub enum SubcommandTarget<'a> {
 }
 
 impl SubcommandLauncher {
-    #[allow(clippy::disallowed_methods, reason = "ends with the program that it reads")]
+    #[allow(clippy::disallowed_methods, reason = "the task exits with the child process")]
     pub fn start(
         &self,
         line: ChildCommandLine,
@@ -149,7 +149,7 @@ impl RunningSubcommand {
         match status {
             Ok(status) if status.success() => Ok(errors),
             Ok(status) if errors.is_empty() => {
-                Err(format!("error: the command ended with {status}"))
+                Err(format!("error: the command exited with {status}"))
             }
             Ok(_) => Err(errors),
             Err(error) => Err(format!("error: cannot wait for the command\ncause: {error}")),
@@ -161,7 +161,7 @@ fn within_limit(read: std::io::Result<usize>) -> Result<(), String> {
     match read {
         Ok(bytes) if (bytes as u64) < OUTPUT_BYTES_MAX => Ok(()),
         Ok(_) => Err(format!(
-            "error: the command printed more than {} MiB\ntry:   ask for less",
+            "error: the command printed more than {} MiB\ntry:   request less data",
             OUTPUT_BYTES_MAX >> 20
         )),
         Err(error) => Err(format!("error: cannot read the command's output\ncause: {error}")),

@@ -14,11 +14,11 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of pending requests, at which the session stops reading. It is also the maximum size of a batch.
 const REQUESTS_MAX: usize = 256;
-/// The first protocol version in which an error may omit the id. No version allows a null id.
+/// The first MCP version in which an error response may omit the request id. No version allows a null id instead.
 const ERRORS_WITHOUT_ID_SINCE: &str = "2025-11-25";
 
 /// Serves requests until the input is closed and all responses have been sent.
-#[allow(clippy::disallowed_methods, reason = "ends with the session")]
+#[allow(clippy::disallowed_methods, reason = "the task exits with the session")]
 pub async fn serve(server: Server) -> io::Result<()> {
     let mut session = Session { server: Arc::new(server), running: Vec::new(), needs_ids: false };
     // Reading has its own task, because a read that `select!` cancels would lose part of its line.
@@ -56,7 +56,7 @@ struct Session {
 
 impl Session {
     /// Spawns the task that produces the reply to a message. Returns `None` if the message gets no reply.
-    #[allow(clippy::disallowed_methods, reason = "one answer, which the session awaits")]
+    #[allow(clippy::disallowed_methods, reason = "the session awaits the task")]
     fn spawn_handler(&mut self, message: Message) -> Option<JoinHandle<Value>> {
         match message {
             Message::Request { id, method, params } => {
@@ -79,7 +79,7 @@ impl Session {
             }
             Message::Other => None,
             Message::Invalid(None, error) if self.needs_ids => {
-                eprintln!("warning: a message without an id is left out: {}", error.message);
+                eprintln!("warning: a message without an id was ignored: {}", error.message);
                 None
             }
             Message::Invalid(id, error) => Some(tokio::spawn(async { reply(id, Err(error)) })),

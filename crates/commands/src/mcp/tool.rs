@@ -151,7 +151,8 @@ async fn address_of(program: &SubcommandLauncher, wanted: &str) -> Result<String
     match (found.next(), found.next()) {
         (Some(address), None) => Ok(address.into()),
         _ => Err(format!(
-            "error: {wanted:?} is not the id or name of exactly one node\ntry:   list_nodes shows all"
+            "error: {wanted:?} is not the id or name of exactly one node\ntry:   list_nodes shows \
+             all nodes"
         )),
     }
 }

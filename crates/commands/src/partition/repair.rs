@@ -68,8 +68,8 @@ struct RepairTracker {
     failed: BTreeMap<u64, Failure>,
     /// Whether the named node's replica is to be replaced even without known damage, and has not been yet.
     is_forced: bool,
-    /// The Raft groups that have already been checked for a change in progress. The command does not wait for changes
-    /// that others start later.
+    /// The Raft groups that have already been checked for a membership change in progress. Each group is checked once,
+    /// so that the command does not wait for membership changes that somebody else starts later.
     seen: BTreeSet<u64>,
     report: Report,
     names: NodeNameMap,
@@ -276,8 +276,8 @@ impl RepairTracker {
         Failure::new(FailureClass::Temporary, format!("the repair of {name} makes no progress"))
             .cause(states.collect::<Vec<_>>().join("; "))
             .advice(format!(
-                "`duramen explain partition {name}`; the cluster goes on with the repair, and the same \
-                 command waits for it again"
+                "`duramen explain partition {name}`; the cluster continues the repair, and the \
+                 same command waits for it again"
             ))
     }
 }

@@ -77,10 +77,11 @@ pub fn headline(tree: &TreeResponse) -> String {
     let node = crate::support::names::name_or_id(&tree.node_name, node_id);
     let mut text = format!("node {node} (duramen {version}) at {at}");
     if *taps > 0 || *tap_dropped > 0 {
-        write!(text, ", {taps} taps, {tap_dropped} messages dropped").expect("text");
+        write!(text, ", {taps} taps, {tap_dropped} messages dropped")
+            .expect("writing to a String cannot fail");
     }
     if *log_dropped > 0 {
-        write!(text, ", {log_dropped} log lines dropped").expect("text");
+        write!(text, ", {log_dropped} log lines dropped").expect("writing to a String cannot fail");
     }
     text.push_str("\n\n");
     text
@@ -136,22 +137,26 @@ pub fn append_details(text: &mut String, places: &[Place]) {
         let state = &place.state;
         let reason = one_line(&place.reason);
         let since = since.unwrap_or_default();
-        write!(text, "\n{path}: {state}{since}: {reason}\n").expect("a string accepts any text");
+        write!(text, "\n{path}: {state}{since}: {reason}\n")
+            .expect("writing to a String cannot fail");
     }
     for place in places {
         if let Some(content) = &place.content {
-            write!(text, "\n{}: {}\n", place.path, one_line(content)).expect("text");
+            write!(text, "\n{}: {}\n", place.path, one_line(content))
+                .expect("writing to a String cannot fail");
         }
         let exit = place.last_exit.as_ref().filter(|exit| *exit != ENDED_IN_ORDER);
         if place.restarts > 0
             && let Some(exit) = exit
         {
-            write!(text, "\n{}: last exit: {}\n", place.path, one_line(exit)).expect("text");
+            write!(text, "\n{}: last exit: {}\n", place.path, one_line(exit))
+                .expect("writing to a String cannot fail");
         }
         if let Some(ms) = place.again_in_ms {
             let path = &place.path;
             let wait = time(ms.saturating_mul(1_000_000));
-            write!(text, "\n{path}: restarts in {wait}\n").expect("a string accepts any text");
+            write!(text, "\n{path}: restarts in {wait}\n")
+                .expect("writing to a String cannot fail");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Shows shard threads in the tables of `duramen ps` and `duramen top`. Nothing is shown for a node with a single
-//! shard.
+//! Shows a node's shard threads, which run its connections and partitions, in the tables of `duramen ps` and
+//! `duramen top`. Nothing is shown for a node with a single shard thread.
 
 use crate::support::table::{align, dash, time_ms};
 use duramen_client::wire::pb::duramen::v1::{Place, ShardThread, TreeResponse};

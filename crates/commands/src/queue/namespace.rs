@@ -65,9 +65,7 @@ pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
         NamespaceCommand::Create { name, shards, about } => {
             let request = pb::CreateNamespaceRequest { name, shards };
             let made = change(&about, async |queue| queue.create_namespace(request.clone()).await)?;
-            about
-                .shape
-                .print(&made, |made| format!("namespace {} has number {}\n", made.name, made.id))
+            about.shape.print(&made, |made| format!("namespace {} has id {}\n", made.name, made.id))
         }
         NamespaceCommand::Resize { name, shards, about } => {
             let request = pb::ResizeNamespaceRequest { name, shards };

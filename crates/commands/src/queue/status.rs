@@ -17,7 +17,11 @@ pub(super) fn as_tables(stats: &pb::DescribeQueuesResponse) -> String {
         let state = if *draining { "draining" } else { "active" };
         match error.as_str() {
             "" => vec![shard.to_string(), messages.to_string(), state.into()],
-            _ => vec![shard.to_string(), dash(), format!("away, and not counted above: {error}")],
+            _ => vec![
+                shard.to_string(),
+                dash(),
+                format!("unavailable, and not counted above: {error}"),
+            ],
         }
     }));
     format!("{}\n{}", as_table(stats), align(&rows))
@@ -26,7 +30,7 @@ pub(super) fn as_tables(stats: &pb::DescribeQueuesResponse) -> String {
 fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
     if stats.queues.is_empty() {
         let is_whole = stats.shards.iter().all(|shard| shard.error.is_empty());
-        let which = if is_whole { "all queues" } else { "the shards that answer" };
+        let which = if is_whole { "all queues" } else { "the available shards" };
         return format!("{which} are empty\n");
     }
     let names = ["QUEUE", "READY", "DELAYED", "LEASED", "WAITING WORKERS", "READY FOR", "NEXT IN"];
@@ -62,7 +66,9 @@ pub fn explain_queue(path: &str, about: &ClusterCommonArgs) -> Result<pb::Explan
     let rest = &known.sentence;
     Ok(pb::Explanation {
         reason: "shard_away".into(),
-        sentence: format!("shard {shard} delivers nothing ({error}). In those that answer, {rest}"),
+        sentence: format!(
+            "shard {shard} delivers nothing ({error}). In the available shards, {rest}"
+        ),
         advice: "`duramen cluster status` shows which nodes and partitions are missing".into(),
         ..known
     })
@@ -105,7 +111,7 @@ fn explanation(path: &str, status: pb::QueueStatus) -> pb::Explanation {
             "check the name: each enqueued message names its queue",
         ),
         (0, delayed, 0) => {
-            ("delayed", format!("no message is ready: {delayed} wait for their time{next}"), "")
+            ("delayed", format!("no message is ready: {delayed} still delayed{next}"), "")
         }
         (0, _, leased) => (
             "leased",
@@ -113,10 +119,11 @@ fn explanation(path: &str, status: pb::QueueStatus) -> pb::Explanation {
                 "no message is ready: workers have leased {leased} of {}{next}",
                 leased + delayed
             ),
-            "workers that take long should extend their leases; those that crash lose them by themselves",
+            "slow workers should extend their leases; the leases of crashed workers expire \
+             automatically",
         ),
         (ready, ..) => {
-            ("", format!("ready: {ready}. The next worker that asks gets a message"), "")
+            ("", format!("ready: {ready}. The next worker that polls gets a message"), "")
         }
     };
     pb::Explanation {

@@ -41,7 +41,7 @@ fn reference(text: &str) -> Result<Reference, String> {
 }
 
 impl SchemaFile {
-    #[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
+    #[allow(clippy::disallowed_methods, reason = "reads the user's file")]
     pub fn read(&self) -> Result<Definition, Failure> {
         let read = || {
             let input: Box<dyn Read> = if self.file == "-" {

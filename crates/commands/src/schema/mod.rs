@@ -294,7 +294,10 @@ fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Re
             &Value::Null,
         )?;
         if versions.is_err() {
-            eprintln!("note: {} has no version yet, so any valid schema fits", one_line(subject));
+            eprintln!(
+                "note: {} has no version yet, so any valid schema is compatible",
+                one_line(subject)
+            );
         }
         return about.shape.print(&verdict, |_| format!("it is compatible with {subject}\n"));
     }
@@ -328,7 +331,7 @@ fn delete(
         )?,
         Err(Rejection { code: 40404 | 40406, .. }) => {
             return Err(Failure::new(FailureClass::BadInput, format!("{what} is deleted already"))
-                .advice("--permanent also forgets its schemas"));
+                .advice("--permanent also deletes its schemas"));
         }
         answer => answer?,
     };

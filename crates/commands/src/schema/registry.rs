@@ -255,13 +255,13 @@ impl RegistryClient {
                 let pause = self.retry_limits.pause(retries, began.elapsed(), retry_after);
                 let Some(pause) = pause else { return result };
                 if !self.is_retry_noted.swap(true, Relaxed) {
-                    eprintln!("note: {reason}; such requests are repeated after a pause");
+                    eprintln!("note: {reason}; such requests are retried with backoff");
                 }
                 sleep(pause).await;
                 retries += 1;
             }
         };
-        self.runtime.as_ref().expect("it is not dropped yet").block_on(Box::pin(attempts))
+        self.runtime.as_ref().expect("only `drop` takes the runtime").block_on(Box::pin(attempts))
     }
 
     async fn attempt(
@@ -271,7 +271,7 @@ impl RegistryClient {
         body: Bytes,
     ) -> Result<Response, Failure> {
         let silent = |_| {
-            let error = format!("the schema registry has not answered within {ANSWER_MAX:?}");
+            let error = format!("the schema registry did not respond within {ANSWER_MAX:?}");
             Failure::new(FailureClass::Temporary, error)
         };
         let sent = timeout(ANSWER_MAX, self.transport.send(method, target, body));
@@ -324,15 +324,18 @@ impl RegistryClient {
         Ok(schema)
     }
 
-    /// Returns whether a Protobuf schema's id may have been given to clients that count message indexes differently.
+    /// Returns whether the message indexes in records with this Protobuf schema id are ambiguous.
+    ///
+    /// In Confluent's wire format, a record identifies its message type by the type's index in the schema. Some clients
+    /// count the implicit entry types of maps and others do not, so an id that both kinds of client use is ambiguous.
     pub fn has_ambiguous_indexes(&self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}?checkIndexes=true");
         let response = self.send_with_retries(Method::GET, &target, &Value::Null)?;
         match response.status {
             // The releases of duramen that gave out ambiguous ids reject the parameter with this status.
             422 => Ok(true),
-            // Other registries assign a separate id to each numbering of message indexes, so their ids are never
-            // ambiguous. Most of them ignore the parameter.
+            // Other registries give the two kinds of client separate ids, so their ids are never ambiguous. Most of
+            // them ignore the `checkIndexes` parameter instead of rejecting it.
             400 | 404 => Ok(false),
             _ => Ok(response.parse::<Value>()??["ambiguousIndexes"] == true),
         }
@@ -352,7 +355,7 @@ impl Response {
             }
             _ => Err(Failure::new(
                 FailureClass::Unavailable,
-                format!("the answer (HTTP status {status}) is not that of a schema registry"),
+                format!("the response (HTTP status {status}) is not from a schema registry"),
             )
             .cause(error.to_string())),
         })
@@ -415,7 +418,7 @@ impl Transport {
                 let answer = answer.map_err(|error| {
                     unreachable(
                         std::error::Error::source(&error)
-                            .map_or_else(|| "it does not answer".into(), with_causes),
+                            .map_or_else(|| "it does not respond".into(), with_causes),
                     )
                 })?;
                 let status = answer.status().as_u16().into();

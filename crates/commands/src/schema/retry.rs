@@ -18,7 +18,7 @@ pub struct RetryLimits {
 }
 
 impl RetryLimits {
-    /// The limits for commands whose records are waiting for a schema.
+    /// The short limits for commands that encode or decode records, which stall while a schema is being fetched.
     pub const BRIEF: Self =
         Self { failing_max: Duration::from_secs(5), pause_max: Duration::from_secs(10) };
     /// The limits for an import. They are longer, because a failed import has to start over.

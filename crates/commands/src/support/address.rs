@@ -78,8 +78,8 @@ impl NodeAddress {
         Ok(self.client().await?.observer())
     }
 
-    /// Connects to the first node that responds. The node's state does not matter, because the command is about that
-    /// node.
+    /// Connects to the first node that responds, even if that node is unhealthy. The commands that use this method
+    /// inspect a single node, so they must not skip an unhealthy one.
     pub async fn client(&self) -> Result<Client, Failure> {
         self.client_with(&self.options()?).await
     }
@@ -91,7 +91,7 @@ impl NodeAddress {
         while let Some(address) = addresses.next() {
             match Client::connect(&address, options.clone()).await {
                 Ok(client) if addresses.peek().is_some() && is_unresponsive(&client).await => {
-                    eprintln!("note: {address} does not answer; trying the next address");
+                    eprintln!("note: {address} does not respond; trying the next address");
                 }
                 Ok(client) => {
                     self.reached.get_or_init(|| address);
@@ -211,8 +211,8 @@ impl ClusterAddress {
         Ok(Client::connect(&address, self.secure.options()?).await?)
     }
 
-    /// Connects to the first node that can serve requests, or else to the best one that responds. All commands that
-    /// operate on a cluster connect through this method.
+    /// Connects to the first node that can serve requests. If none can, connects to the healthiest node that responds.
+    /// All commands that operate on a cluster connect through this method.
     pub async fn connect(&self, traceparent: Option<String>) -> Result<ClusterClient, Failure> {
         let addresses = addresses(&self.addr);
         let on_change = self.verbose.then(|| {

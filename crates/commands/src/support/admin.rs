@@ -71,7 +71,7 @@ pub(crate) async fn with_admin_timeout<T>(
     asked: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
-        let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
+        let error = format!("no response within {} s", ANSWER_MAX.as_secs());
         Err(Failure::new(FailureClass::Temporary, error)
             .cause("it is not known whether the request was carried out")
             .advice("`duramen cluster health` lists the problems"))

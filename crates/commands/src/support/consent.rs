@@ -42,7 +42,7 @@ impl Consent {
         );
         let mut typed = String::new();
         let read = std::io::stderr().flush().and_then(|()| std::io::stdin().read_line(&mut typed));
-        read.map_err(|error| Failure::io("cannot read the answer", &error))?;
+        read.map_err(|error| Failure::io("cannot read the confirmation", &error))?;
         Self::of_typed(&typed, name)
     }
 

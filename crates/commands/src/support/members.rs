@@ -44,7 +44,8 @@ pub enum MemberReply<T> {
     Response(T),
     /// The member returned an error, or the cluster cannot reach it either.
     Failed(String),
-    /// This machine cannot reach the member, and a node of an earlier release prevents relaying.
+    /// This machine cannot reach the member directly, and the request cannot be relayed because one of the two nodes
+    /// runs an earlier release.
     NotAsked(String),
 }
 
@@ -54,7 +55,7 @@ enum MemberRequestError {
     NotReached(String),
     /// A node returned an error.
     Rejected(String),
-    /// A node denied the request, and may be too old to accept one that is relayed.
+    /// A node denied the request, possibly only because it runs an earlier release that rejects relayed requests.
     DeniedByOldNode(String),
 }
 
@@ -132,8 +133,8 @@ impl Members {
         self.entry_node
     }
 
-    /// Sends `request` to all members concurrently. It may be sent to a member twice, and must be a request that nodes
-    /// relay.
+    /// Sends `request` to all members concurrently. A member may receive it twice, once directly and once relayed, so
+    /// it must be safe to repeat. It must also be one of the gRPC methods that nodes can relay.
     pub async fn request_all<T>(
         &self,
         request: impl AsyncFn(Client) -> Result<T, ClientError>,
@@ -179,7 +180,7 @@ impl Members {
         }
         match direct_error {
             MemberRequestError::NotReached(reason) => MemberReply::NotAsked(format!(
-                "{reason}; a node of an earlier release prevents asking it through another node"
+                "{reason}; a node of an earlier release prevents querying it through another node"
             )),
             error => failed(error),
         }

@@ -65,14 +65,14 @@ async fn within<T>(
             let address = node.address();
             let host = address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host);
             let seconds = time.as_secs();
-            Err(Failure::new(FailureClass::Temporary, format!("no answer within {seconds} s"))
+            Err(Failure::new(FailureClass::Temporary, format!("no response within {seconds} s"))
                 .cause(format!(
                     "the node at {address} is paused, or its gRPC thread hangs or is busy"
                 ))
                 .advice(format!(
                     "curl http://{host}:8080/observe/explain; the HTTP port (8080 unless \
                      http.addr is set) has a thread of its own\n\
-                     if that does not answer either, check the node's process and machine"
+                     if that does not respond either, check the node's process and machine"
                 )))
         }
     }
@@ -84,17 +84,17 @@ pub fn observe_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {
-        Some(Code::NotFound) => failure.advice("`duramen ps` lists every place there is"),
+        Some(Code::NotFound) => failure.advice("`duramen ps` lists all actor paths"),
         Some(Code::InvalidArgument) => {
             failure.advice("`duramen ps` lists all paths; see also --help")
         }
         Some(Code::FailedPrecondition) => {
-            failure.advice("`duramen ps` shows the state of each part")
+            failure.advice("`duramen ps` shows the state of each actor")
         }
         Some(Code::PermissionDenied) if !is_by_policy(&failure) => {
             failure.advice("run the command on the node's own machine")
         }
-        Some(Code::ResourceExhausted) => failure.advice("end another `duramen tap` first"),
+        Some(Code::ResourceExhausted) => failure.advice("stop another `duramen tap` first"),
         Some(Code::Unimplemented) => Failure { class: FailureClass::Unavailable, ..failure }
             .advice("compare `duramen version` here and on the node"),
         Some(Code::Unavailable | Code::DeadlineExceeded) => failure.advice("retry a little later"),

@@ -23,7 +23,7 @@ pub fn read_new_password(name: &str) -> Result<String, Failure> {
         return read(&mut std::io::stdin(), "standard input");
     }
     let password = prompt(&format!("new password of {}: ", one_line(name)))?;
-    if prompt("the same again: ")? != password {
+    if prompt("repeat the password: ")? != password {
         return Err(Failure::new(
             FailureClass::BadInput,
             "the passwords differ; nothing was changed",
@@ -33,7 +33,7 @@ pub fn read_new_password(name: &str) -> Result<String, Failure> {
 }
 
 /// Reads a password from a file.
-#[allow(clippy::disallowed_methods, reason = "the edge where the file of the password is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the password file")]
 pub fn of_file(file: &Path) -> Result<String, Failure> {
     let from = file.display().to_string();
     read(&mut std::fs::File::open(file).map_err(|error| unreadable(&from, &error))?, &from)
@@ -52,7 +52,7 @@ fn read(source: &mut dyn Read, from: &str) -> Result<String, Failure> {
     let read = source.take(BYTES_MAX).read_to_end(&mut bytes);
     let text = read.and_then(|_| text_of(bytes)).map_err(|error| unreadable(from, &error))?;
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(Failure::new(FailureClass::BadInput, format!("{from} holds no password"))),
+        "" => Err(Failure::new(FailureClass::BadInput, format!("{from} contains no password"))),
         password => Ok(password.into()),
     }
 }

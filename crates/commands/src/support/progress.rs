@@ -22,7 +22,7 @@ impl Progress {
             }
             None => "{spinner} {bytes}, {binary_bytes_per_sec}, {msg}",
         };
-        bar.set_style(ProgressStyle::with_template(template).expect("the template is sound"));
+        bar.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
         bar.enable_steady_tick(Duration::from_millis(200));
         Self { bar, records: 0 }
     }

@@ -93,7 +93,8 @@ impl ClientArgs {
 
 /// Reads an environment variable, or returns `None` if it is unset or empty.
 ///
-/// These variables are not read through clap, which would treat them like flags, so that two of them could conflict.
+/// Credential variables are not declared with clap's `env`. clap would treat them like flags, and reject the command if
+/// two conflicting ones were set.
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
@@ -189,7 +190,7 @@ impl TokenArgs {
     ///
     /// # Errors
     /// Fails if the file cannot be read or contains no token.
-    #[allow(clippy::disallowed_methods, reason = "the edge where the file of the token is read")]
+    #[allow(clippy::disallowed_methods, reason = "reads the token file")]
     pub fn bearer(&self) -> Result<Bearer, Failure> {
         if self.is_user() {
             if let Some(known) = USER.get() {
@@ -250,7 +251,7 @@ impl TokenArgs {
 /// Builds the user's credentials, and caches them for the rest of the process.
 fn sign_in(name: &str, password: &str) -> Result<Bearer, Failure> {
     let bearer = Bearer::password(name, password).ok_or_else(|| {
-        Failure::new(FailureClass::BadInput, "a user's name has no colon")
+        Failure::new(FailureClass::BadInput, "a user name must not contain a colon")
             .advice("give only the name; the password comes from --password-file or a prompt")
     })?;
     Ok(USER.get_or_init(|| bearer).clone())

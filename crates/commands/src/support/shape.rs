@@ -41,7 +41,8 @@ impl OutputFormatArgs {
 
 /// Serialises a response as one line of JSON, [escaped](escape_json) for a terminal.
 pub fn json_line<T: Serialize>(answer: &T) -> String {
-    let written = serde_json::to_string(answer).expect("an answer has text keys and plain values");
+    let written =
+        serde_json::to_string(answer).expect("a response has string keys and plain values");
     escape_json(&written) + "\n"
 }
 

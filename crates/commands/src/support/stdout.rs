@@ -1,4 +1,4 @@
-//! Fast standard output, without a lock or a flush per line. A reader that goes away is not an error.
+//! Writes to standard output without a lock or a flush per line. A closed pipe, as with `| head`, is not an error.
 
 use crate::{Failure, FailureClass};
 use duramen_model::escape;

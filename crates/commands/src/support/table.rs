@@ -16,7 +16,7 @@ pub fn align(rows: &[Vec<String>]) -> String {
     for row in &rows {
         let mut line = String::new();
         for (cell, width) in row.iter().zip(&widths) {
-            write!(line, "{cell:<width$}  ").expect("a string accepts any text");
+            write!(line, "{cell:<width$}  ").expect("writing to a String cannot fail");
         }
         text.push_str(line.trim_end());
         text.push('\n');

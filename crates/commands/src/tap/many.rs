@@ -1,4 +1,5 @@
-//! Merges the messages of several nodes into one stream, from taps or from the nodes' log files.
+//! Merges the actor messages of several nodes into one stream. The messages come from the nodes' log files, or from
+//! taps, which are live streams of the messages that a node's actors handle.
 
 use super::merge::{HOLD_BACK, RECEIVED, TapMerger};
 use super::{TapArgs, as_text};
@@ -23,8 +24,8 @@ use tokio::sync::mpsc;
 
 /// The maximum number of responses waiting to be merged. Beyond that the taps pause, and nodes drop messages.
 const WAITING_MAX: usize = 1024;
-/// The number of lines read ahead from each log. It exceeds what a node logs during the time by which a line can be out
-/// of order.
+/// The number of lines read ahead from each log file. Lines can be logged slightly out of order, so the buffer must be
+/// large enough to sort a late line into its place.
 const AHEAD: usize = 16_384;
 
 /// Writes merged messages in the requested form.
@@ -132,7 +133,7 @@ pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result
 type Responses = mpsc::Receiver<(usize, TapResponse)>;
 
 /// Taps the nodes, and returns the names of those that can be tapped. The others are left out with a warning.
-#[allow(clippy::disallowed_methods, reason = "ends with the command")]
+#[allow(clippy::disallowed_methods, reason = "the task exits with the command")]
 async fn open_all(
     addresses: &[String],
     options: &ClientOptions,
@@ -149,7 +150,7 @@ async fn open_all(
             }
             Err(error @ ClientError::Refused(_)) => return Err(observe_failure(error)),
             Err(error) => {
-                eprintln!("warning: {address} is left out: {}", one_line(&error.to_string()));
+                eprintln!("warning: {address} is skipped: {}", one_line(&error.to_string()));
             }
         }
     }
@@ -220,7 +221,7 @@ fn note_dropped(name: &str, known: &mut u64, dropped: u64) {
 }
 
 /// Merges the messages that nodes logged at level trace as JSON.
-#[allow(clippy::disallowed_methods, reason = "what nodes logged is read where it lies")]
+#[allow(clippy::disallowed_methods, reason = "reads the log files that the user names")]
 pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
     let pattern = Pattern::new(&args.pattern).ok_or_else(|| {
         Failure::new(FailureClass::BadInput, "the pattern matches no path").advice("see --help")

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 /// The time for which a message is held back, in case earlier ones arrive from other nodes.
 pub const HOLD_BACK: Duration = Duration::from_millis(300);
-/// The maximum time that a received message is held back until its sender reports it. The sender may be dead, or not
-/// tapped.
+/// The maximum time that the receipt of a message is held back while waiting for the sending node to report the send.
+/// That report may never come, because the sending node may be dead or not among the watched nodes.
 const SENDER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of sent messages remembered until they are received. At this limit, all are forgotten.
 const SENT_MAX: usize = 65_536;
@@ -63,8 +63,8 @@ impl TapMerger {
         }
         heads.sort_unstable();
         let ready = heads.iter().find(|(_, source)| !self.is_early(&self.sources[*source][0].0));
-        // If a tap dropped a send, the first message of every queue can appear to precede its send. Fall back to
-        // timestamp order in that case.
+        // If a node dropped the report of a send, every queue may start with a receipt that seems to be waiting for its
+        // send. Fall back to timestamp order in that case, so that the merge does not stall.
         let (_, source) = *ready.or(heads.first())?;
         let (envelope, arrived) = self.sources[source].front()?;
         let awaits_sender = self.has_senders && self.lacks_sending(envelope);
@@ -108,7 +108,7 @@ fn take_one(counts: &mut HashMap<String, usize>, message: &str) {
     }
 }
 
-/// Returns the replica messages inside a `Carry`, in the form in which the receiver shows them.
+/// Returns the Raft messages that a `Carry` actor message sends to a peer, formatted as the receiving node shows them.
 fn messages_sent(envelope: &Envelope) -> impl Iterator<Item = &str> {
     let is_sent = envelope.message == SENT;
     let inner = envelope.shown.strip_prefix("Carry(").and_then(|rest| rest.strip_suffix(')'));

@@ -26,8 +26,8 @@ use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The length of the node's tap queue when drawing a diagram. It must hold the messages of one request and of all
-/// concurrent ones.
+/// The number of actor messages that the node buffers for this command when it draws a diagram. The buffer must hold
+/// the messages of the drawn request and of all concurrent requests.
 const SEQUENCE_QUEUE: u32 = 32_768;
 
 /// Arguments of `duramen tap`.
@@ -159,7 +159,7 @@ async fn sequence(args: &TapArgs, mut tapped: Tapped) -> Result<(), Failure> {
             }
         }
     }
-    Err(Failure::new(FailureClass::Temporary, "the tap ended before a request was answered")
+    Err(Failure::new(FailureClass::Temporary, "the tap closed before a request completed")
         .advice("repeat the command while a client appends records"))
 }
 
@@ -207,7 +207,7 @@ fn as_text(envelope: &Envelope, node: Option<&str>) -> String {
         add(format!("request {request}"));
     }
     match (&envelope.answer, envelope.answered_after_ns) {
-        (Some(answer), Some(after)) => add(format!("answered {answer} after {}", time(after))),
+        (Some(answer), Some(after)) => add(format!("responded {answer} after {}", time(after))),
         _ => {
             if !sender.is_empty() && sender != path {
                 add(format!("from {sender}"));
@@ -263,6 +263,6 @@ mod tests {
         };
         let line = as_text(&answer, Some("n2"));
         assert!(line.starts_with("1970-01-01T00:00:00.000Z  n2  node/log  Append 12"), "{line}");
-        assert!(line.ends_with("cause 11  request 7  answered ok after 1.20 ms\n"), "{line}");
+        assert!(line.ends_with("cause 11  request 7  responded ok after 1.20 ms\n"), "{line}");
     }
 }

@@ -1,8 +1,8 @@
 //! Draws one client request as a Mermaid sequence diagram, from the messages of a tap. This module does no I/O.
 //!
-//! Requests share flushes, so the messages that lead to a response may have been caused by another request. The chain
-//! is therefore followed backwards: from the message whose handler sent the response, along the causes, to the first
-//! message handled after the request arrived.
+//! Several requests can share one log flush, so the actor messages that lead to a response may have been caused by
+//! another request. The diagram is therefore built backwards. It starts at the message whose handler sent the response,
+//! and follows each message's `cause` back to the first message that was handled after the request arrived.
 
 use crate::support::table::time;
 use duramen_client::wire::pb::duramen::v1::Envelope;
@@ -12,9 +12,10 @@ use std::time::Duration;
 
 /// The maximum number of handled messages to remember. The oldest are forgotten first.
 const HANDLED_MAX: usize = 65_536;
-/// The maximum number of responses waiting for missing messages. The oldest are dropped first.
+/// The maximum number of responses that cannot be drawn yet because some of their actor messages have not arrived. The
+/// oldest responses are dropped first.
 const ANSWERS_MAX: usize = 64;
-/// A waiting response is dropped once this many messages have been sent after its request.
+/// The builder stops waiting for a request's missing messages once the node has sent this many newer actor messages.
 const BEHIND_MAX: u64 = 16_384;
 
 /// The message that is still missing before a response can be drawn.
@@ -69,7 +70,8 @@ impl SequenceDiagramBuilder {
             MissingTapMessage::Id(id) => *id == envelope.id,
             MissingTapMessage::Answering => sent_reply(&envelope, answer),
         };
-        // Try the newest first, because the missing message of an old response was most likely dropped.
+        // Try the newest waiting response first. If an older one is still waiting, the node has most likely dropped the
+        // message that it needs.
         let ready: Vec<usize> =
             (0..self.waiting.len()).rev().filter(|at| is_it(&self.waiting[*at])).collect();
         self.taken
@@ -195,7 +197,8 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
     let mut text = String::from("sequenceDiagram\n");
     for (path, name) in &actors.0 {
         let path = if path.is_empty() { "client" } else { path };
-        writeln!(text, "    participant {name} as {path}").expect("a string accepts any text");
+        writeln!(text, "    participant {name} as {path}")
+            .expect("writing to a String cannot fail");
     }
     let mut arrow = |step: &Envelope| {
         let from = actors.short_name(&step.sender);
@@ -214,7 +217,7 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
             step.message,
             time(after)
         )
-        .expect("a string accepts any text");
+        .expect("writing to a String cannot fail");
     };
     arrow(request);
     chain.iter().for_each(|step| arrow(step));
@@ -222,12 +225,16 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
     let to = actors.short_name(&request.sender);
     let word = answer.answer.as_deref().unwrap_or("answered");
     let after = time(answer.answered_after_ns.unwrap_or_default());
-    writeln!(text, "    {from}-->>{to}: {word} after {after}").expect("a string accepts any text");
+    writeln!(text, "    {from}-->>{to}: {word} after {after}")
+        .expect("writing to a String cannot fail");
     if together > 1 {
         let others = together - 1;
         let requests = if others == 1 { "request" } else { "requests" };
-        writeln!(text, "    Note over {from}: {others} other {requests} answered together with it")
-            .expect("a string accepts any text");
+        writeln!(
+            text,
+            "    Note over {from}: {others} other {requests} completed together with it"
+        )
+        .expect("writing to a String cannot fail");
     }
     text
 }
@@ -357,7 +364,7 @@ mod tests {
         assert!(drawn.contains("client->>raft: Propose at +0 ns"), "{drawn}");
         assert!(drawn.contains("raft->>raft: Pump at +2 µs"), "of the one that joined: {drawn}");
         assert_eq!(drawn.matches("Propose").count(), 1, "the other's arrival is not its story");
-        assert!(drawn.contains("1 other request answered together with it"), "{drawn}");
+        assert!(drawn.contains("1 other request completed together with it"), "{drawn}");
     }
 
     #[test]

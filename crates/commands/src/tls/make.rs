@@ -176,7 +176,8 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     lists.sort_unstable();
     lists.insert(0, dir.join("crl.pem"));
     let mut before = Vec::new();
-    // Read the nodes' lists too. The CA's own list may be an older copy, and no revocation may be lost.
+    // Merge the revocation lists in the nodes' directories too. The CA's own list may be an older copy, and no
+    // revocation may be lost.
     for list in &lists {
         match read(list) {
             Ok(bytes) => before.push((list, bytes)),
@@ -249,13 +250,13 @@ pub fn make_directory(dir: &Path) -> Result<(), Failure> {
     made.map_err(|error| file_failure("cannot create the directory", dir, &error))
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are read")]
+#[allow(clippy::disallowed_methods, reason = "reads certificates and keys")]
 fn read(file: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(file)
 }
 
 /// Creates a file with the given mode. Fails if the file already exists.
-#[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are written")]
+#[allow(clippy::disallowed_methods, reason = "writes certificates and keys")]
 pub fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(file);
     let mut opened = opened.map_err(|error| match error.kind() {

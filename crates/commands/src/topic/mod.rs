@@ -314,7 +314,7 @@ pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNameMap) -> String {
         let is_idle = settings.is_without_effect(key)
             || key.starts_with("retention_") && !settings.has_retention();
         let note = if is_idle { " (no effect)" } else { "" };
-        writeln!(text, "  {key} = {value}{note}").expect("a string accepts any text");
+        writeln!(text, "  {key} = {value}{note}").expect("writing to a String cannot fail");
     }
     text += &compact_note(topic).unwrap_or_default();
     let mut rows = vec![["PARTITION", "LEADER", "TERM", "REPLICAS"].map(String::from).to_vec()];
@@ -327,8 +327,8 @@ fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
     cluster::TopicSettings(values.collect())
 }
 
-/// Returns whether these changes alter the retention of a topic that is only reported as `compact` because its
-/// retention is unlimited.
+/// Returns whether these changes may make Kafka clients stop seeing the topic as `compact`. Some topics are reported as
+/// `compact` only because they keep all records, which no longer holds once their retention is limited.
 fn would_end_compact(about: &ClusterCommonArgs, name: &str, changes: &[(String, String)]) -> bool {
     let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
     if !sets("retention_") || sets(cluster::CLEANUP) {
@@ -350,25 +350,27 @@ fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
     }
     let when = match key {
         cluster::LOCAL_RETENTION_BYTES => {
-            "records beyond this limit leave the nodes as soon as they are in the store".into()
+            "records beyond this limit are removed from the nodes once they are in the object \
+             store"
+                .into()
         }
         "retention_bytes" if !settings.has_retention() => {
             return Some(format!("{key} frees no space while the topic's cleanup lacks delete"));
         }
         "retention_bytes" => format!(
-            "closed segments beyond this limit go within a minute. An open segment that is larger \
-             stays until it is full (segment_bytes_max), and then goes with all its records. To \
-             remove it now: duramen topic alter {name} --set segment_age_max=1s, and once it is \
-             gone, --set segment_age_max=\n      A file of restored or compacted records stays \
-             until the newer records alone reach the limit"
+            "closed segments beyond this limit are deleted within a minute. An open segment that \
+             is larger stays until it is full (segment_bytes_max), and is then deleted with all \
+             its records. To remove it now: duramen topic alter {name} --set segment_age_max=1s, \
+             and once it is gone, --set segment_age_max=\n      A file of restored or compacted \
+             records stays until the newer records alone reach the limit"
         ),
         _ => return None,
     };
     Some(format!("{when}\n      `duramen explain partition {name}/0` shows what is left to free"))
 }
 
-/// Returns a note for a topic that Kafka clients see as `compact` although it is not compacted, since the user's intent
-/// is unknown.
+/// Returns a note that explains how to enable compaction, for a topic that Kafka clients see as `compact` although it
+/// is not compacted. Only the user knows whether the topic is meant to be compacted.
 pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
     let name = &topic.name;
     let settings = settings_of(topic);
@@ -377,7 +379,7 @@ pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
         let keeps =
             if cleanup.contains("delete") { "is not compacted" } else { "keeps all records" };
         format!(
-            "{name} {keeps}, and Kafka's clients see it as compact; if that is meant: \
+            "{name} {keeps}, and Kafka's clients see it as compact; if that is intended: \
              duramen topic alter {name} --set cleanup={cleanup}\n"
         )
     })

@@ -98,7 +98,7 @@ fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
     let voters = active().filter(|it| it.controller_voter).count();
     if nodes < wanted {
         return Some(format!(
-            "the cluster has {nodes} of the {wanted} nodes that --nodes asks for"
+            "the cluster has {nodes} of the {wanted} nodes that --nodes requires"
         ));
     }
     (wanted > 1 && voters < wanted.min(VOTERS_ENOUGH))

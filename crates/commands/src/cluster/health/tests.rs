@@ -100,7 +100,7 @@ fn a_member_knows_its_own_state_better_than_the_others() {
 #[test]
 fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
     let failing = |node| if node == 3 { MemberReply::Failed("no".into()) } else { well(node) };
-    assert_eq!(judge(&status(1), failing).troubles, ["n3 (node 3) gives no status: no"]);
+    assert_eq!(judge(&status(1), failing).troubles, ["n3 (node 3) returned no status: no"]);
     let earlier = |node| match node {
         2 => MemberReply::NotAsked("too far".into()),
         3 => MemberReply::Response(pb::ClusterStatus { reports_node_problems: false, ..status(3) }),
@@ -108,6 +108,6 @@ fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
     };
     let verdict = judge(&status(1), earlier);
     assert!(verdict.is_healthy(), "{verdict:?}");
-    assert_eq!(verdict.notes[0], "n2 (node 2) was not asked: too far");
+    assert_eq!(verdict.notes[0], "n2 (node 2) was not queried: too far");
     assert!(verdict.notes[1].contains("earlier release (n3)"), "{verdict:?}");
 }

@@ -30,7 +30,7 @@ impl UnavailableReplicas {
 pub struct FailureTolerance {
     /// The number of additional nodes that can be lost, whichever they are.
     pub nodes: u64,
-    /// The topic that limits the tolerance, or `None` if the controller tolerates fewer losses than every topic.
+    /// The topic that can lose the fewest nodes, or `None` if the controller's Raft group can lose even fewer.
     pub topic: Option<String>,
 }
 

@@ -37,7 +37,7 @@ fn is_about_reporter(trouble: &str) -> bool {
     trouble.starts_with(THIS_NODE) || trouble.contains(HAS_QUARANTINED_REPLICAS)
 }
 
-/// Returns the members whose reports can add to `status`: all other members that the reporting node can reach.
+/// Returns the members whose own status should be fetched too: all other members that the sender of `status` can reach.
 pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<Member> {
     if !is_from_member(status) {
         return Vec::new();
@@ -118,10 +118,10 @@ impl ClusterHealthSummary {
                 }
                 MemberReply::Failed(reason) => {
                     reports.outages.nodes.insert(member.id);
-                    reports.node_troubles.push(format!("{member} gives no status: {reason}"));
+                    reports.node_troubles.push(format!("{member} returned no status: {reason}"));
                 }
                 MemberReply::NotAsked(reason) => {
-                    notes.push(format!("{member} was not asked: {reason}"));
+                    notes.push(format!("{member} was not queried: {reason}"));
                 }
             }
         }
@@ -129,8 +129,8 @@ impl ClusterHealthSummary {
         let earlier: Vec<&str> = earlier.map(|node| node.name.as_str()).collect();
         if !earlier.is_empty() {
             notes.push(format!(
-                "nodes of an earlier release ({}) do not report a full or stalled disk, damage, or a port \
-                 that is out of service: run `duramen explain node` at each",
+                "nodes of an earlier release ({}) do not report a full or stalled disk, damage, or \
+                 a port that is out of service: run `duramen explain node` on each",
                 earlier.join(", ")
             ));
         }

@@ -57,7 +57,7 @@ impl PlannedNode {
                         letter or digit, and is neither admin nor none");
         }
         if name.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err("commands would confuse this name with a node's number; add a letter");
+            return Err("commands would confuse this name with a node id; add a letter");
         }
         let no_host = "expected a host's name or IP address, without a port";
         let host = match host.parse().map_err(|_| no_host)? {
@@ -68,7 +68,7 @@ impl PlannedNode {
         let machine = Self { name: name.into(), host, resolved: Vec::new() };
         match machine.ip() {
             Some(ip) if ip.is_unspecified() || ip.is_multicast() => {
-                Err("nobody can connect to this address; give the machine's own")
+                Err("clients cannot connect to this address; use the machine's own address")
             }
             Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
                 Err("a link-local address needs its interface; give another address")
@@ -91,10 +91,11 @@ impl PlannedNode {
             )
         } else if self.is_loopback() != other.is_loopback() {
             format!(
-                "only one of it and {name} has a loopback address, which the other cannot reach"
+                "only one of this node and {name} has a loopback address, which the other cannot \
+                 reach"
             )
         } else if lack_common_family {
-            format!("one of it and {name} has an IPv4 address, the other IPv6; use one kind")
+            format!("one of this node and {name} has an IPv4 address, the other IPv6; use one kind")
         } else {
             return None;
         })
@@ -198,13 +199,13 @@ mod tests {
             ("-x=a", "a name has"),
             ("Admin=a", "a name has"),
             ("none=a", "a name has"),
-            ("2=a", "a node's number"),
+            ("2=a", "a node id"),
             ("n1=", "without a port"),
             ("n1=a:8400", "without a port"),
             ("n1=*.example.net", "without a port"),
             ("n1=10.0.0.256", "without a port"),
             ("n1=a\"b", "without a port"),
-            ("n1=0.0.0.0", "nobody can connect"),
+            ("n1=0.0.0.0", "clients cannot connect"),
             ("n1=fe80::1", "link-local"),
             ("n1=a N1=b", "called n1 too"),
             ("n1=a n2=A", "n1 has the same host"),

@@ -94,8 +94,8 @@ fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure>
         let owner = CertificateOwner::Node { name, hosts, also_client: false };
         let node = authority.issue(&owner, Timestamp(now.0 - number * gap_ms), days)?;
         let settings = texts::settings(machine, machines, &gossip_key);
-        // Validate the settings as a node would, because only that code knows all limits, such as the length of the
-        // join list.
+        // Validate the generated file with the node's own settings loader, because only the loader knows all limits,
+        // such as the maximum number of addresses to join.
         let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));
         SettingSources { file, ..SettingSources::default() }.merge_and_validate()?;
         let own = dir.join(&machine.name);
@@ -118,14 +118,15 @@ fn expiry_gap_ms(days: u32, nodes: usize) -> i64 {
 fn gossip_key() -> Result<String, Failure> {
     let mut key = [0; 32];
     let filled = SystemRandom::new().fill(&mut key);
-    filled
-        .map_err(|_| Failure::new(FailureClass::Runtime, "the machine gives no random numbers"))?;
+    filled.map_err(|_| {
+        Failure::new(FailureClass::Runtime, "the system's random number generator failed")
+    })?;
     Ok(BASE64.encode(key))
 }
 
 /// Moves the finished directory into place. Fails if a file or a non-empty directory has appeared at `to` in the
 /// meantime.
-#[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are written")]
+#[allow(clippy::disallowed_methods, reason = "writes certificates and keys")]
 fn publish(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::rename(from, to)
 }

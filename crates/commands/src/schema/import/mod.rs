@@ -163,8 +163,8 @@ impl Writer<'_> {
         };
         let has = |code| self.rejections.iter().any(|rejection| rejection.code == code);
         let advice = if has(NOT_PERMITTED) {
-            "an id or a version that is in use here must first go: `duramen schema delete SUBJECT --permanent`. So \
-             must a subject's own mode: DELETE /mode/SUBJECT"
+            "an id or a version that is in use here must be deleted first: `duramen schema delete \
+             SUBJECT --permanent`. So must a subject's own mode: DELETE /mode/SUBJECT"
         } else if has(INVALID_SUBJECT) {
             "the rest is imported; keep the source running for the clients of these subjects"
         } else {

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The subject that holds the ids for which the source names no subject. Each is stored as a soft-deleted version whose
-/// number is the id.
+/// The placeholder subject for schema ids that belong to no subject in the source registry. Each such schema is stored
+/// as a soft-deleted version of this subject, with the schema id as its version number.
 pub const UNLISTED_SUBJECT: &str = "_unlisted";
 /// The number of entries requested per page of a list. The source may send fewer.
 const PAGE_ENTRIES: usize = 1_000;
@@ -23,10 +23,11 @@ const ENTRIES_MAX: usize = 100_000;
 /// The number of ids probed on either side of a known id. `PROBES_ABOVE` is the number probed above the highest.
 const PROBES_BESIDE: u32 = 2;
 const PROBES_ABOVE: u32 = 16;
-/// The number of ids to skip if the source does not report its highest id. Deleted schemas may have used them.
+/// The number of schema ids to reserve above the highest known id, if the source does not report the highest id that it
+/// has assigned. Schemas that were deleted from the source may have used these ids.
 const ID_GAP: u32 = 1_000_000;
 const ID_MAX: u32 = i32::MAX as u32;
-/// The prefix of a subject in another context, which has its own sequence of ids.
+/// The prefix of a subject in a non-default Confluent schema context. Each context has its own sequence of ids.
 const CONTEXT_PREFIX: &str = ":.";
 
 /// A subject and a version number.
@@ -130,8 +131,8 @@ struct Reader<'r> {
 }
 
 impl Reader<'_> {
-    /// Requests further pages until one brings nothing new. The first page must be requested without `limit`, which a
-    /// source may honour although it ignores `offset`.
+    /// Requests further pages of a list until a page has no new entries. The caller must request the first page without
+    /// `limit`: some registries apply `limit` but ignore `offset`, which would hide the rest of the list.
     fn all_pages<T: DeserializeOwned + Ord>(
         &self,
         path: &str,
@@ -214,7 +215,8 @@ impl Reader<'_> {
     fn insert(&mut self, key: VersionKey, mut version: SourceVersion) -> Result<(), Failure> {
         if !key.0.starts_with(CONTEXT_PREFIX) {
             self.add_id(version.id.min(ID_MAX));
-            // Only a Protobuf schema with a map can have ambiguous message indexes.
+            // Clients disagree on whether Protobuf map entries count in message indexes, so only schemas with a
+            // map need the check for ambiguous indexes.
             if version.schema_type.as_deref() == Some("PROTOBUF") && version.schema.contains("map")
             {
                 version.ambiguous_indexes = self.source.has_ambiguous_indexes(version.id)?;
@@ -259,8 +261,8 @@ impl Reader<'_> {
         }
         if is_use_unknown {
             self.snapshot.problems.push(format!(
-                "the source lists {listed} subjects, but has more schemas and does not tell their subjects; raise \
-                 its limit for lists"
+                "the source lists {listed} subjects, but has more schemas and does not report \
+                 their subjects; raise its limit for lists"
             ));
             return Ok(());
         }
