@@ -34,7 +34,8 @@ impl Cluster {
         let clock = SystemClock::new();
         while !cluster.is_formed().await {
             if clock.monotonic() > READY_MAX {
-                let why = format!("the topic has no {count} replicas after {READY_MAX:?}");
+                let why =
+                    format!("the topic still has fewer than {count} replicas after {READY_MAX:?}");
                 return Err(BenchError::NotReady { what: "cluster", why });
             }
             tokio::time::sleep(Duration::from_millis(20)).await;

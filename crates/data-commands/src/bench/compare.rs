@@ -115,7 +115,7 @@ pub async fn run_with_secured_nodes(
             }
         }
     }
-    let run = run_plain.expect("one of the places is that of the plain node");
+    let run = run_plain.expect("the rotation includes the plain node");
     Ok(BenchRunResult { guarded: behind, ..run })
 }
 
@@ -217,7 +217,8 @@ impl ProcessResourceUsage {
     }
 }
 
-/// Opens the connections for lock-step producers on a single partition. Other loads connect by themselves.
+/// Opens the connections for producers that keep one record in flight to a single partition. The other loads open their
+/// own connections.
 async fn connect_lock_step_producers(
     case: &BenchCase,
     route: &BenchTopicRoute,
@@ -264,7 +265,7 @@ async fn produce(
         BenchLoadKind::Beside => {
             connects::measure_during_connect_bursts(reach, bytes, plan.window).await
         }
-        BenchLoadKind::CatchUp { .. } => unreachable!("a catch-up reads what was filled in"),
+        BenchLoadKind::CatchUp { .. } => unreachable!("the catch-up load does not produce"),
     }
 }
 
@@ -307,7 +308,7 @@ struct CatchUpRange {
 impl CatchUpRange {
     fn request(&self, case: &BenchCase) -> pb::FetchRequest {
         let BenchLoadKind::CatchUp { message_bytes } = case.load else {
-            unreachable!("only a catch-up is filled for")
+            unreachable!("only the catch-up load has a prefilled range")
         };
         pb::FetchRequest {
             topic: "log".into(),

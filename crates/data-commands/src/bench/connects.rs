@@ -52,7 +52,7 @@ pub async fn measure_reconnects(
     }
     let mut sample = LoadSample::empty();
     while let Some(visited) = visitors.join_next().await {
-        sample.merge(&visited.expect("a visitor does not panic")?);
+        sample.merge(&visited.expect("a client task does not panic")?);
     }
     sample.seconds = window.measured.as_secs_f64();
     Ok(sample)
@@ -61,7 +61,7 @@ pub async fn measure_reconnects(
 /// Captures the first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface. Replaying them costs the
 /// benchmark almost nothing, while the node has to compute a response.
 async fn capture_handshake(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
-    let odd = "cannot listen to a client's greeting";
+    let odd = "cannot capture a client's handshake";
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(odd))?;
     let addr = listener.local_addr().map_err(BenchError::io(odd))?.to_string();
     let listening = async {
@@ -79,15 +79,15 @@ async fn capture_handshake(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> 
 
 /// Connects, sends the captured start of a handshake, reads the first byte of the response, and disconnects.
 async fn replay_handshake(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
-    let lost = || BenchError::io(format!("{addr} does not answer a greeting"));
+    let lost = || BenchError::io(format!("{addr} does not respond to a handshake"));
     let mut stream = TcpStream::connect(addr).await.map_err(lost())?;
     stream.write_all(greeting).await.map_err(lost())?;
     stream.read_u8().await.map_err(lost())?;
     Ok(())
 }
 
-/// Measures one lock-step producer while, on another thread, bursts of clients connect, start a handshake and
-/// disconnect.
+/// Measures a producer that keeps one record in flight while, on another thread, bursts of clients connect, start a
+/// handshake and disconnect.
 pub async fn measure_during_connect_bursts(
     reach: &ServerAccess,
     record_bytes: usize,
@@ -104,11 +104,11 @@ pub async fn measure_during_connect_bursts(
         std::thread::Builder::new()
             .name("crowds".into())
             .spawn(move || run_connect_bursts(&addr, greeting.into(), &is_over, &came))
-            .map_err(BenchError::io("cannot start the thread of the crowds"))?
+            .map_err(BenchError::io("cannot start the thread for connection bursts"))?
     };
     let sample = load::lock_step(producer, false, record_bytes, window).await;
     is_over.store(true, Ordering::Relaxed);
-    crowds.join().expect("a crowd does not panic")?;
+    crowds.join().expect("the burst thread does not panic")?;
     let mut sample = sample?;
     sample.visits = came.load(Ordering::Relaxed);
     Ok(sample)
@@ -121,7 +121,8 @@ fn run_connect_bursts(
     came: &AtomicU64,
 ) -> Result<(), BenchError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(BenchError::io("cannot start the runtime of the crowds"))?;
+    let runtime =
+        runtime.map_err(BenchError::io("cannot start the runtime for connection bursts"))?;
     runtime.block_on(async {
         let mut next = tokio::time::interval(CROWD_EVERY);
         next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -134,7 +135,7 @@ fn run_connect_bursts(
                 crowd.spawn(async move { replay_handshake(&addr, &greeting).await });
             }
             while let Some(greeted) = crowd.join_next().await {
-                greeted.expect("nobody in a crowd panics")?;
+                greeted.expect("a handshake task does not panic")?;
                 came.fetch_add(1, Ordering::Relaxed);
             }
         }

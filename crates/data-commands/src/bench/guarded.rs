@@ -106,7 +106,8 @@ impl BenchCredentials {
         let time = Duration::from_secs(u64::from(DAYS) * 86_400);
         let token = new_token(&key, CLIENT, &TokenTerms::default(), now, time);
         let token = token.map_err(|error| odd(error.to_string()))?;
-        let token = Bearer::new(&token).ok_or_else(|| odd("no header holds the token".into()))?;
+        let token =
+            Bearer::new(&token).ok_or_else(|| odd("the token is not a valid header".into()))?;
         Ok(Self { tls, token })
     }
 
@@ -188,7 +189,7 @@ async fn enforce_policy(reach: &ServerAccess) -> Result<(), BenchError> {
         Err(status) if status.code() == tonic::Code::PermissionDenied => Ok(()),
         answered => {
             let what =
-                format!("access control is on, but permits a request without a rule: {answered:?}");
+                format!("access control is on, but permits a request without an ACL: {answered:?}");
             Err(BenchError::Broken { what })
         }
     }

@@ -1,4 +1,5 @@
-//! Measures tables: reads among many keys, the index's memory and build, and conditional writes.
+//! Benchmarks tables, which are topics indexed by key: lookup latency, the index's memory and build time, and the rate
+//! of conditional writes.
 
 use super::process::BenchServer;
 use super::{BenchError, load};

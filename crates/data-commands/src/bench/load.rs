@@ -305,7 +305,7 @@ pub async fn tail(
         let received = followed.message().await?;
         now = clock.monotonic();
         if received.is_none_or(|response| response.records.is_empty()) {
-            let message = "the follower's stream ended".to_owned();
+            let message = "the tailing consumer's stream ended".to_owned();
             return Err(BenchError::Refused { message });
         }
         sample.count(1, began, now, window.warmup);

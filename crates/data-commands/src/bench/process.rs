@@ -21,13 +21,14 @@ use tonic::transport::{Channel, Endpoint};
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The maximum time for a process to become ready.
 pub const READY_MAX: Duration = Duration::from_secs(120);
-/// `/proc` counts processor time in hundredths of a second on every Linux (`USER_HZ`).
+/// `/proc` counts CPU time in hundredths of a second on every Linux (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The executable that nodes are started from, if it is not the current one.
 pub static NODE_PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
-/// A node's name, its gossip address, and the address to join. Without an address to join, the node founds a cluster.
+/// A node's name, its gossip address, and the address to join. Without an address to join, the node bootstraps a new
+/// cluster.
 #[derive(Debug)]
 pub struct BenchGossipConfig {
     pub name: String,
@@ -143,7 +144,7 @@ impl BenchServer {
         read.map_err(BenchError::io("cannot read the echo server's address"))?;
         target.reach.addr = line.trim().to_owned();
         if target.reach.addr.is_empty() {
-            let why = "it ended without reporting its address".into();
+            let why = "it exited without reporting its address".into();
             return Err(BenchError::NotReady { what: "echo server", why });
         }
         Ok(target)
@@ -162,7 +163,7 @@ impl BenchServer {
             let child = self.child.as_mut().expect("the node was started here");
             let ended = child.try_wait().map_err(BenchError::io("cannot watch the node"))?;
             if ended.is_some() || clock.monotonic() > READY_MAX {
-                let why = read_text(diagnostics).unwrap_or_else(|| "it said nothing".into());
+                let why = read_text(diagnostics).unwrap_or_else(|| "it printed nothing".into());
                 return Err(BenchError::NotReady { what: "node", why: why.trim().to_owned() });
             }
             tokio::time::sleep(Duration::from_micros(200)).await;
@@ -199,7 +200,7 @@ impl BenchServer {
         read_text(&device.join(stat))?.split_whitespace().nth(FLUSHES)?.parse().ok()
     }
 
-    /// Processor seconds used so far, user and system.
+    /// Returns the CPU seconds that the process has used so far, in user and system mode together.
     pub fn cpu_seconds(&self) -> Option<f64> {
         let stat = read_text(Path::new(&format!("/proc/{}/stat", self.pid?)))?;
         // The second field, a name in parentheses, may itself hold blanks.
@@ -246,7 +247,7 @@ impl BenchServer {
         let pid = rustix::process::Pid::from_child(child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)
             .map_err(|error| BenchError::io("cannot stop the node")(error.into()))?;
-        child.wait().map_err(BenchError::io("cannot wait for the node's end"))?;
+        child.wait().map_err(BenchError::io("cannot wait for the node to exit"))?;
         self.child = None;
         Ok(self.home.take().expect("a node that was started here has a directory"))
     }
@@ -288,7 +289,7 @@ pub fn empty_home(parent: &Path) -> Result<TempDir, BenchError> {
 }
 
 fn own_program() -> Result<PathBuf, BenchError> {
-    std::env::current_exe().map_err(BenchError::io("cannot find this program's own file"))
+    std::env::current_exe().map_err(BenchError::io("cannot find the path of this executable"))
 }
 
 #[allow(clippy::disallowed_methods, reason = "a benchmark's own files, not the log's")]

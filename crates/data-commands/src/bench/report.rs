@@ -1,4 +1,5 @@
-//! Prints results as tables or JSON: medians with their spread, ratios within each run.
+//! Prints benchmark results as tables or JSON. Each metric is shown as its median and range over all runs. Ratios are
+//! computed within each run first, so that both sides were measured under the same conditions.
 
 use super::case::{BenchCase, BenchLoadKind};
 use super::compare::{BenchRunResult, LoadMeasurement, ProcessResourceUsage};

@@ -43,7 +43,7 @@ pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
         let ack = client.produce_once(request).await?.into_inner();
         times.push((clock.monotonic() - began).as_secs_f64() * 1e3);
         if ack.durability() != pb::Durability::Fsync {
-            let what = format!("asked for fsync, acknowledged as {:?}", ack.durability());
+            let what = format!("requested fsync, acknowledged as {:?}", ack.durability());
             return Err(BenchError::Broken { what });
         }
         drop(client);

@@ -21,8 +21,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Returns the selection that nodes apply before they send records. `decodes` means that keys are compared after
-    /// decoding.
+    /// Returns the server-side filter, with which nodes can omit records before sending them. Set `decodes` if this
+    /// command compares keys only after decoding them with a schema.
     pub fn selection(&self, decodes: bool) -> Selection {
         let keys = if self.keys.len() <= KEYS_MAX {
             self.keys.iter().map(|key| key.as_bytes().to_vec().into()).collect()

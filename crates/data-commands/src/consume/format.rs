@@ -63,8 +63,8 @@ pub enum FormatError {
     },
     /// A template has an unknown letter after `%`.
     #[error(
-        "\"%{letter}\" is unknown in a template; known are %p partition, %o offset, %k key, %v \
-         value, %t timestamp (ms), %T timestamp (text), %h headers, %s size of the value, %K \
+        "\"%{letter}\" is unknown in a template; expected one of %p partition, %o offset, %k key, \
+         %v value, %t timestamp (ms), %T timestamp (text), %h headers, %s size of the value, %K \
          size of the key, %n newline, %%"
     )]
     UnknownLetter {
@@ -205,7 +205,7 @@ impl TemplateToken {
         for_terminal: bool,
     ) {
         let number = |output: &mut Vec<u8>, number: i128| {
-            write!(output, "{number}").expect("a vector accepts any bytes");
+            write!(output, "{number}").expect("writing to a Vec cannot fail");
         };
         match self {
             Self::Literal(bytes) => output.extend_from_slice(bytes),
@@ -253,7 +253,7 @@ pub fn write_json(
         |decoded: &Option<DecodedPayload>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
     line.key.take_if(|_| is_json(&decoded[0]));
     line.value.take_if(|_| is_json(&decoded[1]));
-    serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
+    serde_json::to_writer(&mut *output, &line).expect("writing JSON to a Vec cannot fail");
     output.pop();
     for (part, decoded) in ["key", "value"].iter().zip(decoded) {
         let Some(DecodedPayload { id, json }) = decoded else { continue };
@@ -267,7 +267,7 @@ pub fn write_json(
                 )
             }
         };
-        written.expect("a vector accepts any bytes");
+        written.expect("writing to a Vec cannot fail");
     }
     output.push(b'}');
     if for_terminal {
@@ -301,7 +301,7 @@ pub fn escape_json(output: &mut Vec<u8>, start: usize) {
     let json = output.split_off(start);
     for c in String::from_utf8_lossy(&json).chars() {
         if escape::is_odd(c) {
-            write!(output, "\\u{:04x}", u32::from(c)).expect("a vector accepts any bytes");
+            write!(output, "\\u{:04x}", u32::from(c)).expect("writing to a Vec cannot fail");
         } else {
             output.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
         }
@@ -324,13 +324,13 @@ pub(super) fn push_escaped(output: &mut Vec<u8>, bytes: &[u8], is_escaped: impl 
             if !is_escaped(c) {
                 output.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
             } else if let Ok(code) = u8::try_from(c) {
-                write!(output, "\\x{code:02x}").expect("a vector accepts any bytes");
+                write!(output, "\\x{code:02x}").expect("writing to a Vec cannot fail");
             } else {
-                write!(output, "{}", c.escape_unicode()).expect("a vector accepts any bytes");
+                write!(output, "{}", c.escape_unicode()).expect("writing to a Vec cannot fail");
             }
         }
         for byte in chunk.invalid() {
-            write!(output, "\\x{byte:02x}").expect("a vector accepts any bytes");
+            write!(output, "\\x{byte:02x}").expect("writing to a Vec cannot fail");
         }
     }
 }

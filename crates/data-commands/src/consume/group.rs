@@ -141,8 +141,9 @@ impl<'r> GroupReader<'r> {
                     printed.entry(partition).or_insert(first);
                     false
                 });
-                // Wait for the other partitions. With `--count`, the first partition that is read may finish the
-                // command, and a partition without an offset by then would be missing from the group and its lag.
+                // Wait until all assigned partitions have an initial offset. With `--count`, the first partition may
+                // supply all records and make the command exit. The other partitions would then have no committed
+                // offset, and would not count towards the group's lag.
                 unplaced.send_modify(|count| *count -= usize::from(stored.is_none()));
                 let mut others = unplaced.subscribe();
                 let _ =

@@ -164,7 +164,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
             "an offset belongs to one partition, and the group chooses which are read",
         )
         .advice(
-            "`duramen group reset NAME --topic TOPIC:N --to OFFSET` sets the group's position",
+            "`duramen group reset NAME --topic TOPIC:N --to OFFSET` sets the committed offset",
         ));
     }
     if args.columns.is_some() && args.format != Format::Csv {

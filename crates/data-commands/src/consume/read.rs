@@ -27,7 +27,7 @@ const LOCATED_AT_ONCE: usize = 16;
 pub const FOLLOWED_BY_CONNECTION: usize = 100;
 /// The maximum number of partitions that one command follows.
 const FOLLOWED_MAX: usize = 500;
-/// How often to check for new partitions when following all of them.
+/// The interval between checks for new partitions, when following all partitions of a topic.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct ConsumeSession<'a> {
@@ -203,7 +203,8 @@ impl<'a> ConsumeSession<'a> {
         let options = FetchOptions {
             position,
             chunk_bytes_max: CHUNK_BYTES,
-            // Do not limit the records here, because the node would also count the skipped records of the first batch.
+            // The printer applies `--count`. The node cannot, because it would also count the records of the first
+            // batch that precede the start offset.
             records_max: None,
             follow: self.follow,
             consistency: self.consistency,

@@ -128,7 +128,7 @@ impl InputLineSplitter {
             (Some((found, 0)), None) => {
                 let name = found.name();
                 sink.note(&format!(
-                    "the file looks like {name}, and is read so; --encoding overrides that"
+                    "the file looks like {name}, and is decoded as such; --encoding overrides that"
                 ));
                 (found, 0)
             }

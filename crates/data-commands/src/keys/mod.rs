@@ -11,8 +11,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// The maximum time to retry while no node can serve the request. It slightly exceeds a node's own deadline, whose
-/// error is more informative.
+/// The maximum time to retry while no node can serve the request. It slightly exceeds a node's own request deadline, so
+/// that the user sees the node's more informative error instead of a client-side timeout.
 const PATIENCE: Duration = Duration::from_secs(32);
 
 fn bytes_of(argument: &OsStr) -> Bytes {

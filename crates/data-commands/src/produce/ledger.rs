@@ -43,7 +43,7 @@ pub struct ProduceTracker {
     totals: ProduceTotals,
     /// The number of records that have no response yet, or whose outcome is unknown.
     open_records: u64,
-    /// The number of records that were stored after a failed run. They are not included in the totals.
+    /// The number of records that were stored although earlier input lines failed. They are not included in the totals.
     overtaking_records: u64,
     failure: Option<FailedRun>,
 }
@@ -52,7 +52,7 @@ pub struct ProduceTracker {
 #[derive(Debug)]
 pub struct FailedRun {
     pub error: ClientError,
-    /// Whether a later run was stored.
+    /// Whether records from later input lines were stored despite this failure.
     pub is_overtaken: bool,
     /// The largest line of the failed run.
     pub largest: LargestLine,
@@ -69,7 +69,7 @@ impl ProduceTracker {
         self.open_records + self.overtaking_records
     }
 
-    /// Returns whether a run has failed, after which nothing more may be sent.
+    /// Returns whether any batch has failed, after which nothing more may be sent.
     pub fn has_failed(&self) -> bool {
         self.failure.is_some()
     }
@@ -87,8 +87,8 @@ impl ProduceTracker {
         InFlightRun { records, input_bytes, largest, last_line }
     }
 
-    /// Records the outcome of a run. Runs must be settled in the order in which they were sent. Returns the run's
-    /// records and bytes if it extends the acknowledged prefix.
+    /// Records the outcome of batches that were sent together. Outcomes must be recorded in the order of sending.
+    /// Returns the batches' numbers of records and bytes if they and all earlier batches were acknowledged.
     pub fn record_outcome(
         &mut self,
         sent: InFlightRun,
@@ -99,8 +99,8 @@ impl ProduceTracker {
         let delivered = match delivered {
             Ok(delivered) => delivered,
             Err(error) => {
-                // If some of these batches were stored, the stored records have a gap, so all of them still count as
-                // unconfirmed.
+                // The records stop counting as unconfirmed only if it is certain that none of them was stored. If some
+                // partitions stored their batch, the user must check which input lines arrived.
                 if error.is_definite() && !is_stored {
                     self.open_records -= sent.records;
                 }

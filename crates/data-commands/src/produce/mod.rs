@@ -327,7 +327,7 @@ async fn resolve_spread(
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
+#[allow(clippy::disallowed_methods, reason = "reads the user's file")]
 fn open(
     args: &ProduceArgs,
     schemas: &KeyValueSchemas,

@@ -75,7 +75,7 @@ pub fn with_resume_advice(
     let mut advice = Vec::new();
     if unknown > 0 {
         let were = if unknown == 1 { "was" } else { "were" };
-        place += &format!("; {unknown} {were} sent without an answer and may be stored");
+        place += &format!("; {unknown} {were} sent without a response and may be stored");
         let which = match args.single_partition() {
             None => " -o -5000 (the last ones of each partition)".into(),
             Some(partition) => {
@@ -152,7 +152,7 @@ mod tests {
         let failure = with_resume_advice(failure, totals(), 40, false, &args());
         let text = failure.to_string();
         assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
-        assert!(text.contains("40 were sent without an answer and may be stored"), "{text}");
+        assert!(text.contains("40 were sent without a response and may be stored"), "{text}");
         assert!(text.contains("duramen consume log -o 1005"), "{text}");
         assert!(
             text.contains("line 1001 of words, without the lines that are stored already"),

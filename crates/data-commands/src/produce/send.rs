@@ -47,8 +47,8 @@ impl ProduceCommandState {
         }
     }
 
-    /// Sends runs until the input is exhausted or a run fails, and waits for every response. An input error is returned
-    /// only after the responses for everything before it have arrived.
+    /// Sends batches until the input is exhausted or a batch fails, and waits for every response. An input error is
+    /// returned only after the responses for everything before it have arrived.
     async fn send_all(
         &mut self,
         producer: &mut ClusterProducer,

@@ -116,7 +116,7 @@ pub(super) fn redrive(
 ) -> Result<(), Failure> {
     let (namespace, queue) = queue.map(|path| (path.namespace, path.queue)).unwrap_or_default();
     if !queue.is_empty() && !queue.ends_with(DEAD_SUFFIX) {
-        return Err(Failure::new(FailureClass::BadInput, "this is no dead-letter queue")
+        return Err(Failure::new(FailureClass::BadInput, "this is not a dead-letter queue")
             .advice(format!("did you mean {namespace}/{queue}.dead?")));
     }
     let done = if let Some(id) = id {

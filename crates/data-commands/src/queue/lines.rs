@@ -74,7 +74,7 @@ impl LineEnqueuer {
         let mut stopped = None;
         let mut sending = pin!(self.send_all(spawn_stdin_reader()?, &stop));
         let ended =
-            |signal| Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"));
+            |signal| Failure::new(FailureClass::Signal(signal), format!("stopped by {signal}"));
         loop {
             let signal = tokio::select! {
                 biased;

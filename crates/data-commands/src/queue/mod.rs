@@ -195,7 +195,7 @@ fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
     args.about.shape.print(&done, |done| {
         let ids = done.messages.iter().map(|message| {
             if message.existed {
-                format!("{} (it was there already)\n", message.id)
+                format!("{} (already enqueued)\n", message.id)
             } else {
                 format!("{}\n", message.id)
             }
@@ -222,7 +222,7 @@ fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
     };
     if messages.is_empty() {
         return Err(Failure::new(FailureClass::Temporary, "no message is ready")
-            .advice("give --wait; `duramen queue stats NAMESPACE` shows what there is"));
+            .advice("give --wait; `duramen queue stats NAMESPACE` shows the message counts"));
     }
     let printed = print(&about, &messages)?;
     // Release the messages that could not be printed, so that they are delivered again.
@@ -259,7 +259,7 @@ fn settle(
     }
     let without_effect = ids.iter().zip(&settled).filter(|(_, settled)| !**settled);
     for (id, _) in without_effect {
-        eprintln!("note: no effect on {id}: it is done, or its lease has ended");
+        eprintln!("note: no effect on {id}: it is done, or its lease has expired");
     }
     let count = settled.iter().filter(|settled| **settled).count() as u64;
     print_message_count(about, count, "settled")

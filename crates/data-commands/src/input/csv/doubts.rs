@@ -79,14 +79,14 @@ impl CsvAmbiguityDetector {
             note(&mut self.removed_quotes, text, QUOTES_ARE_TEXT);
         }
         if self.apostrophes && rows.cells(true).any(is_in_apostrophes) {
-            let text = "has a cell in apostrophes, which stay";
+            let text = "has a cell in apostrophes, which are kept";
             note(&mut self.apostrophes, text, APOSTROPHES_QUOTE);
         }
         if self.backslashes
             && rows.has_backslash
             && rows.cells(true).any(|cell| looks_escaped(cell, has_tabs))
         {
-            let text = "has backslashes, which stay";
+            let text = "has backslashes, which are kept";
             note(&mut self.backslashes, text, BACKSLASHES_ESCAPE);
         }
         Ok(())

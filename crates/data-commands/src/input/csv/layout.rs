@@ -150,8 +150,8 @@ pub fn separator(head: &LeadingLines, options: &Options) -> Result<u8, InputErro
     let begins_with_tabs = head.first().is_some_and(|(_, text)| text.contains('\t'));
     let mut scores = SEPARATORS.map(|separator| {
         let dialect = Dialect::new(separator, options);
-        // Also score tabs without quoting. Otherwise literal quotes would hide the tabs, and the error would not
-        // suggest `--quote`.
+        // Also try splitting at tabs with quoting disabled. In a tab-separated file with literal quotes, the tabs would
+        // otherwise seem to be inside quoted cells, and the resulting error would not suggest `--quote`.
         let may_be_text = separator == b'\t' && begins_with_tabs && options.quote.is_none();
         let unquoted = may_be_text.then(|| score(Dialect { quote: None, ..dialect }));
         (score(dialect).max(unquoted.unwrap_or_default()), separator)

@@ -57,7 +57,8 @@ impl Csv {
         if is_full { self.release(sink) } else { Ok(()) }
     }
 
-    /// Processes the buffered lines, if they can contain a record and do not end inside quotes.
+    /// Handles a pause in the input: processes the lines that were buffered for layout detection, provided that they
+    /// can contain a record and do not end inside quotes.
     pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let texts = self.head[self.comments..].iter().map(|(_, text)| text);
         let quotes: usize = texts.clone().map(|text| self.quotes_in(text)).sum();

@@ -212,7 +212,7 @@ impl CsvRowParser {
             Some(&last) if last == self.dialect.separator || last == b'\n' => Ok(last),
             _ if self.last_line > self.line => {
                 let last = self.last_line;
-                let cause = format!("the row goes on to line {last}, where text follows a quote");
+                let cause = format!("the row continues to line {last}, where text follows a quote");
                 Err(self.unclosed(cell, &cause))
             }
             _ => {

@@ -175,5 +175,5 @@ fn is_header_again(names: &[String], cells: &[&str], line: u64) -> Result<bool, 
 }
 
 fn push_string(json: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(json, text).expect("a vector accepts any JSON");
+    serde_json::to_writer(json, text).expect("writing JSON to a Vec cannot fail");
 }

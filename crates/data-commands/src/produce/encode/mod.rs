@@ -1,8 +1,8 @@
 //! Encodes lines, values or files as record batches. One thread reads and another encodes, so that both overlap with
 //! sending over the network.
 //!
-//! Batches are sent in runs. A run holds consecutive input lines, even if their keys spread them over several
-//! partitions, so the number of acknowledged lines tells the user where to resume.
+//! Batches are sent in groups called runs. A run holds a range of consecutive input lines, with at most one batch per
+//! partition. After a failure, the acknowledged runs therefore tell the user from which line to resume.
 
 mod writer;
 
@@ -30,7 +30,7 @@ use writer::BatchRunWriter;
 
 /// The number of bytes read at once.
 const PIECE_BYTES: usize = 256 << 10;
-/// The maximum number of pieces that have been read but not yet split.
+/// The maximum number of input buffers that have been read but not yet split into records.
 const PIECES_WAITING_MAX: usize = 4;
 /// The maximum number of encoded runs, each a group of consecutive input lines, that wait to be sent.
 const BATCHES_WAITING_MAX: usize = 2;

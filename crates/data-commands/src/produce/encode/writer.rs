@@ -128,8 +128,8 @@ impl BatchRunWriter {
                     Failure::new(FailureClass::BadInput, error)
                         .cause(format!("the topic's last partition is {last}"))
                         .advice(
-                            "use a topic with as many partitions as the original, or choose \
-                             anew with --partition key, any or a number",
+                            "use a topic with as many partitions as the original, or repartition \
+                             with --partition key, any or a number",
                         ),
                 ))
             }

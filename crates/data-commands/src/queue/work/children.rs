@@ -30,7 +30,7 @@ pub struct Child {
 
 impl ChildReaper {
     /// Spawns a task that reaps children from now on.
-    #[allow(clippy::disallowed_methods, reason = "ends with the command")]
+    #[allow(clippy::disallowed_methods, reason = "the task exits with the command")]
     pub fn watch() -> io::Result<Self> {
         let children = Self::default();
         let mut ends = signal(SignalKind::child())?;

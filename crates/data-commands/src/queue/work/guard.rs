@@ -53,7 +53,7 @@ impl GuardProcess {
     pub fn spawn(&self, command: &mut Command) -> io::Result<(Child, ProcessGroup)> {
         // Check that the guard is alive by sending 0, which is not a group id. No command may start without a guard.
         send(&self.pipe, 0)
-            .map_err(|_| io::Error::other("the worker's guard process has ended"))?;
+            .map_err(|_| io::Error::other("the worker's guard process has exited"))?;
         let child = self.children.spawn(command.process_group(0))?;
         let id = child.id;
         let _ = send(&self.pipe, id.as_raw_pid());

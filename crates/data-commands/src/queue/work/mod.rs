@@ -1,4 +1,5 @@
-//! `duramen queue work`: runs a command for each message. The client's `Worker` leases and settles the messages.
+//! `duramen queue work`: runs a command for each message. The client's `Worker` leases the messages, and acknowledges
+//! or requeues each one when its command has exited.
 
 mod children;
 mod guard;
@@ -150,7 +151,7 @@ async fn work(
         () = async { tokio::join!(async { second_signal = Some(signals.await) }, last_settle); } => {}
     }
     if let Some(signal) = second_signal {
-        return Err(Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"))
+        return Err(Failure::new(FailureClass::Signal(signal), format!("stopped by {signal}"))
             .cause("running commands were killed, which counts as an attempt of their messages"));
     }
     start_failure.into_inner().map_or(Ok(()), Err)
@@ -181,7 +182,8 @@ async fn error_of(
     if failed.is_own_end && is_output_closed().await {
         advance(stage, WorkerShutdownStage::Finishing);
         note(format!(
-            "standard output is closed, so the worker stops; {} goes back without losing an attempt",
+            "standard output is closed, so the worker stops; {} is requeued without losing an \
+             attempt",
             job.id
         ))
         .await;
@@ -248,7 +250,7 @@ fn cannot_start(name: &OsStr, error: &io::Error) -> Failure {
     let advice = match error.kind() {
         ErrorKind::NotFound if is_file && !name.contains('/') => format!("write ./{name}"),
         ErrorKind::NotFound if !is_file && name.contains(' ') => {
-            "give each argument as a word of its own, or ask for a shell: -- sh -c 'SCRIPT'".into()
+            "pass each argument separately, or use a shell: -- sh -c 'SCRIPT'".into()
         }
         ErrorKind::NotFound if is_file => "check the interpreter in its first line (#!)".into(),
         ErrorKind::NotFound | ErrorKind::IsADirectory => "check the program's name".into(),
@@ -256,6 +258,6 @@ fn cannot_start(name: &OsStr, error: &io::Error) -> Failure {
         _ if is_unknown_format => "begin a script with a line such as #!/bin/sh".into(),
         _ => "start the worker again; if files or memory ran out, lower --concurrency".into(),
     };
-    Failure::io(format!("cannot start {name}; no message has lost an attempt by this"), error)
+    Failure::io(format!("cannot start {name}; no message has lost an attempt"), error)
         .advice(advice)
 }
