@@ -41,7 +41,7 @@ impl Client {
         Ok(self.unwrap_response(checked)?.status() == ServingStatus::Serving)
     }
 
-    /// Lists the cluster's servers with `GetServers`, the call that proglog clients use.
+    /// Lists the cluster's servers with `GetServers`, a call from the API of proglog (*Distributed Services with Go*).
     ///
     /// # Errors
     /// The node cannot be reached.

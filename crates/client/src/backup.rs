@@ -54,7 +54,7 @@ impl Hold {
     /// method skips the abandoned response.
     ///
     /// # Errors
-    /// The hold has ended.
+    /// The `Hold` call was closed, so the node may be deleting records again.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
         // If the call has ended, the response stream reports the reason.
         let _ = self.steps.send(step).await;

@@ -53,7 +53,7 @@ pub enum ClientError {
         source: Option<Box<dyn Error + Send + Sync>>,
     },
     /// The node violated the protocol.
-    #[error("the node does not keep to the protocol: {what}")]
+    #[error("the node violated the protocol: {what}")]
     Protocol {
         /// The violation.
         what: String,
@@ -95,7 +95,7 @@ impl LeaderHint {
 }
 
 impl Refusal {
-    /// The text in a node's error message that indicates that records are waiting for the object store.
+    /// The text in a node's error message that indicates that records cannot be read from the object store now.
     #[doc(hidden)]
     pub const IN_STORE: &str = released_texts::IN_OBJECT_STORE;
 
@@ -155,8 +155,8 @@ impl ClientError {
             address: address.clone(),
             term: number(leader_keys::TERM),
         });
-        // If the node does not state whether the outcome is definite, only the status codes that are returned before
-        // any append count as definite.
+        // `definite` means that the request certainly stored nothing. If the node does not send this flag, infer it
+        // from the status code: some codes are only ever returned before anything is appended.
         let definite = said.map_or(
             matches!(
                 status.code(),

@@ -264,7 +264,7 @@ impl Chunks {
             let joins = self.next.is_none_or(|next| next == chunk.base);
             if !joins || chunk.next <= chunk.base {
                 let what = format!(
-                    "records {}..{} came where {:?} was due",
+                    "received records {}..{}, expected {:?}",
                     chunk.base, chunk.next, self.next
                 );
                 return Err(ClientError::Protocol { what });

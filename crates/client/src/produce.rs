@@ -94,7 +94,7 @@ pub(super) async fn open(
     target: Target,
     outstanding_max: usize,
 ) -> Result<(ProducerSink, Acks), ClientError> {
-    assert!(outstanding_max > 0, "a stream without room carries nothing");
+    assert!(outstanding_max > 0, "the in-flight limit must be positive");
     // The channel is as large as the in-flight limit, so a sink that has a permit never waits for the network.
     let (requests, outgoing) = mpsc::channel(outstanding_max);
     let address = client.address.clone();
@@ -176,7 +176,7 @@ impl Acks {
         let Some(response) = response else { return Ok(None) };
         if response.correlation_id != self.next_id {
             let what = format!(
-                "request {} was answered in place of {}",
+                "received the response to request {}, expected {}",
                 response.correlation_id, self.next_id
             );
             return Err(ClientError::Protocol { what });

@@ -141,8 +141,8 @@ impl ClusterChunks {
         }
     }
 
-    /// Resolves a position whose offset may change over time, and fetches the topic id for a read that follows the
-    /// log. Returns the offset if a node had to resolve it.
+    /// Resolves a relative start position, such as the log end or a timestamp, to a fixed offset. A read that follows
+    /// the log also fetches the topic id, to detect a recreated topic. Returns the offset if a node had to resolve it.
     async fn locate(&mut self) -> Result<Option<Offset>, ClientError> {
         let position = self.options.position;
         if let Position::Start | Position::Offset(_) = position {
@@ -233,7 +233,7 @@ impl ClusterChunks {
         ClientError::Refused(Refusal {
             code: Code::Unavailable,
             message: "the linearizable read waits for an open transaction (`duramen transaction list` shows it), or \
-                      for the leader: ask again, or read without asking for linearizable answers"
+                      for the leader: retry, or read without linearizable consistency"
                 .into(),
             retry_after: Some(Duration::ZERO),
             definite: true,
@@ -267,10 +267,11 @@ impl ClusterChunks {
                 // A read that follows the log never completes by itself, so the replica must be shutting down.
                 Ok(None) => {
                     let address = self.drop_replica();
-                    let source = "it ended a read that has no end".into();
+                    let source = "the node closed a read that follows the log".into();
                     self.on_failure(ClientError::Lost { address, source }).await?;
                 }
-                // Time that the replica spent waiting for its object store does not count towards `STEADY_MIN`.
+                // A stream that stayed open only because the replica was waiting for its object store does not show
+                // that the replica is healthy, so that time must not count towards `STEADY_MIN`.
                 Err(error) if error.waits_for_store() => {
                     self.chunks = None;
                     self.on_failure(error).await?;
@@ -303,7 +304,7 @@ impl ClusterChunks {
                 chunk = chunk.starting_at(next)?;
             }
             if chunk.base != next {
-                let what = format!("records from {} on came where {next} was due", chunk.base);
+                let what = format!("received records from offset {}, expected {next}", chunk.base);
                 return Err(ClientError::Protocol { what });
             }
         }
@@ -406,8 +407,8 @@ impl ClusterChunks {
         let has_others = self.cluster.routes().replicas(&self.target).len() > 1;
         let may_pass = match &error {
             ClientError::Refused(refusal) => self.is_retriable(refusal, has_others, waited),
-            // If there is no other replica, only an open read that follows the log is retried. All other reads fail
-            // immediately.
+            // Retry if there is another replica. With a single replica, only an established read that follows the log
+            // waits for the node to come back, and all other reads fail immediately.
             ClientError::Unavailable { .. } | ClientError::Lost { .. } => {
                 has_others || self.is_under_way()
             }
@@ -472,5 +473,5 @@ impl ClusterChunks {
 
 /// Returns the error for a node that is connected but does not respond.
 pub(super) fn unresponsive_node_error(address: &str) -> ClientError {
-    ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
+    ClientError::Lost { address: address.into(), source: "the node does not respond".into() }
 }

@@ -11,7 +11,8 @@ use duramen_guards::{Classify, ErrorClass, chance_of_machine};
 use duramen_model::{Offset, Record, Timestamp, partition_of_key};
 use std::time::Duration;
 
-/// The time after which a write without a response is retried. A node waits up to 5 s for an index or a transaction.
+/// The time after which a write without a response is retried. It exceeds the 5 s for which a node may delay a write
+/// while waiting for the key index or for an open transaction.
 const WRITE_MAX: Duration = Duration::from_secs(7);
 /// The maximum time that a stale read is retried after a rejection. A stale read must not wait for a majority, so the
 /// limit is just long enough to reach another replica.
@@ -37,11 +38,11 @@ pub struct Entry {
     pub offset: Offset,
     /// The version that identifies this record in a [`Condition`].
     pub version: String,
-    /// Other partitions that have a record with the key. Always empty for a table.
+    /// Other partitions that have a record with the key. Always empty for a table (a topic indexed by key).
     pub other_partitions: Vec<u32>,
 }
 
-/// The precondition of a write. All variants except `Always` require a table.
+/// The precondition of a write. All variants except `Always` require a table (a topic indexed by key).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
     /// Write unconditionally.
@@ -131,7 +132,7 @@ impl TopicKeys {
     ) -> Result<Vec<Option<Entry>>, ClientError> {
         let Some(first) = keys.first() else { return Ok(Vec::new()) };
         let mut target = if is_stale {
-            // Any node serves the read, so it need not wait until the partitions are known.
+            // Any node can serve a read, so do not wait for metadata if the partition count is still unknown.
             self.target_among(self.cluster.partitions(&self.topic).await, first)
         } else {
             self.target_of(first).await?

@@ -1,5 +1,5 @@
-//! A lane is the task that sends the batches of one partition over a stream to its leader. When the stream ends, the
-//! lane opens a new stream to the next leader. [`Window`] tracks the state of the batches; this module does the I/O.
+//! The producer's task for one partition. It sends the partition's batches over a stream to the leader, and opens a new
+//! stream to the next leader when that stream ends. [`Window`] tracks the batches' state; this module does the I/O.
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::Window;
@@ -238,7 +238,8 @@ impl Lane {
         }
     }
 
-    /// Restarts the deadlines after the pause that a quota demands, if the producer waits for quotas.
+    /// Extends the batches' deadlines so that time spent throttled by a quota does not count against them. Does nothing
+    /// unless the producer has a quota listener.
     fn allow_for_quota(&mut self, refusal: &Refusal) {
         let Some(QuotaListener(listener)) = &self.quota_listener else { return };
         let Some(pause) = refusal.retry_after else { return };
@@ -266,7 +267,7 @@ impl Lane {
             (Some(refusal), _) => ClientError::Refused(refusal),
             (None, ProduceStreamEnd::Broken(error)) => error,
             (None, ProduceStreamEnd::Answered) => {
-                let source = "it ended before everything was answered".into();
+                let source = "the stream closed with requests in flight".into();
                 ClientError::Lost { address: asked.into(), source }
             }
         };
@@ -332,7 +333,7 @@ impl Lane {
                 let definite = refusal.definite && !self.window.is_unknown();
                 let mut message = refusal.message;
                 if self.is_overtaken {
-                    message += " (and a batch behind it is stored)";
+                    message += " (and a later batch is stored)";
                 }
                 ClientError::Refused(Refusal { definite, message, ..refusal })
             }
@@ -374,13 +375,13 @@ fn producer_id(chance: &mut Chance) -> i64 {
 
 /// Returns the error for a node that is connected but does not respond.
 fn unresponsive_node_error(address: &str) -> ClientError {
-    ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
+    ClientError::Lost { address: address.into(), source: "the node does not respond".into() }
 }
 
 fn stopped() -> ClientError {
     ClientError::Refused(Refusal {
         code: Code::Aborted,
-        message: "not sent, for a batch before it failed".into(),
+        message: "not sent, because a batch before it failed".into(),
         retry_after: None,
         definite: true,
         leader: None,
@@ -389,5 +390,5 @@ fn stopped() -> ClientError {
 
 /// Returns the error for a producer whose runtime has shut down.
 pub fn ended() -> ClientError {
-    ClientError::Lost { address: String::new(), source: "the producer has ended".into() }
+    ClientError::Lost { address: String::new(), source: "the producer has stopped".into() }
 }

@@ -94,14 +94,14 @@ impl GroupMember {
                 if self.opening.is_empty() {
                     self.opening.spawn(open(self.finder.clone(), self.asked.clone()));
                 }
-                let opened = self.opening.join_next().await.expect("one was just begun");
+                let opened = self.opening.join_next().await.expect("a join task is running");
                 none.insert(opened.unwrap_or_else(|error| resume_unwind(error.into_panic()))?)
             }
         };
         let received = stream.events.message().await;
         let received = received.map_err(|status| ClientError::of(status, &stream.address))?;
         let Some(event) = received else {
-            let source = "it ended the membership".into();
+            let source = "the coordinator closed the member's stream".into();
             return Err(ClientError::Lost { address: stream.address.clone(), source });
         };
         Ok(event.event.map(|event| match event {

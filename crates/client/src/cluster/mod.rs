@@ -313,7 +313,7 @@ impl ClusterClient {
                 add(described, Some(address));
             }
         }
-        let mut described = merged.expect("the first answer is in it");
+        let mut described = merged.expect("the first response was merged");
         described.partitions.sort_unstable_by_key(|partition| partition.id);
         Ok(described)
     }
@@ -333,8 +333,8 @@ impl ClusterClient {
             Ok(Ok(mut metadata)) => {
                 self.record_accepted(&address);
                 if let [alone] = &mut metadata.nodes[..] {
-                    // Keep the address that reached a single node. Behind a forwarded port, its advertised address may
-                    // be unreachable from the client.
+                    // In a single-node cluster, keep using the address at which the node was reached. Behind a
+                    // forwarded port, its advertised address may be unreachable from the client.
                     alone.rpc_addr = address;
                 }
                 let is_whole = !metadata.incomplete;
@@ -450,8 +450,8 @@ impl ClusterClient {
         Ok(AppendDestination { client, no_forward: unreachable.is_none() })
     }
 
-    /// Returns the destination for appends when leaders are not followed: the first seed, which refuses them if it is
-    /// not the leader.
+    /// Returns the destination for appends if `follow_leader` is off. This is always the first seed address, whose node
+    /// refuses appends to partitions that it does not lead.
     async fn only_destination(&self) -> Result<AppendDestination, ClientError> {
         let address = self.0.seeds.first().cloned().unwrap_or_default();
         Ok(AppendDestination { client: self.node(&address).await?, no_forward: true })

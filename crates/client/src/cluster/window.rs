@@ -157,9 +157,11 @@ impl<R> Window<R> {
         }
     }
 
-    /// Gives up the oldest batch, and all other batches that may already be stored, because the server cannot confirm
-    /// those without the oldest batch. The remaining batches get a new producer id, because the server still expects
-    /// the abandoned sequence numbers under the old id. Returns the batches that were given up, oldest first.
+    /// Abandons the oldest batch, and returns all abandoned batches, oldest first.
+    ///
+    /// The server still expects the abandoned sequence numbers under the old producer id, so the remaining batches
+    /// switch to the new id `producer`. Batches that may already be stored are abandoned too, because the server could
+    /// not recognise them as duplicates under the new id.
     pub fn give_up(&mut self, producer: i64) -> Vec<GivenUp<R>> {
         let mut given_up = Vec::new();
         let mut kept = Vec::new();

@@ -1,4 +1,5 @@
-//! A work queue worker, which leases messages, passes them to a handler, and settles them according to its result.
+//! A work queue worker, which leases messages and passes them to a handler. It then settles each message: it
+//! acknowledges the message if the handler succeeded, and otherwise returns it to the queue.
 
 use super::groups::NodeFinder;
 use super::{Client, ClientError, ClusterClient};
@@ -47,7 +48,7 @@ pub struct Job {
     pub traceparent: String,
 }
 
-/// A handler's output: a record that is appended to a topic exactly once, and only if the message is settled as done.
+/// A handler's output: a record that is appended to a topic exactly once, and only if the message is acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobResult {
     /// The topic.
@@ -120,8 +121,9 @@ impl Worker {
     /// appended if there is one. If the handler fails or panics, the message is redelivered after a delay. After too
     /// many attempts it goes to the dead-letter queue.
     ///
-    /// The message keeps the text of a panic, or of an error that is a string, an [`std::io::Error`], a [`ClientError`]
-    /// or a `Box<dyn Error + Send + Sync>`. Of other errors it keeps the name of the type: see [`Worker::run_reporting`].
+    /// The text of a panic is stored as the message's last error. So is the text of an error that is a string, an
+    /// [`std::io::Error`], a [`ClientError`] or a `Box<dyn Error + Send + Sync>`. For other errors only the type's name
+    /// is stored: see [`Worker::run_reporting`].
     ///
     /// # Errors
     /// The queue cannot be used, or no node responded for a minute.
@@ -138,7 +140,7 @@ impl Worker {
         .await
     }
 
-    /// Like [`Worker::run`], but the message keeps the text of any error type.
+    /// Like [`Worker::run`], but stores the text of the handler's error with the message, whatever the error's type.
     ///
     /// # Errors
     /// The queue cannot be used, or no node responded for a minute.

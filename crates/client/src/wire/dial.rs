@@ -51,7 +51,7 @@ pub async fn to_node(
     // The endpoint's timeout does not cover name resolution.
     let connected = tokio::time::timeout(connect_max, connect(endpoint, address, tls)).await;
     connected
-        .unwrap_or_else(|_| Err(format!("no answer within {connect_max:?}").into()))
+        .unwrap_or_else(|_| Err(format!("no response within {connect_max:?}").into()))
         .map_err(|source| ClientError::Unavailable { address: address.into(), source })
 }
 
@@ -96,7 +96,7 @@ async fn connect_tls(
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the host is no name"))?;
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "invalid host name"))?;
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let connecting = TlsConnector::from(tls.config()).connect(name.clone(), ReadAhead::new(stream));

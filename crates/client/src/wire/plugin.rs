@@ -74,7 +74,9 @@ impl PluginConnection {
             (Some(reason), _) => Ok(Verdict::Rejected(shortened(&reason))),
             (None, 0) => Ok(Verdict::Accepted),
             (None, count) if count == given.len() => {
-                Ok(Verdict::Changed(records.into_iter().zip(given).map(from_plugin).collect()))
+                let pairs = records.into_iter().zip(given);
+                let changed = pairs.map(|(changed, original)| from_plugin(changed, original));
+                Ok(Verdict::Changed(changed.collect()))
             }
             (None, count) => Err(format!("it returned {count} records for {}", given.len())),
         }
@@ -88,13 +90,13 @@ fn to_plugin(Record { key, value, headers, timestamp }: Record) -> pb::Record {
     pb::Record { key: bytes(key), value: bytes(value), headers, timestamp_ms: timestamp.0 }
 }
 
-fn from_plugin((changed, given): (pb::Record, &Record)) -> Record {
+fn from_plugin(changed: pb::Record, original: &Record) -> Record {
     let header = |pb::Header { key, value }| Header { key, value: value.map(Payload) };
     Record {
         key: changed.key.map(Payload),
         value: changed.value.map(Payload),
         headers: changed.headers.into_iter().map(header).collect(),
-        timestamp: given.timestamp,
+        timestamp: original.timestamp,
     }
 }
 

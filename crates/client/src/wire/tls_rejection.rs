@@ -13,10 +13,10 @@ const MARK: &str = "TLS: ";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsRejection {
     /// The port requires TLS, and the client does not use it.
-    #[error("the port there speaks TLS only, and this client comes without")]
+    #[error("the port requires TLS, but this client does not use it")]
     NeedsTls,
     /// The client uses TLS, and the port does not.
-    #[error("what answers there does not speak TLS, and this client comes within it")]
+    #[error("the port does not speak TLS, but this client uses it")]
     NoTls,
     /// One end rejects what the other presents, such as its certificate.
     #[error("{MARK}{0}")]

@@ -18,7 +18,8 @@ const JOIN_BYTES_MAX: usize = 256 << 10;
 const CHANGE_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 /// The maximum size in bytes of a request for the end offsets of partitions.
 const ENDS_BYTES_MAX: usize = 4 << 20;
-/// The maximum size in bytes of a request about cold files, compaction or integrity checks.
+/// The maximum size in bytes of a request about compaction, integrity checks, or cold files (the immutable files that
+/// hold a partition's old records).
 const COLD_BYTES_MAX: usize = 4 << 10;
 /// The maximum size in bytes of a request about a transaction.
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
@@ -31,11 +32,11 @@ const SHARE_BYTES_MAX: usize = 8 << 20;
 const NOTICE_BYTES_MAX: usize = 1 << 10;
 /// The maximum number of messages in one frame.
 const MESSAGES_MAX: usize = 65_536;
-/// The maximum number of leaders that one frame names.
+/// The maximum number of partition leaderships that one frame announces.
 const LEADS_MAX: usize = 65_536;
-/// The maximum number of failed replicas in a node's condition report.
+/// The maximum number of failed replicas in the health report (condition) that a node sends to its peers.
 pub const CONDITION_REPLICAS_MAX: usize = 32_768;
-/// The maximum size in bytes of a node's condition report: eight bytes for each failed replica, plus room for the other
+/// The maximum size in bytes of a node's health report: eight bytes for each failed replica, plus room for the other
 /// fields.
 const CONDITION_BYTES_MAX: usize = 8 * CONDITION_REPLICAS_MAX + (4 << 10);
 /// The maximum number of partitions in one request for end offsets.
@@ -71,7 +72,7 @@ pub enum Unbounded {
         bytes: usize,
     },
     /// The bytes are not a valid protobuf message.
-    #[error("bytes that are no message")]
+    #[error("a malformed protobuf message")]
     Unreadable,
 }
 

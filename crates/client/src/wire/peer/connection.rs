@@ -86,7 +86,7 @@ impl PeerClient {
         Ok(Self { address: address.into(), timeout, grpc, proof: PeerProof::default() })
     }
 
-    /// Sends `proof` with each call, to show that this is a node.
+    /// Sends `proof` with each call, to authenticate the caller as a node of the cluster.
     #[must_use]
     pub fn proving(self, proof: &PeerProof) -> Self {
         Self { proof: proof.clone(), ..self }
@@ -113,7 +113,7 @@ impl PeerClient {
         Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
 
-    /// Forwards a command for the catalogue.
+    /// Forwards a command that changes the catalogue (the cluster metadata) to the other node.
     ///
     /// # Errors
     /// Fails like [`PeerClient::join`].
@@ -163,7 +163,7 @@ async fn call_with_timeout<T>(
     match tokio::time::timeout(timeout, call).await {
         Ok(outcome) => outcome.map_err(|status| ClientError::of(status, address)),
         Err(_) => {
-            let source = format!("no answer within {timeout:?}").into();
+            let source = format!("no response within {timeout:?}").into();
             Err(ClientError::Lost { address: address.into(), source })
         }
     }
@@ -182,7 +182,8 @@ impl Notices {
         Ok(notice.map(|notice| notice.frames))
     }
 
-    /// Returns whether the other node has announced that it supports commit notices in frames.
+    /// Returns whether the other node has announced that it understands commit notices, the one-way messages in which a
+    /// leader tells a follower what is committed.
     pub fn takes_commits(&self) -> bool {
         self.takes_commits
     }

@@ -30,25 +30,25 @@ pub enum PeerWireError {
         kind: i32,
     },
     /// The group id is invalid.
-    #[error("{raw} is the number of no group")]
+    #[error("{raw} is not a valid group id")]
     Group {
         /// The invalid id.
         raw: u64,
     },
     /// The replica id is invalid.
-    #[error("{raw} is the number of no replica")]
+    #[error("{raw} is not a valid replica id")]
     Replica {
         /// The invalid id.
         raw: u64,
     },
     /// The message has too many entries.
-    #[error("a message of {entries} entries; at most {ENTRIES_MAX} are carried")]
+    #[error("a message of {entries} entries; at most {ENTRIES_MAX} are allowed")]
     Entries {
         /// The number of entries.
         entries: usize,
     },
     /// The message's entries are not contiguous.
-    #[error("an entry at index {found} where {expected} was due")]
+    #[error("an entry at index {found} where {expected} was expected")]
     Gap {
         /// The expected index.
         expected: u64,
@@ -56,13 +56,13 @@ pub enum PeerWireError {
         found: u64,
     },
     /// The message's payload is too large.
-    #[error("a message of {bytes} bytes of payload; at most {MESSAGE_BYTES_MAX} are carried")]
+    #[error("a message of {bytes} bytes of payload; at most {MESSAGE_BYTES_MAX} are allowed")]
     TooLarge {
         /// The payload's size.
         bytes: u64,
     },
     /// The message's context is too large.
-    #[error("a context of {bytes} bytes; at most {CONTEXT_BYTES_MAX} are carried")]
+    #[error("a context of {bytes} bytes; at most {CONTEXT_BYTES_MAX} are allowed")]
     Context {
         /// The context's size.
         bytes: usize,
@@ -75,7 +75,7 @@ pub enum PeerWireError {
         /// A description of the problem.
         what: &'static str,
     },
-    /// An entry was not read from the log.
+    /// An entry cannot be sent, because its payload has not been loaded from the log.
     #[error("the entry at index {index} was not read from the log")]
     Unread {
         /// The entry's index.
@@ -101,7 +101,7 @@ pub fn wire_bytes(message: &PeerMessage) -> u64 {
 /// Converts a message to send it.
 ///
 /// # Errors
-/// An entry was not read from the log, or a limit is exceeded.
+/// An entry's payload has not been loaded from the log, or the message exceeds a limit.
 pub fn message_to_pb(message: PeerMessage) -> Result<pb::GroupMessage, PeerWireError> {
     check_size(&message)?;
     let entries = message.entries.into_iter().map(entry_to_pb).collect::<Result<_, _>>()?;
