@@ -24,7 +24,7 @@ pub async fn register(
     if !TTL.contains(&ttl) {
         let least = TTL.start();
         let most = TTL.end();
-        let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
+        let message = format!("{ttl:?} is not a valid time to live: use {least:?} to {most:?}");
         return Err(Refusal::invalid(message));
     }
     send_directory_request(
@@ -72,7 +72,9 @@ fn parse_service_name(text: &str) -> Result<String, Refusal> {
     let name = text.to_ascii_lowercase();
     if !is_name(&name) {
         let needed = "1 to 63 letters, digits and hyphens, with no hyphen at the ends";
-        return Err(Refusal::invalid(format!("{name:?} is no name of a service: use {needed}")));
+        return Err(Refusal::invalid(format!(
+            "{name:?} is not a valid service name: use {needed}"
+        )));
     }
     Ok(name)
 }
@@ -80,7 +82,7 @@ fn parse_service_name(text: &str) -> Result<String, Refusal> {
 fn parse_service_address(text: &str) -> Result<SocketAddr, Refusal> {
     text.parse().map_err(|_| {
         let needed = "an IP address and a port, as in 10.0.0.7:8080";
-        Refusal::invalid(format!("{text:?} is no address of a service: give {needed}"))
+        Refusal::invalid(format!("{text:?} is not a valid service address: use {needed}"))
     })
 }
 

@@ -206,7 +206,7 @@ pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
 /// Validates a DNS fault from a client. The error describes what is invalid.
 pub fn dns_fault(asked: &pb::DnsFault) -> Result<DnsFaultRule, String> {
     let mut name = Name::from_str_relaxed(&asked.name)
-        .map_err(|error| format!("{:?} is no DNS name: {error}", asked.name))?;
+        .map_err(|error| format!("{:?} is not a valid DNS name: {error}", asked.name))?;
     name.set_fqdn(true);
     let delay = Duration::from_millis(asked.delay_ms);
     let kind = match asked.fault.as_str() {
@@ -219,7 +219,7 @@ pub fn dns_fault(asked: &pb::DnsFault) -> Result<DnsFaultRule, String> {
         "drop" => DnsFaultKind::Drop,
         "truncate" => DnsFaultKind::Truncate,
         "fail" => DnsFaultKind::Fail,
-        other => return Err(format!("{other:?} is none of delay, drop, truncate and fail")),
+        other => return Err(format!("{other:?} is not one of delay, drop, truncate and fail")),
     };
     if !(asked.share > 0.0 && asked.share <= 1.0) {
         return Err(format!("the share is {}; it must be more than 0 and at most 1", asked.share));

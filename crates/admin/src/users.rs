@@ -62,7 +62,7 @@ async fn audit_and_await_change(
     time: Duration,
 ) -> Result<(), ControlError> {
     let late = || ControlError::Unknown {
-        message: "the deadline passed before the change was made; it may still be".into(),
+        message: "the deadline passed before the change was made; it may still be applied".into(),
     };
     await_and_audit(auth, what, answer, time, late).await?;
     // A timeout is not an error, because the change is already made.
@@ -77,7 +77,9 @@ pub(crate) async fn read_confirmed_users(
 ) -> Result<Arc<Users>, ControlError> {
     timeout(time, control.confirm()).await.unwrap_or_else(|_| {
         let message =
-            "the controller does not confirm this node's users and quotas: ask again".into();
+            "the controller has not confirmed that this node's users and quotas are current: \
+             retry the request"
+                .into();
         Err(ControlError::Unavailable { message, retry_after: RETRY_AFTER })
     })?;
     Ok(control.users())

@@ -80,13 +80,14 @@ impl EdgeCache {
                     "use localhost or an IP address",
                 );
             }
-            let listing = serde_json::to_vec(&self.listing()).expect("it has text and numbers");
+            let listing =
+                serde_json::to_vec(&self.listing()).expect("the listing serializes to JSON");
             return local_response("application/json", listing.into());
         }
         if head.method == Method::CONNECT {
             return plain_text_response(
                 StatusCode::NOT_IMPLEMENTED,
-                "this server opens no tunnels",
+                "this server does not support tunnels",
             );
         }
         remove_hop_by_hop(&mut head.headers);

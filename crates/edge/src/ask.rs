@@ -218,7 +218,7 @@ impl EdgeCache {
     ) -> Response<Body> {
         let mut logged = self.logged.lock();
         if logged.take(self.clock.monotonic(), LOG_INTERVAL) {
-            warn!(self.logger, "no answer from the origin"; "error" => with_causes(error));
+            warn!(self.logger, "no response from the origin"; "error" => with_causes(error));
         }
         drop(logged);
         if let Some(stale) = stale {

@@ -78,7 +78,9 @@ impl CallRecorder {
 
     /// Records a request as cancelled.
     pub fn cancel(&self, begun: &Begun) {
-        self.finish(begun, Outcome::Cancelled, || "its call ended before the answer".to_owned());
+        self.finish(begun, Outcome::Cancelled, || {
+            "the call was cancelled before the response was sent".to_owned()
+        });
     }
 }
 

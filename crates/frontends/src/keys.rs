@@ -63,7 +63,7 @@ impl KeyRequestHandler {
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         by.auth.check(Action::Consume, &asked.topic)?;
         if !(1..=KEYS_MAX).contains(&asked.keys.len()) {
-            return Err(Refusal::invalid(format!("a request has 1 to {KEYS_MAX} keys")));
+            return Err(Refusal::invalid(format!("a request must have 1 to {KEYS_MAX} keys")));
         }
         self.route.quotas.admit_read(by.client_to_charge())?;
         let found = timeout(by.time, self.find(by, &asked)).await;
@@ -308,7 +308,7 @@ fn condition(
              cleanup=compact --set key_index=true` makes one"
         ))),
         IfVersion(version) if version.is_empty() => Err(Refusal::invalid(
-            "the version is empty: give one from a read, or ask that the key is absent",
+            "the version is empty: use one from a read, or require that the key is absent",
         )),
         IfVersion(version) => Ok(topic.if_version(partition, version)),
         IfAbsent(true) => Ok(Condition::Absent),
@@ -353,7 +353,7 @@ fn remote_rejection(error: CallError) -> Refusal {
 
 fn too_old(address: &str) -> Refusal {
     Refusal::not_now(format!(
-        "the node at {address} has the partition, but no requests by key: upgrade it"
+        "the node at {address} has the partition, but does not support requests by key: upgrade it"
     ))
 }
 

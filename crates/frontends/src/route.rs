@@ -155,8 +155,8 @@ impl PartitionRouter {
         };
         flood.admit(client, bytes()).map_err(|retry_after| {
             let message = format!(
-                "this client floods {topic}/{partition} and is slowed down (alerts.throttle_floods); nothing was \
-                 stored: try again in {retry_after:.0?}"
+                "this client is flooding {topic}/{partition} and is throttled \
+                 (alerts.throttle_floods); nothing was stored: try again in {retry_after:.0?}"
             );
             ProduceError::Overloaded { message, retry_after }
         })
@@ -180,7 +180,7 @@ impl PartitionRouter {
             Found::Elsewhere(there)
                 if there.nodes.is_empty() && self.topics.topic_id(topic, partition) == 0 =>
             {
-                let message = format!("{topic}/{partition} is being created: ask again");
+                let message = format!("{topic}/{partition} is being created: retry the request");
                 Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }.into())
             }
             Found::Elsewhere(there) => {
@@ -279,10 +279,10 @@ async fn catch_up(partition: &Partition, time: Duration) -> Result<(), ReadError
         return outcome;
     }
     Err(unavailable(if index.is_some_and(|index| partition.high_watermark() >= index) {
-        "an open transaction holds back records that were acknowledged (`duramen transaction list` \
-         shows it): ask again, or read without asking for linearizable answers"
+        "an open transaction holds back records that were acknowledged (`duramen transaction \
+         list` shows it): retry, or read without linearizable consistency"
     } else {
-        "this replica did not learn in time what was acknowledged: ask again, or read what it has \
-         without asking for linearizable answers"
+        "this replica did not learn in time what was acknowledged: retry, or read without \
+         linearizable consistency"
     }))
 }

@@ -34,16 +34,16 @@ pub enum OriginError {
     #[error("the origin cannot be reached")]
     Unreachable(#[source] legacy::Error),
     /// The connection broke in the middle of the response.
-    #[error("the origin's answer broke off")]
+    #[error("the origin's response was interrupted")]
     Broken(#[source] hyper::Error),
     /// The server did not respond in time.
-    #[error("the origin did not answer within {after:?}")]
+    #[error("the origin did not respond within {after:?}")]
     Silent {
         /// The timeout that elapsed.
         after: Duration,
     },
     /// The server responded with an error status, and the caller has a better response to use instead.
-    #[error("the origin answered with status {0}")]
+    #[error("the origin responded with status {0}")]
     Failed(http::StatusCode),
 }
 
@@ -103,7 +103,7 @@ impl OriginClient {
         uri.path_and_query = Some(path.unwrap_or(PathAndQuery::from_static("/")));
         let mut request = Request::new(body);
         *request.method_mut() = head.method;
-        *request.uri_mut() = Uri::from_parts(uri).expect("it has a scheme, a host and a path");
+        *request.uri_mut() = Uri::from_parts(uri).expect("the URI has a scheme, a host and a path");
         *request.headers_mut() = head.headers;
         // The HTTP client sets `Host` to the origin's host.
         request.headers_mut().remove(HOST);

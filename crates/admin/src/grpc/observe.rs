@@ -63,8 +63,7 @@ impl ObserveService {
     }
 
     fn dns_faults(&self) -> Result<&DnsFaults, Refusal> {
-        let none =
-            "this node does not answer DNS queries: start it with --dns-addr, or ask another one";
+        let none = "this node does not serve DNS: start it with --dns-addr, or use another node";
         self.dns_faults.as_ref().ok_or_else(|| Refusal::not_now(none))
     }
 }
@@ -389,7 +388,7 @@ mod tests {
         for strange in ["192.0.2.1:1", "[2001:db8::1]:1", "[::ffff:192.0.2.1]:1", "0.0.0.0:1"] {
             let status = Status::from(check_local_caller(&call_of(strange)).unwrap_err());
             assert_eq!(status.code(), Code::PermissionDenied, "{strange}");
-            assert!(status.message().contains("do it there"), "{}", status.message());
+            assert!(status.message().contains("connect from there"), "{}", status.message());
         }
         let proved = Caller { proof: Proof::Certificate, ..Caller::nobody() };
         assert_eq!(check_local_caller(&call_of_caller("192.0.2.1:1", proved)), Ok(()));

@@ -68,7 +68,7 @@ pub(super) async fn alerts(
 
 fn observer(app: &AdminHttpState) -> Result<&dyn ObserveApi, HttpError> {
     app.backend.observer.as_deref().ok_or_else(|| {
-        let message = "this port does not show the inside of the node";
+        let message = "this port does not expose the node's internal state";
         HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message)
     })
 }

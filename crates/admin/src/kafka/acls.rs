@@ -54,33 +54,44 @@ fn invalid(message: &str) -> KafkaError {
 fn acl_from_creation(asked: &AclCreation) -> Result<Rule, KafkaError> {
     let resource = Resource::ALL.into_iter().find(|one| number_of(*one) == asked.resource_type);
     let resource = resource.ok_or_else(|| {
-        invalid("rules are about topics, groups, transactional ids and the cluster")
+        invalid("ACLs apply only to topics, groups, transactional ids and the cluster")
     })?;
     let operation = Operation::ALL.into_iter().find(|(one, _)| *one as i8 == asked.operation);
     let (operation, _) = operation.ok_or_else(|| {
-        invalid("no rule can have this operation; nodes need none, they have their certificates")
+        invalid(
+            "ACLs do not support this operation; nodes need no ACLs, because their certificates \
+             authorize them",
+        )
     })?;
     let effect = match asked.permission_type {
         ALLOW => Effect::Allow,
         DENY => Effect::Deny,
-        _ => return Err(invalid("a rule allows or denies")),
+        _ => return Err(invalid("the permission type must be ALLOW or DENY")),
     };
     if &*asked.host != ANYONE {
-        return Err(invalid("rules cannot depend on the client's address: give the host *"));
+        return Err(invalid("ACLs cannot depend on the client's address: use the host *"));
     }
     let subject = asked.principal.strip_prefix(USER);
     let subject = subject.ok_or_else(|| invalid("write the principal as User:NAME"))?;
     if subject.starts_with("CN=") {
-        return Err(invalid("a certificate proves a plain name: write User:NAME without CN="));
+        return Err(invalid(
+            "a certificate's principal is a plain name: write User:NAME without CN=",
+        ));
     }
     let name = &*asked.resource_name;
     let pattern = match (resource, asked.resource_pattern_type) {
         (Resource::Cluster, LITERAL) if name == CLUSTER_NAME => ANYONE.to_owned(),
-        (Resource::Cluster, _) => return Err(invalid("the cluster is literally kafka-cluster")),
+        (Resource::Cluster, _) => {
+            return Err(invalid("the cluster resource must be the LITERAL name kafka-cluster"));
+        }
         (_, LITERAL) if name == ANYONE || !name.ends_with(ANYONE) => name.to_owned(),
         (_, LITERAL) => return Err(invalid("a name cannot end in *: use the pattern PREFIXED")),
         (_, PREFIXED) if !name.is_empty() => format!("{name}{ANYONE}"),
-        _ => return Err(invalid("a rule has a name, and the pattern LITERAL or PREFIXED")),
+        _ => {
+            return Err(invalid(
+                "an ACL needs a resource name, and the pattern LITERAL or PREFIXED",
+            ));
+        }
     };
     let rule = KafkaAcl { resource, pattern: &pattern, operation }.rule(subject, effect);
     rule.check().map_err(|error| (Code::InvalidRequest, error.to_string()))?;
@@ -112,7 +123,7 @@ fn check_filter(filter: &Filter) -> Result<(), KafkaError> {
         && filter.operation >= ANY
         && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
         && (ANY..=ALLOW).contains(&filter.permission_type);
-    if is_known { Ok(()) } else { Err(invalid("a part of the filter is UNKNOWN: give ANY")) }
+    if is_known { Ok(()) } else { Err(invalid("a field of the filter is UNKNOWN: use ANY")) }
 }
 
 /// Returns whether a filter matches a binding. Fields are compared literally: `User:*` and `All` match only themselves.
@@ -183,7 +194,7 @@ async fn delete_matching_acls(
             }
         }
     }
-    Err((Code::RequestTimedOut, "other clients keep changing these rules: ask again".into()))
+    Err((Code::RequestTimedOut, "other clients keep changing these ACLs: retry the request".into()))
 }
 
 /// Atomically adds all valid ACLs of a request.

@@ -84,8 +84,8 @@ impl RequestedTopicLayout {
 
     fn from_assignments(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, KafkaError> {
         if asked.num_partitions != DEFAULT || i32::from(asked.replication_factor) != DEFAULT {
-            let message = "the request names replicas and also counts them: give -1 as the number \
-                           of partitions and as the replication factor";
+            let message = "the request has both a replica assignment and counts: use -1 as the \
+                 number of partitions and as the replication factor";
             return Err((Code::InvalidRequest, message.into()));
         }
         let mut lists: Vec<_> = asked.assignments.iter().collect();
@@ -172,7 +172,8 @@ async fn add_topic_partitions(
     let topic = catalogue.topics.get(&name).ok_or(unknown)?;
     let has = topic.partitions.len() as u32;
     let Some(partitions) = u32::try_from(asked.count).ok().filter(|count| *count > has) else {
-        let message = format!("the topic has {has} partitions, and can only get more");
+        let message =
+            format!("the topic has {has} partitions, and the count can only be increased");
         return Err((Code::InvalidPartitions, message));
     };
     // Some clients send an empty list when they assign no replicas.

@@ -295,7 +295,7 @@ pub async fn describe_cluster(
 ) -> DescribeClusterResponse {
     let mut response = DescribeClusterResponse::default();
     if asked.endpoint_type != BROKERS {
-        let message = "there are no nodes that only control: ask for brokers";
+        let message = "there are no dedicated controller nodes: request broker endpoints";
         let code = match asked.endpoint_type {
             CONTROLLERS => Code::MismatchedEndpointType,
             _ => Code::UnsupportedEndpointType,

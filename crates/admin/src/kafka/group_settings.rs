@@ -65,7 +65,7 @@ pub async fn alter_group(
     is_trial: bool,
 ) -> Result<(), KafkaError> {
     if session.is_untrusted_remote() {
-        let why = "settings can be changed from the node's own machine, or with a certificate";
+        let why = "settings can only be changed from the node's own machine, or with a certificate";
         return Err((Code::GroupAuthorizationFailed, why.into()));
     }
     [Action::Consume, Action::Delete]
@@ -83,7 +83,10 @@ pub async fn alter_group(
         {
             Ok(((*name).to_owned(), value.map(str::to_owned)))
         }
-        ConfigEdit::Set(_) => Err((Code::InvalidConfig, "no setting of a group is so long".into())),
+        ConfigEdit::Set(_) => Err((
+            Code::InvalidConfig,
+            "the request has too many group settings, or a name or value is too long".into(),
+        )),
         _ => Err((Code::InvalidConfig, "no setting of a group is a list".into())),
     });
     let edits: Vec<_> = edits.collect::<Result<_, KafkaError>>()?;

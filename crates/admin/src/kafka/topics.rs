@@ -54,7 +54,8 @@ pub fn check_may_change(
     topic: &str,
 ) -> Result<TopicName, KafkaError> {
     if session.is_untrusted_remote() {
-        let message = "topics can be changed from the node's own machine, or with a certificate";
+        let message =
+            "topics can only be changed from the node's own machine, or with a certificate";
         return Err((Code::ClusterAuthorizationFailed, message.into()));
     }
     let denied =
@@ -73,7 +74,7 @@ pub async fn until_current(session: &KafkaSession) -> Result<(), KafkaError> {
     if wait_for_catalogue(&*session.app.control).await {
         return Ok(());
     }
-    let message = "this node does not know all topics yet: ask again, or ask another node";
+    let message = "this node does not know all topics yet: retry, or try another node";
     Err((Code::NotController, message.into()))
 }
 

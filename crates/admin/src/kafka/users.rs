@@ -50,7 +50,8 @@ fn user_error_to_kafka(error: ControlError) -> KafkaError {
 fn check_may_manage_users(session: &KafkaSession) -> Result<(), KafkaError> {
     let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
     if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {
-        let message = "users can be managed from the node's own machine, or with a certificate";
+        let message =
+            "users can only be managed from the node's own machine, or with a certificate";
         return Err((Code::ClusterAuthorizationFailed, message.into()));
     }
     session.auth.check(Action::Admin, ANYONE).map_err(|denied| match denied {

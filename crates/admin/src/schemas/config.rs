@@ -98,7 +98,9 @@ impl RegistryRequestContext<'_> {
             // Confluent's registry also accepts the string "true".
             let flag = normalize.as_bool().or_else(|| normalize.as_str()?.parse().ok());
             config.normalize =
-                Some(flag.ok_or_else(|| RegistryApiError::new(422, "normalize is true or false"))?);
+                Some(flag.ok_or_else(|| {
+                    RegistryApiError::new(422, "normalize must be true or false")
+                })?);
             answer["normalize"] = json!(config.normalize);
         }
         let mut outcome = config_change_outcome(subject, config, format!("set {answer}"), answer);

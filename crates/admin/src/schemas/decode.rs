@@ -32,7 +32,7 @@ impl RegistryRequestContext<'_> {
                 .decode(value)
                 .map_err(|_| RegistryApiError::new(400, "each value must be in base64"))?;
             if (self.is_abandoned)() {
-                return Err(RegistryApiError::new(50002, "the request's time is over"));
+                return Err(RegistryApiError::new(50002, "the request timed out"));
             }
             if failures >= FAILURES_MAX {
                 return Ok(json!({"error": "too many values before it could not be decoded"}));

@@ -88,7 +88,7 @@ pub(crate) async fn serve(
     let (registry, request) = match (registry, request) {
         (Some(registry), Ok(request)) => (registry, Arc::new(request)),
         (None, _) => {
-            return RegistryApiError::not_permitted("a mirror has no schemas: ask its source")
+            return RegistryApiError::not_permitted("a mirror has no schemas: use its source")
                 .into();
         }
         (_, Err(error)) => return error.into(),
@@ -140,8 +140,8 @@ impl SchemaRegistry {
                     return Err(Refusal::registry_silent());
                 }
                 Err(_) if client.is_forwarded || Instant::now() >= give_up_at => {
-                    let message = "the schema registry has no leader with a majority: ask again; \
-                                   `duramen cluster health` shows the reason";
+                    let message = "the schema registry has no leader with a majority: retry the \
+                         request; `duramen cluster health` shows the reason";
                     return Err(Refusal::unavailable(message));
                 }
                 Err(_) => sleep(RETRY_AFTER).await,

@@ -91,8 +91,9 @@ impl RegistryRequestContext<'_> {
             Some(name) => Format::ALL.into_iter().find(|format| format.to_string() == name),
             None => Some(Format::Avro),
         };
-        let format = format
-            .ok_or_else(|| RegistryApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
+        let format = format.ok_or_else(|| {
+            RegistryApiError::new(42201, "schemaType must be AVRO, JSON or PROTOBUF")
+        })?;
         let text = body.schema.filter(|text| !text.trim().is_empty());
         let text =
             text.ok_or_else(|| RegistryApiError::new(42201, "Invalid schema: it is empty"))?;
@@ -355,7 +356,7 @@ impl RegistryRequestContext<'_> {
         let id = gaps.saturating_mul(RESTORE_GAP).saturating_add(u64::from(counter.last_id) + 1);
         if id > ID_MAX {
             return Err(RegistryApiError::not_permitted(format!(
-                "all ids up to {ID_MAX} have been given"
+                "all ids up to {ID_MAX} have been assigned"
             )));
         }
         self.store(

@@ -182,7 +182,7 @@ fn parse_version_selector(text: &str) -> Result<VersionSelector, RegistryApiErro
         (_, Ok(number @ 1..)) => Ok(VersionSelector::Number(number)),
         _ => Err(RegistryApiError::new(
             42202,
-            "a version is a number from 1 to 2147483647, or \"latest\"",
+            "a version must be a number from 1 to 2147483647, or \"latest\"",
         )),
     }
 }
@@ -213,7 +213,8 @@ pub fn named_subject(name: &str) -> Result<SubjectName, RegistryApiError> {
     let name = without_context(name)?;
     if !(1..=SUBJECT_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
         let message = format!(
-            "a subject has 1 to {SUBJECT_BYTES_MAX} bytes of UTF-8, without control characters"
+            "a subject must have 1 to {SUBJECT_BYTES_MAX} bytes of UTF-8, without control \
+             characters"
         );
         return Err(RegistryApiError::new(42208, message));
     }

@@ -145,7 +145,7 @@ impl RegistryRequestContext<'_> {
 pub fn response_too_large() -> RegistryApiError {
     RegistryApiError::new(
         422,
-        format!("the answer has more than {ANSWER_BYTES_MAX} bytes: ask for less at once"),
+        format!("the response has more than {ANSWER_BYTES_MAX} bytes: request less at once"),
     )
 }
 

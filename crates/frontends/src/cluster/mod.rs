@@ -34,8 +34,8 @@ const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const NAMED_MAX: usize = 5;
 
 /// The error message for a request that needs the complete catalogue while this node is still behind.
-pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
-    again in a moment, or ask another node; `duramen explain node` shows more";
+pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster \
+     yet: retry in a moment, or try another node; run `duramen explain node` for details";
 
 /// Waits briefly for a node that has just started to load its catalogue. Returns whether it is loaded.
 pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
@@ -64,7 +64,7 @@ pub async fn change<E: From<ControlError> + Display>(
     time: Duration,
     late: fn() -> E,
 ) -> Result<Outcome, E> {
-    let what = serde_json::to_string(&command).expect("plain values whose keys are texts");
+    let what = serde_json::to_string(&command).expect("a command serializes to JSON");
     await_and_audit(auth, what, control.change_for(auth.on_behalf(), command), time, late).await
 }
 
@@ -167,13 +167,13 @@ impl ClusterView {
             return Ok(control.catalogue());
         }
         let why = match self.control.leader() {
-            _ if self.control.joining().is_some() => "it waits to join",
-            None => "the controller has no leader that is known here",
-            Some(_) => "it reads them since it started",
+            _ if self.control.joining().is_some() => "it is waiting to join",
+            None => "the controller has no known leader",
+            Some(_) => "it is still loading them after startup",
         };
         let message = format!(
-            "this node does not know all topics and nodes of its cluster yet ({why}): ask again in \
-             a moment, or ask another node; `duramen explain node` shows more"
+            "this node does not know all topics and nodes of its cluster yet ({why}): retry in a \
+             moment, or try another node; run `duramen explain node` for details"
         );
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
     }
@@ -325,9 +325,11 @@ pub fn describe_handover(catalogue: &Catalogue, node: NodeId) -> String {
     }
     if is_voter(catalogue, node) {
         let others = controller_group(catalogue).len();
-        return format!("it still votes in the controller's group, which goes on with {others}");
+        return format!(
+            "it still votes in the controller's group, which will continue with {others}"
+        );
     }
-    "everything is handed over: it is being taken out".into()
+    "the handover is complete: it is being removed".into()
 }
 
 /// Joins the first few names, and appends the number of those omitted.

@@ -35,15 +35,15 @@ impl ClusterView {
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
         if me.is_some_and(|me| me.state == NodeState::Removed) {
             return vec![not_ready(
-                "was removed from its cluster, and what it shows is old: ask another \
-                 one; stop this one, or start it with an empty --data-dir to join as a new one",
+                "was removed from its cluster, and its view is stale: use another node; stop this \
+                 one, or start it with an empty --data-dir to join as a new node",
             )];
         }
         let mut troubles = Vec::new();
         if !self.control.is_current() {
             troubles.push(not_ready(
-                "has not read all of its cluster's catalogue since it started: what it \
-                 shows may be old",
+                "has not read all of its cluster's catalogue since it started: its view may be \
+                 stale",
             ));
         }
         if let Some(reason) = self.gate.waits_for() {
@@ -75,8 +75,8 @@ impl ClusterView {
                 part: Part::Node(*id),
                 sentence: format!("{}{NOT_THERE}{sign}", id.named_at(name, rpc_addr)),
                 advice: format!(
-                    "start it again; if its disk is gone and a majority runs, type `duramen node remove {}`, \
-                     and start it with an empty data directory",
+                    "start it again; if its disk is lost and a majority is running, run `duramen \
+                     node remove {}`, and start it with an empty data directory",
                     catalogue.node_argument(*id)
                 ),
             });
@@ -128,7 +128,8 @@ impl ClusterView {
         let lost = voters.iter().filter(is_lost).count();
         if all > 0 && all - lost <= all / 2 {
             let there = all - lost;
-            let why = format!("no leader that can act: {there} of its {all} replicas are there");
+            let why =
+                format!("no leader that can commit: {there} of its {all} replicas are reachable");
             return Some((&NO_MAJORITY, why));
         }
         self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))

@@ -112,7 +112,7 @@ impl Resolver {
             Transport::Tcp => u16::MAX.into(),
         };
         let packet = encode_or_truncate(answer, bytes_max);
-        call.finish(outcome, || "see the answer's code".into());
+        call.finish(outcome, || "see the response code".into());
         packet
     }
 
@@ -323,7 +323,7 @@ impl Resolver {
             }
             Err(error) => {
                 if self.may_log_failure() {
-                    warn!(self.logger, "the DNS server for all other names does not answer";
+                    warn!(self.logger, "the upstream DNS server does not respond";
                         "error" => %error, "advice" => "check the setting dns.upstream");
                 }
                 ResponseCode::ServFail

@@ -36,7 +36,7 @@ impl SystemResolver {
     pub async fn addresses(&self, name: &Name) -> Result<Vec<IpAddr>, String> {
         // With a final dot, a name is found neither in `/etc/hosts` nor in the machine's search domains.
         let host = name.to_ascii().trim_end_matches('.').to_ascii_lowercase();
-        let late = || Err(format!("no answer within {WAIT_MAX:?}"));
+        let late = || Err(format!("no response within {WAIT_MAX:?}"));
         let fetch = async {
             let found = tokio::time::timeout(WAIT_MAX, self.look_up(host.clone())).await;
             Ok::<_, Infallible>(Some(found.unwrap_or_else(|_| late())))

@@ -37,7 +37,7 @@ pub struct UpstreamResolver {
 #[derive(Debug, thiserror::Error)]
 pub enum UpstreamQueryError {
     /// The server did not respond in time.
-    #[error("no answer in time")]
+    #[error("the query timed out")]
     Late,
     /// The server cannot be reached.
     #[error(transparent)]

@@ -437,12 +437,12 @@ fn relay_call(
 }
 
 fn overloaded_response() -> BoxFuture<GrpcHttpResponse, Infallible> {
-    let message = "too many connections are open; try another node, or again later";
+    let message = "too many connections are open; try another node, or retry later";
     Box::pin(std::future::ready(Ok(Status::resource_exhausted(message).into_http())))
 }
 
 fn unimplemented() -> BoxFuture<GrpcHttpResponse, Infallible> {
-    let message = "this port has no such service; ask its reflection service for the list";
+    let message = "this port has no such service; use gRPC reflection to list its services";
     Box::pin(std::future::ready(Ok(Status::unimplemented(message).into_http())))
 }
 

@@ -21,7 +21,8 @@ impl KeyFilter {
         }
         if !request.holes || request.uncommitted || request.keys.len() > KEYS_MAX {
             return Err(Refusal::invalid(format!(
-                "keys needs holes, excludes uncommitted, and has up to {KEYS_MAX}"
+                "`keys` requires `holes`, cannot be combined with `uncommitted`, and is limited \
+                 to {KEYS_MAX} entries"
             )));
         }
         Ok(Some(Self {

@@ -351,11 +351,11 @@ impl ProduceProposer {
             }
             (true, false) => AppendPayload::Batches(request.batch),
             (true, true) => {
-                let message = "the request holds no records: fill either records or batch";
+                let message = "the request holds no records: set either records or batch";
                 return Err(Refusal::invalid(message));
             }
             (false, false) => {
-                let message = "the request fills both records and batch: fill one of them";
+                let message = "the request sets both records and batch: set only one of them";
                 return Err(Refusal::invalid(message));
             }
         };

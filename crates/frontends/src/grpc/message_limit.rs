@@ -53,7 +53,7 @@ impl MessageLimit {
         }
         Err(Refusal::message_too_large(format!(
             "the record at offset {offset} takes a message of {bytes} bytes, and this client \
-             accepts {bytes_max} at most: raise its limit for received messages, or go on at \
+             accepts {bytes_max} at most: raise its limit for received messages, or continue at \
              offset {}",
             offset + 1
         )))
@@ -132,7 +132,7 @@ mod tests {
     fn a_record_that_the_client_cannot_take_is_named_with_the_way_past_it() {
         let refused = limit("4194304").unwrap().fit(&mut response(&[5 << 20, 1])).unwrap_err();
         let text = refused.message();
-        assert!(text.contains("offset 5") && text.contains("go on at offset 6"), "{text}");
+        assert!(text.contains("offset 5") && text.contains("continue at offset 6"), "{text}");
         assert_eq!(tonic::Status::from(refused).code(), Code::ResourceExhausted);
         let batches = Bytes::from(vec![0; 2000]);
         let mut stored = pb::FetchResponse { batches, ..response(&[]) };

@@ -111,7 +111,7 @@ impl PeerService {
     /// Returns this node's identity, or an error if it is not a cluster member yet.
     fn local_identity(&self) -> Result<&LocalIdentity, Status> {
         self.parts.me.get().ok_or_else(|| {
-            Status::unavailable("this node is no member of a cluster yet; try again later")
+            Status::unavailable("this node is not a member of a cluster yet; try again later")
         })
     }
 
@@ -127,8 +127,9 @@ impl PeerService {
         let node = NodeId(said.node);
         if said.cluster_id != me.cluster_id {
             return Err(Status::permission_denied(format!(
-                "node {node} is of another cluster ({}); this is {} of cluster {}: start it with \
-                 the --join addresses of its own cluster, or on an empty directory to join this one",
+                "node {node} belongs to another cluster ({}); this is {} of cluster {}: start it \
+                 with the --join addresses of its own cluster, or on an empty directory to join \
+                 this one",
                 sanitize_text(&said.cluster_id),
                 self.name(me.node),
                 me.cluster_id
@@ -149,9 +150,9 @@ impl PeerService {
         let uuid = self.member_uuid(node, me)?;
         if uuid != said.uuid {
             return Err(Status::permission_denied(format!(
-                "the directory of {} is another one than the cluster knows (uuid {}, known is \
-                 {uuid}): a wiped directory must not vote; bring the old directory back, or type \
-                 `duramen node replace`",
+                "the directory of {} differs from the one that the cluster knows (uuid {}, \
+                 expected {uuid}): a wiped directory must not vote; restore the old directory, or \
+                 run `duramen node replace`",
                 self.name(node),
                 sanitize_text(&said.uuid)
             )));
@@ -219,7 +220,7 @@ impl PeerService {
             let group = GroupId::from_raw(leads.group);
             let replica = ReplicaId::from_raw(leads.replica).filter(|r| r.node() == from);
             let (Some(group), Some(replica)) = (group, replica) else {
-                return Err(wrong("news of a leader that is no replica of its own".into()));
+                return Err(wrong("a leader announcement for a replica on another node".into()));
             };
             self.parts.leadership.learn(group, Term(leads.term), Some(replica));
         }
@@ -252,8 +253,8 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
     let proved = extensions.get::<Caller>().and_then(|caller| caller.peer.as_deref());
     match proved.zip(name) {
         Some((proved, name)) if name != proved => Err(Status::permission_denied(format!(
-            "the certificate is that of the node {}, but the caller is {}: a node's name is in its \
-             certificate, and stays (duramen tls node {}, or --node-name)",
+            "the certificate is that of the node {}, but the caller is {}: a node's name is in \
+             its certificate, and cannot change (duramen tls node {}, or --node-name)",
             sanitize_text(proved),
             sanitize_text(name),
             sanitize_text(name)
@@ -472,10 +473,12 @@ impl Peer for DrainablePeerService {
         let parts = &self.service.parts;
         let asked = request.into_inner();
         if parts.me.get().is_none_or(|me| me.cluster_id != asked.cluster_id) {
-            return Err(Status::permission_denied("this node is no member of that cluster"));
+            return Err(Status::permission_denied("this node is not a member of that cluster"));
         }
-        let groups =
-            parts.groups.as_deref().ok_or_else(|| Status::unimplemented("no groups here"))?;
+        let groups = parts
+            .groups
+            .as_deref()
+            .ok_or_else(|| Status::unimplemented("this node has no group coordinator"))?;
         crate::groups::shares::handle_share_request(groups, asked).await.map(Response::new)
     }
 

@@ -12,7 +12,7 @@ pub(super) async fn read(
 ) -> GrpcResult<pb::ReadColdResponse> {
     let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
     let group = GroupId::from_raw(asked.group);
-    let group = group.ok_or_else(|| Status::invalid_argument("that is no group's number"))?;
+    let group = group.ok_or_else(|| Status::invalid_argument("invalid Raft group id"))?;
     let content = compaction.read_cold(group, asked.file, asked.position_bytes).await;
     let content = content.map_err(Status::failed_precondition)?;
     Ok(Response::new(pb::ReadColdResponse { content }))
@@ -44,6 +44,8 @@ fn for_member<A>(parts: &PeerServiceDeps, cluster_id: &str, api: Option<A>) -> R
             Err(Status::permission_denied("this node belongs to another cluster"))
         }
         (Some(_), Some(api)) => Ok(api),
-        _ => Err(Status::unavailable("this node is no member of a cluster yet; try again later")),
+        _ => {
+            Err(Status::unavailable("this node is not a member of a cluster yet; try again later"))
+        }
     }
 }

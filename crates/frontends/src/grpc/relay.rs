@@ -72,11 +72,13 @@ impl CallRelay {
             return None;
         }
         if !RELAYED.contains(&call.uri().path()) {
-            return Some(Err(Refusal::invalid("this method is not relayed: ask that node itself")));
+            return Some(Err(Refusal::invalid(
+                "this method is not relayed: send the request to that node directly",
+            )));
         }
         let catalogue = self.control.catalogue();
         let address = node.and_then(|node| Some(catalogue.nodes.get(&node)?.rpc_addr.clone()));
-        let unknown = "duramen-node is not the number of a node; see `duramen cluster status`";
+        let unknown = "duramen-node is not the id of a node; see `duramen cluster status`";
         Some(address.ok_or_else(|| Refusal::not_found(unknown)))
     }
 
@@ -93,8 +95,10 @@ impl CallRelay {
             if !error.is::<LengthLimitError>() {
                 return Status::from_error(error);
             }
-            let message =
-                format!("only {REQUEST_BYTES_MAX} bytes are relayed: ask that node itself");
+            let message = format!(
+                "only {REQUEST_BYTES_MAX} bytes are relayed: send the request to that node \
+                     directly"
+            );
             Refusal::invalid(message).into()
         })?;
         let body = body.to_bytes();
@@ -137,7 +141,8 @@ fn accessed_resources(
     match path {
         FETCH => match only_message(body)? {
             pb::FetchRequest { follow: true, .. } => Err(Refusal::invalid(
-                "a relayed read cannot wait for records: leave out `follow`, or ask that node itself",
+                "a relayed read cannot wait for records: leave out `follow`, or send the request \
+                 to that node directly",
             )),
             pb::FetchRequest { topic, .. } => Ok((None, [topic].into())),
         },

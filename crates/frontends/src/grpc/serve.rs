@@ -226,7 +226,7 @@ impl GrpcFrontend {
                 .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         };
-        let proven = "the descriptors are built into the program, and a test decodes them";
+        let proven = "the descriptors are built into the binary, and a test decodes them";
         self.for_clients(drain)
             .with(Some(health.service()))
             .with(Some(reflection().build_v1().expect(proven)))

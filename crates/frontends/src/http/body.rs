@@ -44,7 +44,7 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
             HttpError::new(StatusCode::REQUEST_TIMEOUT, "deadline", message)
         }
         _ => {
-            let message = format!("the request's body broke off: {message}");
+            let message = format!("the request body was interrupted: {message}");
             HttpError::new(StatusCode::BAD_REQUEST, "invalid", message)
         }
     })

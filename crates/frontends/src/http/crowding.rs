@@ -61,10 +61,12 @@ impl HttpOverloadReason {
     pub fn error_response(self, path: &str) -> Response {
         let message = match self {
             Self::Connections => {
-                "too many connections are open (http.connections_max); try another node, or again later"
+                "too many connections are open (http.connections_max); try another node, or retry \
+                 later"
             }
             Self::Workers => {
-                "too many workers wait at this port (admission.workers_max); try another node, or again later"
+                "too many workers are waiting on this port (admission.workers_max); try another \
+                 node, or retry later"
             }
         };
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);

@@ -59,7 +59,7 @@ impl HttpError {
 
     /// Creates the error for an invalid query string.
     pub fn query(rejection: &QueryRejection) -> Self {
-        let noted = ErrorLogText::Unquoted("the query is not one that this path knows".into());
+        let noted = ErrorLogText::Unquoted("the query string is invalid for this path".into());
         // The parser's own message mentions neither the query nor what it expects.
         let message = rejection
             .body_text()
@@ -82,7 +82,7 @@ pub fn without_quotes(error: &serde_json::Error) -> String {
     let what = match error.classify() {
         Category::Io => "cannot be read",
         Category::Syntax => "is not JSON",
-        Category::Data => "is JSON, but no such request",
+        Category::Data => "is JSON, but not a valid request",
         Category::Eof => "ends too early",
     };
     format!("the body {what} (line {}, column {})", error.line(), error.column())

@@ -19,7 +19,8 @@ pub fn records(body: &[u8], arrival: Timestamp) -> Result<Vec<Record>, String> {
 
 /// Returns a record as the JSON that a client receives.
 pub fn record_json(offset: Offset, record: Record) -> Value {
-    serde_json::to_value(JsonOutputRecord::new(offset, record)).expect("numbers and strings")
+    serde_json::to_value(JsonOutputRecord::new(offset, record))
+        .expect("a record serializes to JSON")
 }
 
 /// Returns whether the query is valid for POST, and whether it is valid for GET.

@@ -62,8 +62,8 @@ fn describe(parts: &[SubsystemStatus], worst: Condition, node_id: &str) -> Strin
         let word = part.condition.name();
         let reason = &part.reason;
         let line = writeln!(text, "[{mark}] {subsystem} {word}{separator}{reason}");
-        line.expect("a string accepts any text");
+        line.expect("writing to a String cannot fail");
     }
-    writeln!(text, "node {node_id} {}", worst.name()).expect("a string accepts any text");
+    writeln!(text, "node {node_id} {}", worst.name()).expect("writing to a String cannot fail");
     text
 }

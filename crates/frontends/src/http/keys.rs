@@ -120,13 +120,16 @@ pub async fn write(
     // Check the permission before reading the body. The write checks the permission again.
     auth.check(Action::Produce, &topic)?;
     if uri.query().is_some_and(|query| !query.is_empty()) {
-        return Err(HttpError::invalid("a write has no query: write a ? in a key as %3F"));
+        return Err(HttpError::invalid(
+            "a write takes no query string: encode a ? in a key as %3F",
+        ));
     }
     if headers.get(header::CONTENT_ENCODING).is_some_and(|it| it != "identity")
         || headers.contains_key(header::CONTENT_RANGE)
     {
         return Err(HttpError::invalid(
-            "the body is the whole value as it is: leave out Content-Encoding and Content-Range",
+            "the body must be the complete, unencoded value: omit Content-Encoding and \
+             Content-Range",
         ));
     }
     let condition = condition(&headers)?;
@@ -188,7 +191,7 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
         _ => {}
     }
     Err(HttpError::invalid(
-        "a write has one condition: If-Match with one ETag or *, or If-None-Match: *",
+        "a write takes at most one condition: If-Match with one ETag or *, or If-None-Match: *",
     ))
 }
 

@@ -31,8 +31,8 @@ impl HostNames {
 /// own name to the node.
 pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpError> {
     let message = if is_cross_origin(headers) {
-        "requests of other web pages are rejected: Origin differs from Host. A proxy must pass the \
-         Host header on unchanged"
+        "cross-origin requests are rejected: Origin differs from Host. A proxy must pass the Host \
+         header on unchanged"
     } else if names.is_some_and(|names| uses_foreign_name(headers, |name| names.contains(name))) {
         "without TLS or access control, browsers cannot use this name for the node: it could be \
          that of another web site. Use localhost or an IP address, or add the name to \

@@ -204,7 +204,7 @@ pub async fn read(
             app.route.linearizable(&topic, asked, &auth, limits.request_deadline).await?
         }
         Some(_) => {
-            let message = "the consistency is committed (the default) or linearizable";
+            let message = "the consistency must be committed (the default) or linearizable";
             return Err(HttpError::invalid(message));
         }
     };
@@ -242,7 +242,7 @@ pub async fn read(
         next_offset: next.0,
         high_watermark: partition.stable_offset().0,
     };
-    let answer = serde_json::to_vec(&found).expect("texts and numbers are JSON");
+    let answer = serde_json::to_vec(&found).expect("records serialize to JSON");
     Ok(([(CONTENT_TYPE, "application/json")], answer).into_response())
 }
 

@@ -105,7 +105,9 @@ pub async fn append(
 fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
     let known = topics.is_current().then(|| topics.topic(topic)).flatten();
     known.map(|view| view.partitions.len() as u32).filter(|count| *count > 0).ok_or_else(|| {
-        Refusal::unavailable("this node does not know the topic's partitions yet: ask again")
+        Refusal::unavailable(
+            "this node does not know the topic's partitions yet: retry the request",
+        )
     })
 }
 

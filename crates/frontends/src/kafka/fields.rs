@@ -98,7 +98,7 @@ impl Reader {
                     .map_err(|_| FatalRequestError::Invalid("a varint is too large".into()));
             }
         }
-        Err(FatalRequestError::Invalid("a varint has no end".into()))
+        Err(FatalRequestError::Invalid("a varint is not terminated".into()))
     }
 
     /// Reads a length, using `plain` if the message is not flexible. Returns `None` for null.
@@ -115,7 +115,7 @@ impl Reader {
                 let length = usize::try_from(length);
                 length
                     .map(Some)
-                    .map_err(|_| FatalRequestError::Invalid(format!("a length is {length:?}")))
+                    .map_err(|_| FatalRequestError::Invalid(format!("invalid length {length:?}")))
             }
         }
     }
@@ -126,7 +126,7 @@ impl Reader {
             return Ok(None);
         };
         let text = StrBytes::from_utf8(self.bytes(length)?);
-        text.map(Some).map_err(|_| FatalRequestError::Invalid("a text is not UTF-8".into()))
+        text.map(Some).map_err(|_| FatalRequestError::Invalid("a string is not UTF-8".into()))
     }
 
     /// Reads nullable bytes.
@@ -145,7 +145,7 @@ impl Reader {
         let left = self.items_left.checked_sub(count);
         self.items_left = left.ok_or_else(|| {
             FatalRequestError::Invalid(format!(
-                "a request lists more than {ITEMS_MAX} items; ask for fewer at once"
+                "a request lists more than {ITEMS_MAX} items; request fewer at once"
             ))
         })?;
         Ok(count)

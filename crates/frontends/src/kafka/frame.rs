@@ -253,7 +253,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
 
 fn truncated_frame_error(wanted: usize, has: usize) -> FrameError {
     FatalRequestError::Invalid(format!(
-        "the connection ended {} bytes before a request did",
+        "the connection ended {} bytes before the end of a request",
         wanted - has
     ))
     .into()
@@ -369,7 +369,7 @@ impl Buf for ResponseFrame {
             }
             self.parts.pop_front();
         }
-        assert_eq!(count, 0, "no more than there is can be written");
+        assert_eq!(count, 0, "cannot advance past the end of the response");
     }
 }
 
@@ -415,7 +415,7 @@ mod tests {
             (b"GET / HTTP/1.1\r\n".to_vec(), "does not speak Kafka's protocol"),
             (vec![0, 0, 0, 3, 0, 0, 0], "does not speak Kafka's protocol"),
             (vec![0, 0, 3, 0xe9, 0, 0, 0], "1001 bytes, over the limit of 1000"),
-            (frame(20)[..20].to_vec(), "ended 4 bytes before a request did"),
+            (frame(20)[..20].to_vec(), "ended 4 bytes before the end of a request"),
         ] {
             let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
             let mut frames =

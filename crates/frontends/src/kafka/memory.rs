@@ -62,7 +62,7 @@ impl RequestMemory {
     /// Reserves memory for a request, waiting if necessary. `bytes` must be within the request size limit.
     pub fn reserve(&self, bytes: usize) -> ReservationFuture {
         let share = Arc::clone(self.pool_for(bytes));
-        let bytes = u32::try_from(bytes).expect("the length of a request has 31 bits");
+        let bytes = u32::try_from(bytes).expect("a request length fits in 31 bits");
         Box::pin(async move {
             let free = Arc::clone(&share.free);
             // Acquiring without waiting cannot overtake a waiting request, because no permits are free while any

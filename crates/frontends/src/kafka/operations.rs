@@ -42,8 +42,8 @@ impl KafkaSession {
     /// may change topics.
     pub fn may_administer(&self) -> Result<(), KafkaError> {
         if self.is_untrusted_remote() {
-            let message =
-                "the cluster can be changed from the node's own machine, or with a certificate";
+            let message = "the cluster can only be changed from the node's own machine, or with a \
+                 certificate";
             return Err((Code::ClusterAuthorizationFailed, message.into()));
         }
         self.check_cluster(Action::Admin)

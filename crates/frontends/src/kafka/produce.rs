@@ -130,14 +130,14 @@ async fn propose_all(
         let mut parts: Vec<PartitionProduceState> = parts.collect();
         if let Some(code) = injected.error_for(topic.name().ok()) {
             let refusal =
-                BatchRejection::new(code, "a requested fault; see `duramen fault list`".into());
+                BatchRejection::new(code, "an injected fault; see `duramen fault list`".into());
             parts.iter_mut().for_each(|part| part.reject(refusal.clone()));
         }
         topics.push((topic, parts));
     }
     if !(ACKS_ALL..=ACKS_LEADER).contains(&acks) {
         let refusal =
-            BatchRejection::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
+            BatchRejection::new(Code::InvalidRequiredAcks, "acks must be 0, 1 or all (-1)".into());
         topics
             .iter_mut()
             .flat_map(|(_, parts)| parts)

@@ -224,7 +224,7 @@ impl KafkaSession {
     async fn sign_in(&mut self, message: &[u8]) -> Result<SaslServerMessage, SignInError> {
         let failed = |reason| SignInError::Rejected(Code::SaslAuthenticationFailed, reason);
         let Some(mechanism) = self.sasl.mechanism else {
-            let reason = "SaslHandshake comes first".into();
+            let reason = "SaslHandshake must be sent first".into();
             return Err(SignInError::Rejected(Code::IllegalSaslState, reason));
         };
         let shown = mechanism.read(str::from_utf8(message).unwrap_or_default()).map_err(failed)?;
@@ -240,8 +240,8 @@ impl KafkaSession {
         let earlier = self.auth.caller();
         if earlier.proof == Proof::Token && earlier.subject != auth.caller().subject {
             let reason = format!(
-                "the connection belongs to {earlier}, and a new sign-in must have that name: open \
-                 another connection for {}",
+                "the connection belongs to {earlier}, and re-authentication must use that name: \
+                 open another connection for {}",
                 auth.caller()
             );
             self.auth.was_denied("authenticate".into(), reason.clone());

@@ -42,8 +42,8 @@ use tokio::time::Instant;
 const FAREWELL: Duration = Duration::from_millis(500);
 
 /// The error message for an unauthenticated client while access control is on.
-const UNPROVEN: &str = "access control is on, and the client has not proved its name: it needs a certificate, or SASL \
-    with a user's password or an access token";
+const UNPROVEN: &str = "access control is on, and the client is not authenticated: it needs a \
+     certificate, or SASL with a user's password or an access token";
 
 /// The Kafka front end of a node.
 #[derive(Clone)]
@@ -248,7 +248,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         let stops = wait_for_shutdown(self.session.app.drain.clone());
         let reply = tokio::select! {
             reply = sasl::authenticate_raw(&mut self.session, &token.bytes) => reply.map(Some),
-            () = stops => Err(FatalRequestError::NotNow("the node stops".into())),
+            () = stops => Err(FatalRequestError::NotNow("the node is stopping".into())),
         };
         Ok(self.write(finish(call, reply)?).await?)
     }
@@ -283,7 +283,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
                 let answer = tokio::select! {
                     answer = answer(&mut self.session, request, api) => answer,
                     never = watches => never,
-                    () = stops => Err(FatalRequestError::NotNow("the node stops".into())),
+                    () = stops => Err(FatalRequestError::NotNow("the node is stopping".into())),
                 };
                 drop(reservation);
                 self.session.greeting.confirm_unless(|| self.frames.has_input());
@@ -336,7 +336,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             let name =
                 ApiKey::try_from(key).map_or(format!("request {key}"), |key| format!("{key:?}"));
             return Err(FatalRequestError::Invalid(format!(
-                "{name} of version {version} is not answered"
+                "{name} version {version} is not supported"
             )));
         };
         let call = self.slot.call();
@@ -445,7 +445,7 @@ fn finish(
     match answer {
         Ok(answer) => {
             let answer = answer.unwrap_or_default();
-            call.finish(answer.outcome, || "see the answer's error codes".into());
+            call.finish(answer.outcome, || "see the response's error codes".into());
             Ok(answer)
         }
         Err(error) => {

@@ -257,7 +257,10 @@ impl KafkaApiSpec {
         let mut message = BytesMut::new();
         let encoded = answer.encode(&mut message, request.version);
         encoded.map_err(|error| {
-            FatalRequestError::Invalid(format!("no answer to {:?}: {error}", self.key))
+            FatalRequestError::Invalid(format!(
+                "cannot encode the response to {:?}: {error}",
+                self.key
+            ))
         })?;
         let has_tags = self.is_flexible(request.version);
         Ok(Some(ResponseFrame::new(request, has_tags, vec![message.freeze()])))

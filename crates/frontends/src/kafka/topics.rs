@@ -166,7 +166,8 @@ impl KafkaSession {
         time: Duration,
     ) -> Result<(), ControlError> {
         let late = || {
-            let message = "the deadline passed before the change was made; it may still be".into();
+            let message =
+                "the deadline passed before the change was made; it may still be applied".into();
             ControlError::Unknown { message }
         };
         cluster::change(&*self.app.control, &self.auth, command, time, late).await.map(drop)

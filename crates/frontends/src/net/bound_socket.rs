@@ -20,7 +20,7 @@ impl BoundSocket {
     /// # Errors
     /// The socket was closed, or the process has too many open files.
     pub fn try_clone(&self) -> io::Result<TcpListener> {
-        self.0.lock().as_ref().ok_or_else(|| io::Error::other("the node stops"))?.try_clone()
+        self.0.lock().as_ref().ok_or_else(|| io::Error::other("the node is stopping"))?.try_clone()
     }
 
     /// Whether [`BoundSocket::close`] was called.

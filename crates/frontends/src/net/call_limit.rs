@@ -16,8 +16,8 @@ pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The error for a call that exceeds the limit.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{calls_max} calls are open on this port, as many as may (rpc.calls_max), and {own} of them are of \
-     this connection: end some, or make fewer at once"
+    "{calls_max} calls are open on this port, which is the limit (rpc.calls_max), and {own} of \
+     them are on this connection: close some, or make fewer at once"
 )]
 pub struct TooManyCalls {
     calls_max: usize,

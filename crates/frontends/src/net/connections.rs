@@ -200,8 +200,8 @@ impl ConnectionTable {
             let short = counters.short_of_files.get();
             // Log only at powers of two, so that a flood of connections does not flood the log.
             if short.is_power_of_two() {
-                warn!(self.logger, "the process has nearly as many files open as it may: new \
-                        connections close idle ones, or are refused";
+                warn!(self.logger, "the process is close to its open file limit: new connections \
+                     close idle ones, or are refused";
                     "connections" => counters.open(), "short" => short,
                     "advice" => "raise the limit (ulimit -n; with systemd LimitNOFILE=)");
             }

@@ -167,7 +167,7 @@ impl TlsListener {
     /// Fails if the handshake thread has exited.
     pub async fn next(&mut self) -> io::Result<Box<DetachedTlsClient>> {
         let passed = self.let_in.recv().await;
-        passed.ok_or_else(|| io::Error::other("the thread of the handshakes has ended"))
+        passed.ok_or_else(|| io::Error::other("the TLS handshake thread has exited"))
     }
 }
 
@@ -291,10 +291,10 @@ impl HandshakeRunner {
 
     fn record_aborted(&self, error: &JoinError) {
         if error.is_panic() {
-            return self.log.log_line("a handshake broke; this is a fault of duramen", None);
+            return self.log.log_line("a handshake task panicked; this is a bug in duramen", None);
         }
         self.counters.handshakes_crowded.one();
-        self.log.log_line("a handshake was dropped for newer ones: too many are under way", None);
+        self.log.log_line("a handshake was dropped for newer ones: too many are in progress", None);
     }
 }
 

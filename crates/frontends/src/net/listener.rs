@@ -405,7 +405,7 @@ impl Listener {
     async fn drain_connections(&self, mut connections: JoinSet<()>) {
         let all_gone = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(self.grace, all_gone).await.is_err() {
-            info!(self.logger, "connections closed at the end of the grace time";
+            info!(self.logger, "connections closed at the end of the grace period";
                 "connections" => connections.len(), "grace" => ?self.grace);
             let _ = tokio::time::timeout(RELEASE_MAX, connections.shutdown()).await;
         }

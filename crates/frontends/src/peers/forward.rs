@@ -93,7 +93,7 @@ impl Forwarder {
         let permit = Arc::clone(&self.0.in_flight).try_acquire_many_owned(kib);
         let Ok(permit) = permit else {
             let message = format!(
-                "too much is being passed on to leaders on other nodes; send to {} directly",
+                "too much data is being forwarded to leaders on other nodes; send to {} directly",
                 leader.rpc_addr
             );
             return Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER });
@@ -132,7 +132,7 @@ async fn run_stream(
 ) {
     let mut ended = "the connection is closed".to_owned();
     let opened = tokio::time::timeout(CONNECT_MAX, open(&address, &inner)).await;
-    match opened.unwrap_or_else(|_| Err("it does not answer".into())) {
+    match opened.unwrap_or_else(|_| Err("it does not respond".into())) {
         Err(reason) => ended = reason,
         Ok((outgoing, mut responses)) => {
             // Dropping this queue completes the remaining requests with an unknown outcome.
@@ -198,7 +198,7 @@ fn outcome(response: pb::ProduceResponse) -> Result<Ack, ProduceError> {
         return Err(produce_error(error));
     }
     let Some(durability) = durability_from_wire(response.durability) else {
-        let message = "the leader's answer does not say how safe the records are".into();
+        let message = "the leader's response has no known durability level".into();
         return Err(ProduceError::Unknown { message });
     };
     Ok(Ack {

@@ -50,10 +50,10 @@ pub enum CallError {
     #[error("the node at {address} cannot be reached: {reason}")]
     Unreachable { address: String, reason: String },
     /// The connection broke or the call timed out. The node may have executed the call.
-    #[error("the node at {address} does not answer: {reason}")]
+    #[error("the node at {address} does not respond: {reason}")]
     Unanswered { address: String, reason: String },
     /// The node responded with an error.
-    #[error("the node at {address} says: {}", status.message())]
+    #[error("the node at {address} responded: {}", status.message())]
     Refused { address: String, status: Status },
 }
 
@@ -194,7 +194,7 @@ impl NodeLinks {
 }
 
 fn timeout_message(time: Duration) -> String {
-    format!("no answer within {time:.1?}")
+    format!("no response within {time:.1?}")
 }
 
 /// Whether another node forwarded the requests of the call with these headers to this one.

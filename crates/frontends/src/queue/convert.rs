@@ -70,7 +70,7 @@ pub fn time(what: &str, millis: u64) -> Result<Duration, Refusal> {
         return Ok(time);
     }
     let days = TIME_MAX.as_secs() / (24 * 3600);
-    Err(Refusal::invalid(format!("a {what} is at most {days} days")))
+    Err(Refusal::invalid(format!("a {what} must be at most {days} days")))
 }
 
 pub fn new_message(message: pb::QueueMessage) -> NewMessage {
@@ -127,7 +127,7 @@ fn wire_failure(
 
 pub fn message_id(text: &str) -> Result<MessageId, Refusal> {
     text.parse().map_err(|_| {
-        Refusal::invalid("this is not the id of a message, as Enqueue and Dequeue have it")
+        Refusal::invalid("this is not a message id as returned by Enqueue and Dequeue")
     })
 }
 
@@ -162,7 +162,7 @@ pub fn shard_count(shards: u32) -> Result<u32, Refusal> {
     if (1..=SHARDS_MAX).contains(&shards) {
         return Ok(shards);
     }
-    Err(Refusal::invalid(format!("a namespace has 1 to {SHARDS_MAX} shards")))
+    Err(Refusal::invalid(format!("a namespace must have 1 to {SHARDS_MAX} shards")))
 }
 
 /// Clamps a requested message count to the allowed range.

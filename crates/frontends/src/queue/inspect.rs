@@ -126,7 +126,7 @@ impl QueueRouter {
         let id = message_id(&request.id)?;
         if let Some(named) = named.filter(|named| named.id != id.namespace()) {
             let name = named.name;
-            let message = format!("{MESSAGE}{id} is not of the namespace {name}");
+            let message = format!("{MESSAGE}{id} does not belong to the namespace {name}");
             return Err(Refusal::not_found(message).because(DetailedReason::QueueMessage));
         }
         let found = self.find_after_catch_up(|| self.queue.namespace_of(id)).await?;

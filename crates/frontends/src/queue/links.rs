@@ -53,8 +53,8 @@ impl ShardLink<'_> {
         let answer = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
         answer.await.map_err(|error| match error.code() {
             Some(Code::Unimplemented) => Refusal::not_now(format!(
-                "{} leads the shard, and runs an earlier release that cannot do this. Nothing was changed: \
-                 upgrade that node, and ask again",
+                "{} leads the shard, and runs an earlier release that cannot do this. Nothing was \
+                 changed: upgrade that node, and retry",
                 queue.name_of(leader)
             )),
             _ => error.into(),

@@ -146,10 +146,14 @@ impl QueueRouter {
         let auth = client.auth();
         auth.check(Action::Create, &request.name)?;
         let name = TopicName::new(&request.name).map_err(|_| {
-            Refusal::invalid("a namespace's name has 1 to 249 of the characters A-Z a-z 0-9 . _ -")
+            Refusal::invalid(
+                "a namespace's name must have 1 to 249 of the characters A-Z a-z 0-9 . _ -",
+            )
         })?;
         if name.as_str().parse::<u32>().is_ok() {
-            return Err(Refusal::invalid("a namespace's name is not a number: these are its ids"));
+            return Err(Refusal::invalid(
+                "a namespace's name must not be a number, because numbers are namespace ids",
+            ));
         }
         let shards = shard_count(request.shards.max(1))?;
         let what = format!("create the namespace {name}");

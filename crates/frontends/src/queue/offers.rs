@@ -24,7 +24,7 @@ pub(super) async fn with_shard_timeout<T>(
     asking: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
     let answer = timeout(ANSWER_MAX, asking).await;
-    answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not answer")))
+    answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not respond")))
 }
 
 impl QueueRouter {
@@ -88,7 +88,7 @@ impl QueueRouter {
         }
         let away = silent.first().map(|shard| {
             let message = format!(
-                "shard {shard} does not answer, and {NO_OTHER_SHARD_READY}: ask again in a moment"
+                "shard {shard} does not respond, and {NO_OTHER_SHARD_READY}: retry in a moment"
             );
             Refusal::unavailable(message).because(DetailedReason::ShardUnavailable)
         });

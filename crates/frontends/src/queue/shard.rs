@@ -74,7 +74,10 @@ impl QueueRouter {
             }
             None => {
                 let name = self.queue.name_of(&leader);
-                Err(Refusal::elsewhere(leader, format!("{name} leads the namespace: ask there")))
+                Err(Refusal::elsewhere(
+                    leader,
+                    format!("{name} leads the namespace: send the request there"),
+                ))
             }
         }
     }

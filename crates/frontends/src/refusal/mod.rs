@@ -127,8 +127,8 @@ impl Refusal {
     /// Creates the error for a produce stream that has too many paused partitions.
     pub fn too_many_paused(max: usize) -> Self {
         let message = format!(
-            "requests to {max} partitions of this stream are refused for now, and more are not kept \
-             apart; use several streams, or try again later"
+            "requests to {max} partitions of this stream are temporarily rejected, and no more \
+             can be tracked; use several streams, or try again later"
         );
         Self::new(Code::ResourceExhausted, "OVERLOADED", message)
     }
@@ -147,14 +147,14 @@ impl Refusal {
 
     /// Creates the error for a request that the schema registry has not responded to, but may have executed.
     pub fn registry_silent() -> Self {
-        let message = "the schema registry has not answered, and may have carried the request out: \
-                       `duramen schema list` shows its state";
+        let message = "the schema registry did not respond, and may have executed the request: \
+             `duramen schema list` shows its state";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
     /// Creates the error for an action that did not start before its deadline. The action is still carried out.
     pub fn action_deadline() -> Self {
-        let message = "the deadline passed before the action was under way; see `duramen ps`";
+        let message = "the deadline passed before the action started; see `duramen ps`";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
@@ -167,8 +167,8 @@ impl Refusal {
     /// take.
     pub fn stranger(peer: IpAddr) -> Self {
         let message = format!(
-            "{peer} may read and not act: callers are not authenticated, so only those on the \
-             node's own machine may; do it there, by its loopback address"
+            "{peer} has read-only access: callers are not authenticated, so only those on the \
+             node's own machine may make changes; connect from there, to its loopback address"
         );
         Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
     }

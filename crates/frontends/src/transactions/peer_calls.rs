@@ -62,7 +62,7 @@ impl RemoteNodeClient<'_> {
                 let errors = errors.into_iter();
                 return errors.map(|error| Some(error).filter(|why| !why.is_empty())).collect();
             }
-            Ok(_) => format!("the answer of the node at {} is incomplete", self.address),
+            Ok(_) => format!("the response of the node at {} is incomplete", self.address),
             Err(error) => error.to_string(),
         };
         vec![Some(format!("its leader: {why}")); participants.len()]

@@ -14,13 +14,16 @@ fn transactions_for_cluster<'p>(
     cluster: &str,
 ) -> Result<&'p dyn TransactionsApi, Status> {
     if parts.me.get().is_none_or(|me| me.cluster_id != cluster) {
-        return Err(Status::permission_denied("this node is no member of that cluster"));
+        return Err(Status::permission_denied("this node is not a member of that cluster"));
     }
-    parts.transactions.as_deref().ok_or_else(|| Status::unimplemented("no transactions here"))
+    parts
+        .transactions
+        .as_deref()
+        .ok_or_else(|| Status::unimplemented("this node has no transaction coordinator"))
 }
 
 fn epoch(sent: i32) -> Result<i16, Status> {
-    sent.try_into().map_err(|_| Status::invalid_argument("an epoch has 16 bits"))
+    sent.try_into().map_err(|_| Status::invalid_argument("an epoch must fit in 16 bits"))
 }
 
 /// Handles `Peer.Enlist`.
@@ -48,7 +51,9 @@ pub async fn mark(parts: &PeerServiceDeps, asked: pb::MarkRequest) -> GrpcResult
     let transactions = transactions_for_cluster(parts, &asked.cluster_id)?;
     let pb::MarkRequest { producer_id, number, commit: is_commit, .. } = asked;
     if producer_id < 0 || !(1..=i32::MAX as u32).contains(&number) {
-        return Err(Status::invalid_argument("a marker has a producer id, and a number from 1 on"));
+        return Err(Status::invalid_argument(
+            "a marker needs a producer id, and a transaction number of at least 1",
+        ));
     }
     let marker = Marker { producer_id, epoch: epoch(asked.epoch)?, number, is_commit };
     let participants = asked.participants.into_iter().map(participant_from_pb).collect();

@@ -143,14 +143,14 @@ pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Resul
         Some(subject) if policy.permits(subject, Action::Admin, ANYONE) => Ok(()),
         Some(_) => Err(Refusal::not_now(format!(
             "{} would be locked out: the policy does not give that name admin; give it first, as \
-             in `duramen acl add NAME '*' admin`, or ask as a user who has it; a deny rule takes \
-             precedence",
+             in `duramen acl add NAME '*' admin`, or connect as a user who has it; a deny ACL \
+             takes precedence",
             auth.caller()
         ))),
         None => Err(Refusal::not_now(
-            "this would lock you out: your connection proves no name, and neither does a token \
-             that the node rejects; use the certificate (--tls-dir) or the token (--token-file) of \
-             a user with admin",
+            "this would lock you out: your connection is not authenticated, and a token that the \
+             node rejects does not count; use the certificate (--tls-dir) or the token \
+             (--token-file) of a user with admin",
         )),
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn hold(
     check_may_back_up(&auth, &catalogue)?;
     if catalogue.protocol < TIERING_SINCE {
         let why = "no backup can be made before the upgrade is finished: upgrade all nodes, then \
-                   type `duramen cluster finish-upgrade`";
+             run `duramen cluster finish-upgrade`";
         return Err(Refusal::not_now(why).into());
     }
     let (answers, answered) = mpsc::channel(2);
@@ -138,7 +138,11 @@ pub(super) fn read_cut(
     let name = topic_name(&asked.topic)?;
     auth.check(Action::Consume, name.as_str()).map_err(Refusal::from)?;
     let api = Arc::clone(&admin.backups()?.api);
-    let end = asked.cut.as_ref().ok_or_else(|| Refusal::invalid("the cut is missing"))?.end;
+    let end = asked
+        .cut
+        .as_ref()
+        .ok_or_else(|| Refusal::invalid("the cut (the backup's end offset) is missing"))?
+        .end;
     let read = move |(api, auth, mut asked): (
         Arc<dyn BackupApi>,
         AuthContext,

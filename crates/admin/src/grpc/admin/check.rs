@@ -47,7 +47,8 @@ impl AdminService {
         starts: &(dyn Fn(NodeId) -> bool + Sync),
     ) -> Result<Vec<pb::ReplicaCheck>, Refusal> {
         let integrity = self.integrity.as_ref();
-        let integrity = integrity.ok_or_else(|| Refusal::not_now("this node checks no files"))?;
+        let integrity =
+            integrity.ok_or_else(|| Refusal::not_now("this node does not run integrity checks"))?;
         let mut all = replica_check_rows(catalogue, &groups);
         let nodes: BTreeSet<u32> = all.iter().map(|one| one.node).collect();
         let ask = |node: &u32| integrity.at(NodeId(*node), groups.clone(), starts(NodeId(*node)));

@@ -34,7 +34,7 @@ fn check_supports_compaction(
 ) -> Result<(), Refusal> {
     if protocol < COLD_FILES_SINCE {
         return Err(Refusal::not_now(
-            "no topic is compacted before the upgrade is finished: upgrade all nodes, then type \
+            "no topic is compacted before the upgrade is finished: upgrade all nodes, then run \
              `duramen cluster finish-upgrade`",
         ));
     }

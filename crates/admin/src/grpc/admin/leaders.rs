@@ -79,8 +79,8 @@ impl AdminService {
         });
         successor.map(|replica| replica.id).ok_or_else(|| {
             Refusal::not_now(format!(
-                "partition {} has no other member that is there and well; `duramen cluster health` \
-                 shows what is wrong",
+                "partition {} has no other member that is reachable and healthy; `duramen cluster \
+                 health` shows what is wrong",
                 catalogue.name_of(group)
             ))
         })

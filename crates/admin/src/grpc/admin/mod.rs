@@ -267,12 +267,12 @@ impl pb::admin_server::Admin for AdminService {
         let mut warnings = Vec::new();
         if !self.is_alive(node) {
             warnings.push(format!(
-                "{name} is not there: its replicas are given to others where there are any"
+                "{name} is unreachable: its replicas are reassigned to other nodes where possible"
             ));
         }
         let message = format!(
-            "{name} hands over what it has and is taken out then: `duramen cluster \
-             status` shows how far it is"
+            "{name} hands over its replicas and is then removed: `duramen cluster status` shows \
+             the progress"
         );
         Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
     }
@@ -292,7 +292,7 @@ impl pb::admin_server::Admin for AdminService {
         }
         if self.is_alive(dead) && self.view.control.catalogue().nodes.len() > 1 {
             return Err(Refusal::not_now(format!(
-                "{name} is there: `duramen node leave {}` hands over what it has",
+                "{name} is still running: `duramen node leave {}` hands over its replicas",
                 self.view.control.catalogue().node_argument(dead)
             ))
             .into());
@@ -302,7 +302,8 @@ impl pb::admin_server::Admin for AdminService {
         let mut warnings = Vec::new();
         if !lost.is_empty() {
             warnings.push(format!(
-                "these have no majority now and stay as they are until another member is back: {}",
+                "these Raft groups have no majority, and stay unchanged until another member is \
+                 back: {}",
                 join_names(&lost)
             ));
         }
@@ -311,9 +312,9 @@ impl pb::admin_server::Admin for AdminService {
                 let count = self.add_replicas(&by, dead, to).await?;
                 format!("{count} of its replicas go to {its_name}")
             }
-            None => "its replicas go to wherever there is room".into(),
+            None => "its replicas go to nodes with free capacity".into(),
         };
-        let message = format!("{name} is replaced: {given}; it is taken out then");
+        let message = format!("{name} is replaced: {given}; it is then removed");
         Ok(Response::new(pb::NodeActionResponse { node: dead.0, message, warnings }))
     }
 
@@ -329,23 +330,24 @@ impl pb::admin_server::Admin for AdminService {
             let which = join_names(&lost);
             if !asked.force {
                 return Err(Refusal::not_now(format!(
-                    "without {name} these are left without a majority: {which}; \
-                     bring other members back first, or `duramen node leave {}`; --force \
-                     removes it all the same",
+                    "without {name} these Raft groups are left without a majority: {which}; bring \
+                     other members back first, or `duramen node leave {}`; --force removes it \
+                     anyway",
                     self.view.control.catalogue().node_argument(node)
                 ))
                 .into());
             }
             warnings.push(format!(
-                "these are left without a majority, and cannot store anything: \
-                {which}"
+                "these Raft groups are left without a majority, and cannot store anything: {which}"
             ));
         }
         if self.is_alive(node) {
-            warnings.push(format!("{name} is there: stop it, it is no member any more"));
+            warnings.push(format!(
+                "{name} is still running: stop it, because it is no longer a member"
+            ));
         }
         self.change(&by, Command::Remove { node }).await?;
-        let message = format!("{name} is no member any more");
+        let message = format!("{name} is no longer a member");
         Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
     }
 
@@ -411,7 +413,7 @@ impl pb::admin_server::Admin for AdminService {
                 }
                 AccessChange::Switch { on }
             }
-            None => return Err(Refusal::invalid("say what to change").into()),
+            None => return Err(Refusal::invalid("the request specifies no change").into()),
         };
         self.change(&by, Command::Access(change)).await?;
         // The change should be in effect, at least on this node, by the time the client gets its response.
@@ -428,7 +430,7 @@ impl pb::admin_server::Admin for AdminService {
         let subject = check_text_length(subject, "subject")?;
         let action: Action = action.parse().map_err(|()| {
             let known = Action::ALL.map(Action::name).join(", ");
-            Refusal::invalid(format!("there is no such action; there are {known}"))
+            Refusal::invalid(format!("there is no such action; the actions are {known}"))
         })?;
         let object = if object.is_empty() {
             ANYONE.to_owned()

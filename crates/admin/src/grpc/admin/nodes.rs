@@ -26,7 +26,7 @@ impl AdminService {
             (true, Some(node)) => {
                 catalogue.nodes.get(&node).map(|known| (node, known)).ok_or(NodeNotFound::Unknown)
             }
-            (true, None) => return Err(Refusal::invalid("say which node: its name or number")),
+            (true, None) => return Err(Refusal::invalid("specify a node by its name or id")),
             (false, _) => catalogue.find_node(&asked),
         };
         match found {
@@ -89,7 +89,7 @@ impl AdminService {
                 .map(|replica| catalogue.node_name(replica.id.node()))
                 .collect();
             Refusal::not_now(format!(
-                "{} is no member of partition {name}: its members are {}",
+                "{} is not a member of partition {name}: its members are {}",
                 catalogue.node_name(node),
                 join_names(&members)
             ))

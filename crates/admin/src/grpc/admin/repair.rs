@@ -41,7 +41,7 @@ impl AdminService {
         let replica =
             ReplicaId::from_raw(u64::from(asked.node) << 32 | u64::from(asked.incarnation));
         let (Some(group), Some(replica)) = (group, replica) else {
-            return Err(Refusal::invalid("name a replica as CheckReplicas does"));
+            return Err(Refusal::invalid("identify the replica as CheckReplicas reports it"));
         };
         let confirmed = self.view.control.confirm();
         let confirmed =
@@ -90,7 +90,7 @@ impl AdminService {
 fn controller_advice(node: &str) -> String {
     format!(
         "a replica of the controller's log is replaced only with its node: start a new node with \
-         --join, then type `duramen node leave {node}`; a single node needs a backup (`duramen \
+         --join, then run `duramen node leave {node}`; a single node needs a backup (`duramen \
          restore`)"
     )
 }
@@ -134,8 +134,8 @@ fn decision(
         let down =
             all.iter().filter(|one| !one.serving).map(|one| catalogue.node_name(NodeId(one.node)));
         return RepairDecision::Refuse(format!(
-            "the other replicas are not a living majority (not in service: {}); bring them \
-             back first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
+            "the other replicas are not a live majority (not in service: {}); bring them back \
+             first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
             down.collect::<Vec<_>>().join(", ")
         ));
     }

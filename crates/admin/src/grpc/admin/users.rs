@@ -60,7 +60,7 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 fn check_password(password: &str) -> Result<(), Refusal> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
         return Err(Refusal::invalid(format!(
-            "a password has 1 to {PASSWORD_BYTES_MAX} bytes, and no control characters"
+            "a password must have 1 to {PASSWORD_BYTES_MAX} bytes, and no control characters"
         )));
     }
     if is_token(password) {

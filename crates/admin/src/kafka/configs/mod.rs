@@ -189,8 +189,8 @@ impl TopicConfigs<'_> {
             let Some(name) = names().find(|known| known == name) else {
                 let name: String = name.chars().take(80).collect();
                 return Err(invalid(format!(
-                    "a topic has no setting {name:?}; there are those of Kafka 4.3, such as \
-                     retention.ms and {CLEANUP_POLICY}, and {DURABILITY}"
+                    "a topic has no setting {name:?}; the valid settings are those of Kafka 4.3, \
+                     such as retention.ms and {CLEANUP_POLICY}, and {DURABILITY}"
                 )));
             };
             let is_list = name == CLEANUP_POLICY || name.ends_with(".throttled.replicas");
@@ -205,7 +205,7 @@ impl TopicConfigs<'_> {
             };
             if name == CLEANUP_POLICY {
                 if !items(&value).all(|policy| [COMPACT, DELETE].contains(&policy)) {
-                    return Err(invalid(format!("{name} is {DELETE}, {COMPACT} or both")));
+                    return Err(invalid(format!("{name} must be {DELETE}, {COMPACT} or both")));
                 }
             } else if value.is_empty() && (is_list || name == DURABILITY) {
                 continue;
@@ -275,7 +275,7 @@ impl TopicConfigs<'_> {
     fn needs_upgrade(&self, what: &str) -> KafkaError {
         let message = format!(
             "{what} needs protocol {CLEANUP_SINCE} for this topic, and the cluster speaks {}: \
-             upgrade all nodes, then type `duramen cluster finish-upgrade`",
+             upgrade all nodes, then run `duramen cluster finish-upgrade`",
             self.protocol
         );
         (Code::PolicyViolation, message)

@@ -27,14 +27,15 @@ type ElectionFailure = (Code, &'static str);
 
 const UNKNOWN: ElectionFailure = (Code::UnknownTopicOrPartition, "there is no such partition");
 const NOT_NEEDED: ElectionFailure =
-    (Code::ElectionNotNeeded, "the partition has the leader that it needs");
+    (Code::ElectionNotNeeded, "the partition does not need an election");
 const UNCLEAN: ElectionFailure = (
     Code::EligibleLeadersNotAvailable,
     "only a majority of the replicas elects a leader: see `duramen cluster status`",
 );
 const UNAVAILABLE: ElectionFailure = (
     Code::PreferredLeaderNotAvailable,
-    "the preferred replica is down, sick or behind; it will lead once it is well and has caught up",
+    "the preferred replica is down, unhealthy or behind; it will lead once it is healthy and has \
+     caught up",
 );
 
 fn all_partitions(catalogue: &Catalogue) -> Vec<TopicPartitions> {
@@ -65,9 +66,10 @@ pub async fn elect_leaders(
     asked: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let allowed = match session.may_administer() {
-        Ok(()) if ![PREFERRED, UNCLEAN_TYPE].contains(&asked.election_type) => {
-            Err((Code::InvalidRequest, "an election is preferred (0) or unclean (1)".into()))
-        }
+        Ok(()) if ![PREFERRED, UNCLEAN_TYPE].contains(&asked.election_type) => Err((
+            Code::InvalidRequest,
+            "the election type must be preferred (0) or unclean (1)".into(),
+        )),
         Ok(()) => until_confirmed(session).await,
         denied => denied,
     };

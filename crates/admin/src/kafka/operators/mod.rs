@@ -34,7 +34,7 @@ pub async fn until_confirmed(session: &KafkaSession) -> Result<(), KafkaError> {
     match tokio::time::timeout(time, session.app.control.confirm()).await {
         Ok(confirmed) => confirmed.map_err(|error| cluster_error_to_kafka(&error)),
         Err(_) => {
-            let message = "the controller does not answer: see `duramen cluster status`";
+            let message = "the controller does not respond: see `duramen cluster status`";
             Err((Code::RequestTimedOut, message.into()))
         }
     }

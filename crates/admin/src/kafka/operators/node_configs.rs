@@ -22,7 +22,8 @@ pub fn configs_of_node(
     let id = session.own_id();
     let limits = &session.app.limits;
     if !name.is_empty() && name.parse::<i32>() != Ok(id) {
-        let message = format!("this is node {id}: ask each node by its number for its settings");
+        let message =
+            format!("this is node {id}: request each node's settings from that node, by its id");
         return Err((Code::InvalidRequest, message));
     }
     let catalogue = session.app.control.catalogue();

@@ -23,19 +23,22 @@ async fn quorum(
     let is_it = matches!(&asked.topics[..], [topic] if &**topic.topic_name == TOPIC
         && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
     if !is_it {
-        return Err((Code::UnknownTopicOrPartition, format!("ask for {TOPIC}, partition 0")));
+        return Err((
+            Code::UnknownTopicOrPartition,
+            format!("the request must name {TOPIC}, partition 0"),
+        ));
     }
     until_confirmed(session).await?;
     let control = &session.app.control;
     let Some(status @ PartitionStatus { leader: Some(leader), .. }) = &control.status() else {
-        return Err((Code::NotLeaderOrFollower, "the controller elects a leader".into()));
+        return Err((Code::NotLeaderOrFollower, "the controller is electing a leader".into()));
     };
     if Some(leader.node()) != control.node() {
         // Only the leader knows the followers' progress. Close the connection: clients retry the request on their next
         // connection, which goes to another node.
         session.is_ending = true;
         let message = format!(
-            "ask {}, which leads the controller",
+            "send the request to {}, which leads the controller",
             control.catalogue().node_name(leader.node())
         );
         return Err((Code::NotLeaderOrFollower, message));

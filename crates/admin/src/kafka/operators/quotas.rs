@@ -58,18 +58,21 @@ fn check_filter(asked: &DescribeClientQuotasRequest) -> Result<(), KafkaError> {
     for part in &asked.components {
         let kind = &*part.entity_type;
         if kind.is_empty() || !kinds.insert(kind) {
-            return Err(invalid("a filter names each kind of entity once"));
+            return Err(invalid("a filter must not repeat an entity type"));
         }
         if !KINDS.contains(&kind) {
-            let message = "the kinds of entity are user, client-id and ip";
+            let message = "the entity types are user, client-id and ip";
             return Err((Code::UnsupportedVersion, message.into()));
         }
         if !matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, None)) {
-            return Err(invalid("a filter matches one name, or without a name the default or all"));
+            return Err(invalid(
+                "an exact match needs a name, and a match of the default or of any entity must \
+                 have none",
+            ));
         }
     }
     if kinds.contains(IP) && kinds.len() > 1 {
-        return Err(invalid("a filter for ip has no other kind of entity"));
+        return Err(invalid("a filter for ip cannot include another entity type"));
     }
     Ok(())
 }
@@ -188,7 +191,7 @@ fn rate(op: &alter::OpData) -> Result<RateChange, KafkaError> {
         return Ok(RateChange::Remove);
     }
     if !(1.0..=i64::MAX as f64).contains(&op.value) || op.value.fract() > 0.0 {
-        return Err(invalid("a rate is a whole number of bytes per second, and at least 1"));
+        return Err(invalid("a rate must be a whole number of bytes per second, and at least 1"));
     }
     Ok(RateChange::Set(op.value as u64))
 }

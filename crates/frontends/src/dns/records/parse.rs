@@ -62,7 +62,7 @@ pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
         }
     }
     if is_open {
-        return Err(RecordFileError { line: first, cause: "its ( has no )".into() });
+        return Err(RecordFileError { line: first, cause: "a ( is not closed".into() });
     }
     Ok(entries)
 }
@@ -145,7 +145,7 @@ impl Reader {
         }
         let odd = |error: ProtoError| {
             format!(
-                "{} is no name: {}",
+                "{} is not a valid name: {}",
                 quote_for_error(text),
                 escape::one_line(&error.to_string())
             )
@@ -158,8 +158,8 @@ impl Reader {
         }
         name.set_fqdn(true);
         if name.iter().skip(name.is_wildcard().into()).any(|label| label.contains(&b'*')) {
-            let right = "* can only be the whole first part, as in *.example.net.";
-            self.warnings.push(format!("{} is no wildcard: {right}", quote_for_error(text)));
+            let right = "* can only be the whole first label, as in *.example.net.";
+            self.warnings.push(format!("{} is not a wildcard: {right}", quote_for_error(text)));
         }
         Ok(name)
     }
@@ -172,17 +172,18 @@ impl Reader {
                 Ok(address) => Ok(Some(address.into())),
                 Err(_) if text.eq_ignore_ascii_case(BLOCK) => Ok(None),
                 Err(_) => Err(format!(
-                    "expected an address, a type with its value or BLOCK behind the name, not {}",
+                    "expected an address, a type with its value or BLOCK after the name, not {}",
                     quote_for_error(text)
                 )),
             };
         }
         let Some((kind, words)) = type_named(first) else {
             let known = TYPES.map(|(kind, _)| kind.to_string()).join(", ");
-            return Err(format!("{} is none of the types {known}", quote_for_error(first)));
+            return Err(format!("{} is not one of the types {known}", quote_for_error(first)));
         };
-        let odd =
-            |why: String| format!("{} is no value of type {kind}: {why}", quote_for_error(rest));
+        let odd = |why: String| {
+            format!("{} is not a valid value of type {kind}: {why}", quote_for_error(rest))
+        };
         let value = match words {
             Some(words) => self.words(rest, words).map_err(odd)?,
             None => rest.to_owned(),
@@ -205,7 +206,7 @@ impl Reader {
         let mut words = value.split_whitespace().map(spelled).collect::<Result<Vec<_>, _>>()?;
         if words.len() > wanted {
             let rest = quote_for_error(&words.split_off(wanted).join(" "));
-            self.warnings.push(format!("{rest} is not used: write one record a line"));
+            self.warnings.push(format!("{rest} is ignored: write one record per line"));
         }
         Ok(words.join(" "))
     }
@@ -237,7 +238,7 @@ fn is_time(word: &str) -> bool {
 fn time(text: &str) -> Result<u32, String> {
     parse_ttl(text).ok().filter(|ttl| *ttl <= TTL_MAX).ok_or_else(|| {
         format!(
-            "{} is no time to live: give up to {TTL_MAX} seconds, or 5m or 1h",
+            "{} is not a valid time to live: use up to {TTL_MAX} seconds, or 5m or 1h",
             quote_for_error(text)
         )
     })

@@ -36,15 +36,15 @@ fn a_line_that_cannot_be_used_is_named_with_its_cause() {
         ("10.0.0.7 db.acme.com.", "the name comes first, as in \"db.example.net. 10.0.0.7\""),
         ("db.acme.com.", "expected an address, a type with its value or BLOCK"),
         ("db.acme.com. 10.0.0.300", "not \"10.0.0.300\""),
-        ("db.acme.com. CH A 10.0.0.7", "\"CH\" is none of the types A, AAAA, CAA, CNAME, MX"),
-        ("db.acme.com. 9999999999 A 10.0.0.7", "\"9999999999\" is no time to live"),
-        ("db.acme.com. TXT ( open", "its ( has no )"),
+        ("db.acme.com. CH A 10.0.0.7", "\"CH\" is not one of the types A, AAAA, CAA, CNAME, MX"),
+        ("db.acme.com. 9999999999 A 10.0.0.7", "\"9999999999\" is not a valid time to live"),
+        ("db.acme.com. TXT ( open", "a ( is not closed"),
         ("db.acme.com. NS ns.acme.com.", "cannot be delegated"),
         ("@ 10.0.0.7", "@ needs a line such as"),
-        ("db.acme.com. A ten", "\"ten\" is no value of type A"),
-        ("db.acme.com. TXT \"open", "is no value of type TXT"),
-        ("db.acme.com. SRV 1 2", "is no value of type SRV"),
-        ("db..acme.com. 10.0.0.7", "\"db..acme.com.\" is no name"),
+        ("db.acme.com. A ten", "\"ten\" is not a valid value of type A"),
+        ("db.acme.com. TXT \"open", "is not a valid value of type TXT"),
+        ("db.acme.com. SRV 1 2", "is not a valid value of type SRV"),
+        ("db..acme.com. 10.0.0.7", "\"db..acme.com.\" is not a valid name"),
         ("$INCLUDE other.zone", "\"$INCLUDE\" is not supported here"),
         ("ok. BLOCK", "\"ok.\" has two lines, and BLOCK or CNAME must be its only one"),
         ("ok. CNAME db.", "\"ok.\" has two lines"),
@@ -121,9 +121,9 @@ fn a_line_that_is_used_in_part_or_literally_gets_a_warning() {
     let records = DnsRecordFile::parse(text).unwrap();
     assert_eq!(shown_records(&records, "a.").unwrap(), ["A 10.0.0.7"]);
     let [rest, first, second] = records.warnings() else { panic!("{records:?}") };
-    assert_eq!(rest.to_string(), "line 1: \"10.0.0.8\" is not used: write one record a line");
+    assert_eq!(rest.to_string(), "line 1: \"10.0.0.8\" is ignored: write one record per line");
     assert_eq!((first.line, second.line), (3, 4));
-    assert!(first.cause.contains("is no wildcard"), "{first}");
+    assert!(first.cause.contains("is not a wildcard"), "{first}");
 }
 
 #[test]

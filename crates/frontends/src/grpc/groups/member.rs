@@ -156,7 +156,7 @@ impl GrpcGroupMember {
             return Err(Refusal::invalid("the first request must have `member` set").into());
         };
         if asked.topics.is_empty() || asked.topics.len() > TOPICS_MAX {
-            let message = format!("a member reads 1 to {TOPICS_MAX} topics");
+            let message = format!("a member must subscribe to 1 to {TOPICS_MAX} topics");
             return Err(Refusal::invalid(message).into());
         }
         let mut deleted = None;

@@ -85,7 +85,10 @@ impl GroupsService {
         match hint.filter(|hint| !hint.rpc_addr.is_empty()) {
             Some(hint) => {
                 let name = self.topics.name_of(hint.node);
-                Refusal::elsewhere(hint, format!("{name} coordinates the group: ask there"))
+                Refusal::elsewhere(
+                    hint,
+                    format!("{name} coordinates the group: send the request there"),
+                )
             }
             None => error.into(),
         }
@@ -238,7 +241,7 @@ impl GroupsService {
         let topic = TopicName::new(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
         let offset = offset.and_then(|offset| i64::try_from(offset).ok());
         let offset = offset.ok_or_else(|| {
-            Refusal::invalid(format!("the position in {topic}/{partition} has no valid offset"))
+            Refusal::invalid(format!("the commit for {topic}/{partition} has no valid offset"))
         })?;
         let position = CommittedOffset { offset, leader_epoch: -1, text: String::new() };
         Ok((TopicPartition { topic, partition }, position))

@@ -23,7 +23,7 @@ pub fn group_problems(
     let leaderless = partitions.iter().filter(|at| at.end.is_none());
     let leaderless: Vec<_> = leaderless.map(partition_label).collect();
     if let Some(first) = leaderless.first() {
-        let sentence = format!("no leader answers for {}", join_names(&leaderless));
+        let sentence = format!("no leader responds for {}", join_names(&leaderless));
         add("no_leader", sentence, None, format!("duramen explain partition {first}"));
     }
     if group.state == GroupState::Empty {
@@ -36,14 +36,14 @@ pub fn group_problems(
         let awaited: Vec<_> = awaited.map(|member| member.member.clone()).collect();
         let sentence = match &awaited[..] {
             [] => "its members are getting their partitions".into(),
-            awaited => format!("it rebalances, and waits for {}", join_names(awaited)),
+            awaited => format!("it is rebalancing, and waits for {}", join_names(awaited)),
         };
-        let advice = "wait: members that do not answer are removed".into();
+        let advice = "wait: members that do not respond are removed".into();
         add("rebalancing", sentence, Some(since), advice);
     }
     for member in group.members.iter().filter(|member| member.silent_for >= SILENCE_MIN) {
         let sentence = format!("member {} at {} sends no heartbeats", member.member, member.host);
-        let advice = "look at this client; if it stays silent, others get its partitions".into();
+        let advice = "check this client; if it stays silent, its partitions are reassigned".into();
         add("silent_member", sentence, Some(member.silent_for), advice);
     }
     let has_lag = |at: &&pb::GroupPartition| at.lag.is_some_and(|lag| lag > 0);
@@ -133,6 +133,6 @@ mod tests {
         rebalancing.rebalances_for = Some(Duration::from_secs(7));
         let trouble = group_problems(&rebalancing, &[]).remove(0);
         assert_eq!((&*trouble.reason, trouble.since_ms), ("rebalancing", Some(7_000)));
-        assert_eq!(trouble.sentence, "it rebalances, and waits for late");
+        assert_eq!(trouble.sentence, "it is rebalancing, and waits for late");
     }
 }

@@ -23,7 +23,10 @@ pub(super) async fn serve() -> impl IntoResponse {
 pub fn description() -> Value {
     let mut whole = Value::Null;
     for part in PARTS {
-        merge(&mut whole, serde_json::from_str(part).expect("the tests read these files"));
+        merge(
+            &mut whole,
+            serde_json::from_str(part).expect("the embedded OpenAPI files are valid JSON"),
+        );
     }
     whole["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     whole

@@ -82,7 +82,7 @@ pub async fn with_timeout<A>(
 ) -> Result<A, HttpError> {
     let late = |_| {
         let message = "the deadline passed (rpc.request_deadline); the request may have been \
-                       carried out, also in part: ask again";
+             fully or partly carried out: retry it";
         HttpError::new(StatusCode::GATEWAY_TIMEOUT, "deadline", message)
     };
     Ok(tokio::time::timeout(2 * route.wait_max, answer).await.map_err(late)??)
@@ -152,7 +152,7 @@ impl IgnoredFields {
 
 /// The id or the name of a namespace.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "a namespace is given by its name or its number")]
+#[serde(untagged, expecting = "a namespace must be given by its name or its id")]
 pub enum NamespaceKey {
     Number(u32),
     Name(String),
@@ -171,6 +171,6 @@ impl From<NamespaceKey> for String {
 pub fn millis(seconds: Option<f64>) -> Result<u64, HttpError> {
     match seconds.unwrap_or_default() {
         seconds if seconds >= 0.0 => Ok((seconds * 1e3).ceil() as u64),
-        _ => Err(HttpError::invalid("a time is a number of seconds from 0")),
+        _ => Err(HttpError::invalid("a duration must be a non-negative number of seconds")),
     }
 }

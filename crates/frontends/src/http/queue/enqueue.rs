@@ -101,7 +101,8 @@ pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpErro
         let namespace = String::from(asked.namespace);
         if !request.messages.is_empty() && namespace != request.namespace {
             return Err(HttpError::invalid(
-                "the messages of a list have the same namespace: send a request for each namespace",
+                "the messages of a list must have the same namespace: send a request for each \
+                 namespace",
             ));
         }
         request.namespace = namespace;

@@ -85,7 +85,9 @@ enum ListedState {
 /// Parses the body of `/queue/list`.
 pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
     let ListRequestBody { namespace, topic, state, limit, from } = call::object(body)?;
-    let wrong = || HttpError::invalid("from is the next of an earlier answer; or leave it out");
+    let wrong = || {
+        HttpError::invalid("`from` must be the `next` value of an earlier response, or be omitted")
+    };
     Ok(pb::ListMessagesRequest {
         namespace: namespace.into(),
         queue: topic,

@@ -34,7 +34,7 @@ impl InjectedFaultEffects {
     /// Returns the response, or an error if the fault drops it.
     pub fn deliver<A>(&self, answer: A) -> Result<A, FatalRequestError> {
         if self.loses_answer {
-            Err(FatalRequestError::NotNow("a requested fault loses the answer".into()))
+            Err(FatalRequestError::NotNow("an injected fault dropped the response".into()))
         } else {
             Ok(answer)
         }
@@ -56,7 +56,7 @@ impl KafkaSession {
             return Ok(InjectedFaultEffects::default());
         };
         let disconnect =
-            || FatalRequestError::NotNow("a requested fault closes the connection".into());
+            || FatalRequestError::NotNow("an injected fault closed the connection".into());
         let fired = InjectedFaultEffects { has_fired: true, ..InjectedFaultEffects::default() };
         match fault.effect {
             KafkaFaultEffect::Error(code) => {

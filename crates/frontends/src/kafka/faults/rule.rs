@@ -64,7 +64,7 @@ impl RequestKind {
     fn read(text: &str) -> Result<Self, String> {
         Self::ALL.into_iter().find(|kind| names_match(kind.name(), text)).ok_or_else(|| {
             format!(
-                "a fault is for one of these requests: {}",
+                "a fault must target one of these requests: {}",
                 Self::ALL.map(Self::name).join(", ")
             )
         })
@@ -81,11 +81,12 @@ impl KafkaFaultEffect {
         ];
         match given.into_iter().flatten().collect::<Vec<_>>()[..] {
             [Self::Delay(delay)] if delay.is_zero() || delay > DELAY_MAX => {
-                Err(format!("a delay is from 1 ms to {} s", DELAY_MAX.as_secs()))
+                Err(format!("a delay must be from 1 ms to {} s", DELAY_MAX.as_secs()))
             }
             [effect] => Ok(effect),
             _ => {
-                Err("a fault has exactly one of error, delay_ms, lose_answer and disconnect".into())
+                Err("a fault must have exactly one of error, delay_ms, lose_answer and disconnect"
+                    .into())
             }
         }
     }

@@ -120,7 +120,10 @@ impl KafkaSession {
         self.check_group(Action::Consume, &asked.group)?;
         let limits = asked.limits.filter(|it| it.records_max > 0 && asked.epoch != CLOSES);
         if asked.renews && limits.is_some() {
-            return Err((Code::InvalidRequest, "a fetch that renews asks for no records".into()));
+            return Err((
+                Code::InvalidRequest,
+                "a fetch that renews locks must not request records".into(),
+            ));
         }
         let node = self.app.control.node();
         let now = self.app.late_ends.clock.wall();
@@ -214,7 +217,7 @@ impl KafkaSession {
     ) -> Vec<ShareFetchPartition> {
         let mut acks = BTreeMap::new();
         for (place, own) in asked.partitions.drain(..) {
-            let twice = Err("a partition's acknowledgements stand in two places");
+            let twice = Err("a partition's acknowledgements appear twice in the request");
             if own.as_ref().map_or(true, |own| !own.is_empty()) {
                 acks.entry(place).and_modify(|known| *known = twice).or_insert(own);
             }

@@ -98,5 +98,5 @@ pub fn share_rejection(error: &ShareError) -> KafkaError {
 
 /// Returns the error for a response of an unexpected kind.
 pub fn unexpected() -> KafkaError {
-    (Code::UnknownServerError, "the coordinator gave another answer than was asked for".into())
+    (Code::UnknownServerError, "the coordinator returned an unexpected response type".into())
 }

@@ -70,7 +70,7 @@ pub async fn describe_offsets(
         shown += topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
         if shown > SHOWN_MAX {
             let why =
-                format!("the groups have more than {SHOWN_MAX} offsets; ask for fewer at once");
+                format!("the groups have more than {SHOWN_MAX} offsets; request fewer at once");
             return Err(FatalRequestError::Invalid(why));
         }
         answer.text(Some(&group));
@@ -201,7 +201,7 @@ pub async fn alter_offsets(
     for topic in asked.topics {
         let partitions = topic.partitions.iter().map(|one| {
             let found = session.share_partition(&topic.topic_name, one.partition_index);
-            let negative = |_| (Code::InvalidRequest, "a start offset is at least 0".into());
+            let negative = |_| (Code::InvalidRequest, "a start offset must not be negative".into());
             let found =
                 found.and_then(|at| Ok((at, one.start_offset.try_into().map_err(negative)?)));
             let (code, why) = code_and_text(&found);
@@ -246,7 +246,10 @@ pub async fn delete_offsets(
             if forgotten.contains(&name) {
                 Ok(())
             } else {
-                Err((Code::UnknownTopicOrPartition, "the group has no offsets in it".into()))
+                Err((
+                    Code::UnknownTopicOrPartition,
+                    "the group has no offsets in this topic".into(),
+                ))
             }
         }));
         deleted::DeleteShareGroupOffsetsResponseTopic::default()

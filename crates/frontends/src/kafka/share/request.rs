@@ -130,7 +130,7 @@ fn add(
         return Err("acknowledgements must be in the order of their offsets, and not overlap");
     }
     if kinds.len() != 1 && kinds.len() as u64 != end - next {
-        return Err("a batch of acknowledgements has one type, or one for each offset");
+        return Err("a batch of acknowledgements must have one type, or one for each offset");
     }
     for same in kinds.chunk_by(PartialEq::eq) {
         let kind =

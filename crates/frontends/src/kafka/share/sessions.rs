@@ -105,9 +105,10 @@ impl ShareSessionTable {
         let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
         match asked.epoch {
             OPENS if asked.limits.is_none() => wrong("only a fetch opens a session"),
-            OPENS if asked.has_acks() => {
-                Err((Code::InvalidRequest, "a session's first fetch acknowledges nothing".into()))
-            }
+            OPENS if asked.has_acks() => Err((
+                Code::InvalidRequest,
+                "a session's first fetch must not acknowledge records".into(),
+            )),
             OPENS => {
                 self.remove(key);
                 Ok(ShareSessionState {
@@ -155,7 +156,7 @@ impl ConnectionShareSessions {
     ) -> Result<ShareSessionRequest, KafkaError> {
         if [&asked.group, &asked.member].iter().any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
         {
-            let why = format!("the ids of group and member have 1 to {NAME_BYTES_MAX} bytes");
+            let why = format!("the group id and member id must have 1 to {NAME_BYTES_MAX} bytes");
             return Err((Code::InvalidRequest, why));
         }
         let key = (principal, asked.group.clone(), asked.member.clone());
@@ -189,8 +190,8 @@ impl ConnectionShareSessions {
             || kept.places.len() > PARTITIONS_MAX.min(PLACES_MAX - table.places)
         {
             let why = format!(
-                "a node has at most {SESSIONS_MAX} share sessions, each with {PARTITIONS_MAX} \
-                 partitions and all with {PLACES_MAX}: close consumers, or add nodes"
+                "a node has at most {SESSIONS_MAX} share sessions, with {PARTITIONS_MAX} \
+                 partitions each and {PLACES_MAX} in total: close consumers, or add nodes"
             );
             return Err((Code::ShareSessionLimitReached, why));
         }

@@ -6,7 +6,7 @@ use duramen_metadata::access::{AuditNote, Denied};
 use duramen_model::Caller;
 
 /// The message that replaces [`Denied::nobody`] on TLS ports, where its wording would be wrong.
-const NO_CREDENTIALS: &str = "the client has shown no certificate, password or token";
+const NO_CREDENTIALS: &str = "the client presented no certificate, password or token";
 
 impl AuthContext {
     /// Counts and audits a denial, and returns it.

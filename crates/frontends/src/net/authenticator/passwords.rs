@@ -109,7 +109,7 @@ pub(super) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new()
         .fill(&mut bytes)
-        .expect("the system gives random numbers, as TLS needs too");
+        .expect("the system's random number generator is available");
     bytes
 }
 

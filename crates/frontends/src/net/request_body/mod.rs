@@ -53,7 +53,10 @@ pub enum BodyError {
     #[error("the request did not arrive within {0:?}; nothing was changed")]
     Late(Duration),
     /// The request ended within a message.
-    #[error("the call ended {missing} bytes before its message did; nothing of that was done")]
+    #[error(
+        "the call ended {missing} bytes before the end of its message; that message was not \
+         processed"
+    )]
     CutOff {
         /// The number of bytes missing from the message, or from its prefix if that is incomplete.
         missing: usize,
