@@ -84,7 +84,7 @@ impl IncrementalBase {
             && store.has(&note_key(&failed.name, 0)).await?
         {
             meter.add_warning(format!(
-                "the backup goes on with what the unfinished {} stored",
+                "the backup reuses the files that the unfinished backup {} stored",
                 failed.name
             ));
             partitions.extend(std::mem::take(&mut failed.partitions).into_values());
@@ -94,7 +94,7 @@ impl IncrementalBase {
         for (number, partition) in partitions.into_iter().enumerate() {
             if let Some((_, fault)) = faults.next_if(|(of, _)| *of == number) {
                 while faults.next_if(|(of, _)| *of == number).is_some() {}
-                meter.add_warning(format!("a partition is stored anew, because {fault}"));
+                meter.add_warning(format!("a partition is copied again in full, because {fault}"));
                 continue;
             }
             if number >= of_earlier {

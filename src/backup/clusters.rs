@@ -1,4 +1,4 @@
-//! Finds backups of other clusters under the same URL. A node that has lost its disk founds a new cluster, whose
+//! Finds backups of other clusters under the same URL. A node that has lost its disk bootstraps a new cluster, whose
 //! scheduled backups then become the newest ones in the store.
 
 use super::{BackupError, Manifest, names, open};

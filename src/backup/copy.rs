@@ -76,7 +76,10 @@ impl Reader {
         while self.request.from < self.end.0 {
             tries += 1;
             let Ok(read) = timeout(READ_MAX, self.read()).await else {
-                return Err(interrupted(format!("no records of {} come", self.request.topic)));
+                return Err(interrupted(format!(
+                    "timed out waiting for records of {}",
+                    self.request.topic
+                )));
             };
             match read {
                 Ok(batches) => return Ok(Some(batches)),

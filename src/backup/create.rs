@@ -49,7 +49,7 @@ pub async fn create(
         let taken_ms = manifest.taken_ms;
         let finish = pb::HoldRequest { backup, taken_ms, ..hold_request(pb::HoldStep::Finish) };
         if let Err(error) = cluster.step(&finish).await {
-            meter.add_warning(format!("a node has not learnt of the backup: {error}"));
+            meter.add_warning(format!("a node was not notified of the backup: {error}"));
         }
     };
     Box::pin(run_with_lease(store, &cluster_id, source.is_full, meter, copy, published)).await
@@ -82,7 +82,7 @@ impl BackupAttempts<'_> {
             }
         };
         for reason in &cluster.absent {
-            self.meter.add_warning(format!("the backup goes on without a node: {reason}"));
+            self.meter.add_warning(format!("the backup continues without a node: {reason}"));
         }
         // Remember all members' addresses, because the nodes that the user named may be the ones that fail.
         for address in cluster.nodes.iter().map(|node| node.admin.address().to_owned()) {
@@ -95,7 +95,7 @@ impl BackupAttempts<'_> {
 
     async fn hold_again(&mut self, cluster_id: &str) -> Result<ClusterRetentionHold, BackupError> {
         let cluster = Some(self.hold().await?).filter(|cluster| cluster.cluster_id == cluster_id);
-        cluster.ok_or_else(|| failed("another cluster answers at the same addresses now"))
+        cluster.ok_or_else(|| failed("the same addresses now belong to another cluster"))
     }
 
     async fn copy_all(
@@ -118,7 +118,8 @@ impl BackupAttempts<'_> {
     }
 }
 
-/// Takes a consistent cut of the cluster, and copies the records up to that cut that the partitions in `stored` lack.
+/// Chooses consistent end offsets for all partitions, and copies the records up to those offsets. Records that the
+/// object store already has, according to `stored`, are not copied again.
 async fn attempt(
     to: BackupDestination<'_>,
     cluster: &mut ClusterRetentionHold,

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of attempts to take a consistent cut under one set of retention holds. Paused transaction commits
-/// catch up between attempts.
+/// The maximum number of attempts to choose consistent end offsets before the whole backup starts over. Transaction
+/// commits are paused during each attempt, and catch up between attempts.
 const TRIES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum time for which nodes pause transaction commits. If leaders take longer to report their end offsets,
@@ -41,9 +41,10 @@ pub(super) struct PartitionAtCut {
     pub cut: pb::PartitionCut,
     /// The index of the partition's leader in `ClusterRetentionHold::nodes`.
     pub node: usize,
-    /// The id under which the nodes record this cut.
+    /// The id that the nodes store for this backup's set of end offsets. A later backup looks for this id to check
+    /// that a node's disk has not been rolled back.
     pub cut_id: u64,
-    /// The cuts that the leader has recorded, or `None` if its version is too old to record cuts.
+    /// The cut ids of the backups that the leader has taken part in, or `None` if its version does not record them.
     pub noted: Option<Arc<pb::NotedCuts>>,
 }
 
@@ -106,7 +107,8 @@ async fn record_cut_id(
     Ok(cut)
 }
 
-/// Checks for conditions that would make a cut fail, without pausing any commits.
+/// Checks for conditions that prevent consistent end offsets, such as missing or slow leaders. This check does not
+/// pause transaction commits.
 async fn check_obstacles(
     cluster: &mut ClusterRetentionHold,
     catalogue: &Catalogue,
@@ -126,14 +128,17 @@ async fn check_obstacles(
     let mut obstacles = Vec::new();
     match missing.count() {
         _ if named.is_empty() => {}
-        0 => obstacles.push(format!("no leader answers for {}", named.join(", "))),
-        more => obstacles
-            .push(format!("no leader answers for {} and {more} more partitions", named.join(", "))),
+        0 => obstacles.push(format!("no leader responds for {}", named.join(", "))),
+        more => obstacles.push(format!(
+            "no leader responds for {} and {more} more partitions",
+            named.join(", ")
+        )),
     }
     obstacles.extend(answers.into_iter().flat_map(|answer| answer.stuck_commits));
     if obstacles.is_empty() && took > REPORTS_MAX {
         obstacles.push(format!(
-            "the leaders need {took:.1?} to report, which is longer than commits wait"
+            "the leaders need {took:.1?} to report their offsets, which is longer than commits \
+             can be paused"
         ));
     }
     if obstacles.is_empty() { Ok(()) } else { Err(CutAttemptError::Again(obstacles.join("; "))) }
@@ -151,9 +156,7 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
         let paused = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
         if paused.len() < transactions.partitions.len() {
-            return Err(CutAttemptError::Again(
-                "a coordinator of transactions has no leader".into(),
-            ));
+            return Err(CutAttemptError::Again("a transaction coordinator has no leader".into()));
         }
         while_paused(cluster, &before).await
     };

@@ -109,7 +109,7 @@ pub async fn collect(
             Err(UnusedScanError::Unlisted(key)) => StoreError::unlisted(store.name(&key)).into(),
             Err(UnusedScanError::Changed) => interrupted(
                 "no unused file was removed: the store's listings are incomplete, or backups are \
-                 made or deleted all the time",
+                 being created or deleted continuously",
             ),
         };
         searches += 1;
@@ -229,7 +229,7 @@ async fn list_with_probe(
 }
 
 /// Returns, for each listed file, whether one of the backups needs it. Returns `None` if one of the backups has
-/// disappeared, because a run may still be building on it.
+/// disappeared, because a running incremental backup may still be reusing its files.
 async fn mark_needed_files(
     store: &Store,
     backups: &[String],

@@ -57,7 +57,8 @@ impl BackupFollower {
             return Ok(());
         }
         Err(failed(format!(
-            "the standby holds the cluster {own}, and {} is of another: take an empty directory",
+            "the standby holds the cluster {own}, and {} belongs to another one: use an empty \
+             directory",
             backup.name
         )))
     }
@@ -98,7 +99,9 @@ impl BackupFollower {
         self.held = Some(next);
         // If removing the previous backup's files fails, the next call retries the removal.
         if let Err(error) = self.keep_only(None).await {
-            meter.add_warning(format!("files of the earlier backup stay for now: {error}"));
+            meter.add_warning(format!(
+                "files of the earlier backup could not be removed yet: {error}"
+            ));
         }
         Ok(true)
     }

@@ -40,7 +40,7 @@ pub(super) async fn matching_files(
     }
     if !is_same {
         to.meter.add_warning(format!(
-            "{}/{} does not have the records of the earlier backup, and is stored anew",
+            "{}/{} does not have the records of the earlier backup, and is copied again in full",
             at.topic, at.cut.partition
         ));
         return Ok(Vec::new());

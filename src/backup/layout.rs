@@ -127,7 +127,9 @@ pub async fn open(store: &Store, name: Option<&str>) -> Result<Manifest, BackupE
     let object = store.name(&key);
     match Manifest::decode(&bytes) {
         Ok(manifest) if manifest.name == name => Ok(manifest),
-        Ok(_) => Err(BackupError::Damaged { object, reason: "it is of another backup".into() }),
+        Ok(_) => {
+            Err(BackupError::Damaged { object, reason: "it belongs to another backup".into() })
+        }
         Err(Unreadable::Newer) => Err(BackupError::Newer { object }),
         Err(Unreadable::Damaged(reason)) => Err(BackupError::Damaged { object, reason }),
     }

@@ -62,7 +62,7 @@ impl<'s> BackupLease<'s> {
         if now_ms().saturating_sub(self.written_ms.get()) <= GAP_MAX_MS {
             return Ok(());
         }
-        Err(failed("the backup stood still for ten minutes, so its files may have been deleted"))
+        Err(failed("the backup was stalled for ten minutes, so its files may have been deleted"))
     }
 
     /// Runs `work` while renewing the lease, and cancels it if the lease is lost.

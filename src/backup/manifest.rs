@@ -61,14 +61,15 @@ pub struct Partition {
     /// The first offset of the oldest open transaction, or `end` if there is none. Later backups reuse only files below
     /// this offset.
     pub stable: Offset,
-    /// The id under which the nodes recorded the cut, or 0 in backups from older versions.
+    /// The id that the nodes stored when this backup's end offsets were taken, or 0 in backups from older versions. A
+    /// later backup looks for this id to check that a node's disk has not been rolled back.
     #[serde(default)]
     pub cut_id: u64,
     /// The files in ascending order, possibly with offset gaps between them. The first file may begin below `start`.
     pub files: Vec<StoredFile>,
 }
 
-/// A cold file of committed batches.
+/// One file of a backup. It holds committed batches in the cold file format, which compacted topics also use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
     /// The name of the backup that wrote the file.
@@ -221,7 +222,7 @@ impl fmt::Debug for Manifest {
 pub fn snapshot_in(record: &[u8]) -> Result<(Catalogue, Users), String> {
     match CatalogueRecord::decode(record).map_err(|error| error.to_string())? {
         CatalogueRecord::Snapshot { catalogue, users, .. } => Ok((catalogue, users)),
-        _ => Err("the catalogue is no snapshot".into()),
+        _ => Err("the catalogue is not a snapshot".into()),
     }
 }
 

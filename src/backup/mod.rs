@@ -1,7 +1,8 @@
 //! Backups of a running cluster in an object store. `docs/formats/backup.md` describes the objects.
 //!
-//! `create` is a client of the nodes. It places a hold on their records, takes a consistent cut, copies the records up
-//! to the cut into cold files, and writes the [`Manifest`] last. A backup exists only once its manifest is stored.
+//! `create` is a client of the nodes. It makes them retain their records (a *hold*), chooses consistent end offsets for
+//! all partitions (a *cut*), copies the records up to those offsets into immutable cold files, and writes the
+//! [`Manifest`] last. A backup exists only once its manifest is stored.
 //! `kafka/` makes the same kind of backup from Apache Kafka. `into_cluster/` restores topics into a running cluster,
 //! and `follow.rs` keeps a local copy of the newest backup.
 //!

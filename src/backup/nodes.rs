@@ -78,7 +78,7 @@ pub(super) fn classify_client_error(address: &str, error: ClientError) -> Backup
 }
 
 pub(super) fn timeout_error(address: &str) -> BackupError {
-    interrupted(format!("the node at {address} does not answer"))
+    interrupted(format!("the node at {address} does not respond"))
 }
 
 impl NodeRetentionHold {
@@ -117,7 +117,7 @@ impl ClusterRetentionHold {
     /// Places a retention hold on the first reachable node of the given addresses, and then on all other nodes in its
     /// catalogue.
     pub async fn hold(source: &BackupSource) -> Result<Self, BackupError> {
-        let mut failure = failed("no address of a node is given");
+        let mut failure = failed("no node address was given");
         for address in &source.addresses {
             let held = match Client::connect(address, source.options.clone()).await {
                 Ok(client) => Self::hold_starting_from(client, source).await,
@@ -160,7 +160,9 @@ impl ClusterRetentionHold {
                 Ok((node, of)) if of == cluster.cluster_id => cluster.nodes.push(node),
                 Ok((node, _)) => {
                     let address = node.admin.address();
-                    cluster.absent.push(format!("the node at {address} is of another cluster"));
+                    cluster
+                        .absent
+                        .push(format!("the node at {address} belongs to another cluster"));
                 }
                 Err(BackupError::Interrupted { reason }) => cluster.absent.push(reason),
                 Err(error) => return Err(error),

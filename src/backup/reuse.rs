@@ -33,15 +33,16 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
     files
 }
 
-/// Returns how many of the newest reusable files must be compared with the partition, record by record. `noted` holds
-/// the cuts that the partition's leader has recorded.
+/// Returns how many of the newest reusable files must be compared with the partition, record by record. The second
+/// argument identifies the earlier backups that the partition's leader remembers taking part in.
 pub(super) fn files_to_compare(earlier_cut_id: u64, noted: Option<&pb::NotedCuts>) -> usize {
     match noted {
-        // A node of an older version records no cuts, so comparing would make every backup read all records twice.
+        // A node of an older version does not record the backups that it took part in. Comparing would make every
+        // backup of such a node read all records twice.
         None => 0,
         Some(noted) if noted.since_start.contains(&earlier_cut_id) => 0,
-        // The node's disk is at least as new as the cut, but the end of a log may have been lost while the node was
-        // down.
+        // The node remembers the earlier backup, so its disk was not rolled back. It has restarted since then, though,
+        // and the end of a log may have been lost while it was down.
         Some(noted) if noted.before_start.contains(&earlier_cut_id) => 1,
         Some(_) => usize::MAX,
     }

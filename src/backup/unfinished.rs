@@ -2,7 +2,8 @@
 //! reuses these files.
 //!
 //! Notes are numbered from 0 and never overwritten, so they can be read without a listing. They are valid only while
-//! the first note exists. A deletion removes that note, as it does a manifest, before it checks for leases.
+//! note 0 exists. Garbage collection removes that note before it checks the leases of running backups, so a new backup
+//! that still finds the note knows that its lease will be seen.
 
 use super::layout::{DELETIONS_MAX, UNFINISHED, is_name};
 use super::{BackupError, Partition};

@@ -108,7 +108,7 @@ impl<'t> RestoreConnections<'t> {
 
     /// Returns the node that responded to [`RestoreConnections::describe`].
     pub fn current_node(&self) -> Result<&RestoreConnection, BackupError> {
-        self.asked.as_ref().ok_or_else(|| interrupted("no node answers"))
+        self.asked.as_ref().ok_or_else(|| interrupted("no node responds"))
     }
 
     /// Requests the restore state from the node that responded last, or else from each node in turn. If no node was
@@ -119,7 +119,7 @@ impl<'t> RestoreConnections<'t> {
         {
             return Ok(state);
         }
-        let mut failure = failed("no address of a node is given");
+        let mut failure = failed("no node address was given");
         self.asked = None;
         for _ in 0..self.addresses.len() {
             let address = self.addresses[0].clone();

@@ -248,7 +248,7 @@ impl ClusterRestoreRun<'_> {
             };
             if noted_at.elapsed() >= NOTE_INTERVAL {
                 noted_at = Instant::now();
-                self.meter.add_warning(format!("the restore waits: {waits_for}"));
+                self.meter.add_warning(format!("the restore is waiting: {waits_for}"));
             }
             sleep(pause).await;
         }
@@ -266,14 +266,14 @@ impl ClusterRestoreRun<'_> {
         if !self.has_begun {
             self.begin(&found).await?;
             self.has_begun = true;
-            return Ok(Some("the topics are created".into()));
+            return Ok(Some("the topics are being created".into()));
         }
         let ids = |at| self.ids.get(at).copied();
         let is_same = |at: usize| found[at].is_some_and(|it| ids(at).is_none_or(|id| id == it.id));
         if let Some(at) = (0..found.len()).find(|at| !is_same(*at)) {
             let name = self.wanted[at].name;
             return Err(failed(format!(
-                "{name} was deleted while it was being restored; the same command begins anew"
+                "{name} was deleted while it was being restored; the same command starts over"
             )));
         }
         let topics: Vec<_> = found.into_iter().flatten().collect();
@@ -283,7 +283,7 @@ impl ClusterRestoreRun<'_> {
         }
         if topics.iter().any(|topic| !topic.unfilled.is_empty()) {
             self.upload_partitions(&state, &topics).await?;
-            return Ok(Some("the partitions start".into()));
+            return Ok(Some("the partitions are starting".into()));
         }
         let lacking = topics.iter().find_map(|it| Some((&it.name, it.unreplicated.first()?)));
         if let Some((name, partition)) = lacking {
@@ -355,7 +355,7 @@ impl ClusterRestoreRun<'_> {
                 id as usize + partition.partition as usize + self.failed_rounds / ROUNDS_PER_CHOICE;
             let node = nodes.get(choice % nodes.len().max(1));
             async move {
-                let node = node.ok_or_else(|| interrupted("no node answers"))?;
+                let node = node.ok_or_else(|| interrupted("no node responds"))?;
                 files::upload_partition(self, node, wanted.old, id, partition)
                     .await
                     .map_err(make_retriable)

@@ -131,7 +131,7 @@ impl OffsetsToRestore {
         let mut first = 0;
         while let Some((place, request)) = self.left.last() {
             let request = pb::RestorePositionsRequest { topic_id: ids[*place], ..request.clone() };
-            let mut outcome = Err(interrupted("no node answers"));
+            let mut outcome = Err(interrupted("no node responds"));
             for at in (first..nodes.len()).chain(0..first) {
                 outcome = nodes[at]
                     .call(async |mut it| it.restore_positions(request.clone()).await)

@@ -155,8 +155,8 @@ impl ClusterRestoreRun<'_> {
             }
             // In the cluster that the backup came from, a schema id refers either to the backed-up schema or to none.
             if is_same_cluster {
-                let note =
-                    "the nodes are too old to restore schemas, so any that were deleted stay so";
+                let note = "the nodes are too old to restore schemas, so any that were deleted remain \
+                     deleted";
                 self.meter.add_warning(note.into());
                 return Ok(nothing());
             }

@@ -181,7 +181,7 @@ impl<'s> SourceBrokers<'s> {
                 return Err(error);
             }
             if is_due(&self.noted_at, NOTE_INTERVAL) {
-                self.meter.add_warning(format!("the backup waits: {error}"));
+                self.meter.add_warning(format!("the backup is waiting: {error}"));
             }
             sleep(PAUSE).await;
         }
@@ -273,7 +273,7 @@ impl<'s> SourceBrokers<'s> {
                 }
                 Ok(_) => {
                     return Err(KafkaFault::Changed
-                        .with_reason(format!("another cluster answers at {address}")));
+                        .with_reason(format!("another cluster responds at {address}")));
                 }
                 Err(error) if error.fault == KafkaFault::Unavailable => {
                     failure = failure.or(Some(error))
@@ -282,7 +282,7 @@ impl<'s> SourceBrokers<'s> {
             }
         }
         Err(failure.unwrap_or_else(|| {
-            KafkaFault::Misconfigured.with_reason("no address of a broker is given")
+            KafkaFault::Misconfigured.with_reason("no broker address was given")
         }))
     }
 
@@ -291,7 +291,7 @@ impl<'s> SourceBrokers<'s> {
         let response = self.metadata(Some(&[name])).await?;
         let addresses = addresses_in(&response);
         let missing =
-            || KafkaFault::Unavailable.with_reason(format!("a broker leaves out the topic {name}"));
+            || KafkaFault::Unavailable.with_reason(format!("a broker omits the topic {name}"));
         let topic = response.topics.iter().find(|it| name_of(it) == name).ok_or_else(missing)?;
         if topic.error_code == Code::UnknownTopicOrPartition.code() {
             self.confirm_deleted(&Vec::from_iter(addresses.into_values()), &[name]).await?;

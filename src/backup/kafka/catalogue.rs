@@ -41,7 +41,7 @@ const TOMBSTONES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The name and id of the catalogue's only node, which represents Kafka. A restore never keeps this node.
 const NODE: &str = "kafka";
-/// The label that the placeholder node has in a final copy.
+/// The label on the placeholder node that marks a final copy, which is one made while Kafka did not change.
 const FINAL_LABEL: &str = "final";
 
 /// The kind of a backup of Kafka: final or preliminary.
@@ -216,8 +216,7 @@ async fn settings(
     let of_topic = |(name, _): &(&TopicName, _)| {
         let found = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         let found = found.ok_or_else(|| {
-            KafkaFault::Unavailable
-                .with_reason(format!("a broker leaves out the settings of {name}"))
+            KafkaFault::Unavailable.with_reason(format!("a broker omits the settings of {name}"))
         })?;
         check(found.error_code, || format!("the settings of {name} (DescribeConfigs)"))?;
         let values = found
@@ -252,7 +251,7 @@ fn catalogue(
     let mut names = groups::NAMES.iter().filter_map(|name| TopicName::new(name).ok());
     let name = names
         .find(|name| topics.iter().all(|topic| topic.name != name))
-        .ok_or("all names for the topic of groups are taken")?;
+        .ok_or("all names for the groups topic are taken")?;
     let settings = TopicSettings([(INTERNAL.into(), groups::SERVICE.into())].into());
     let mut catalogue = Catalogue::default();
     for command in [

@@ -47,10 +47,10 @@ fn connection_error(address: &str, error: &io::Error, hint: &str) -> KafkaError 
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(tls) if is_final(tls) || matches!(tls, rustls::Error::InvalidMessage(_)) => {
             KafkaFault::Misconfigured
-                .with_reason(format!("TLS with the broker at {address} fails: {}", in_words(tls)))
+                .with_reason(format!("TLS with the broker at {address} failed: {}", in_words(tls)))
         }
         _ => KafkaFault::Unavailable
-            .with_reason(format!("the broker at {address} does not answer: {error}{hint}")),
+            .with_reason(format!("the broker at {address} does not respond: {error}{hint}")),
     }
 }
 
@@ -64,9 +64,11 @@ impl Connection {
                 .send_request(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX)
                 .await;
             let greeting = greeting.map_err(|error| match error.fault {
-                KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured.with_reason(format!(
-                    "{address} does not answer in Kafka's protocol; if it expects TLS, set security.protocol"
-                )),
+                KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured
+                    .with_reason(format!(
+                        "{address} does not respond in Kafka's protocol; if it expects TLS, set \
+                     security.protocol"
+                    )),
                 _ => error,
             })?;
             let known =
@@ -87,7 +89,8 @@ impl Connection {
             self.versions.get(&key).and_then(|theirs| ours.rev().find(|it| theirs.contains(it)));
         newest.ok_or_else(|| {
             KafkaFault::Unsupported.with_reason(format!(
-                "the broker at {} lacks the request {key} as Apache Kafka 1.1 to 4 have it",
+                "the broker at {} does not support API key {key} in a version that Apache Kafka \
+                 1.1 to 4 supports",
                 self.address
             ))
         })
@@ -110,14 +113,16 @@ impl Connection {
         let encoded = header.encode(&mut frame, R::header_version(version));
         let encoded = encoded.and_then(|()| request.encode(&mut frame, version));
         encoded.map_err(|error| {
-            KafkaFault::Unsupported.with_reason(format!("a request cannot be written: {error}"))
+            KafkaFault::Unsupported.with_reason(format!("a request cannot be encoded: {error}"))
         })?;
         let mut answer = self.exchange(frame, bytes_max).await?;
         let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version));
         let is_ours = header.is_ok_and(|header| header.correlation_id == self.correlation);
         is_ours.then(|| R::Response::decode(&mut answer, version).ok()).flatten().ok_or_else(|| {
-            KafkaFault::Unsupported
-                .with_reason(format!("an answer of the broker at {} cannot be read", self.address))
+            KafkaFault::Unsupported.with_reason(format!(
+                "a response from the broker at {} cannot be read",
+                self.address
+            ))
         })
     }
 
@@ -130,7 +135,7 @@ impl Connection {
         frame[..4].copy_from_slice(&length);
         let Self { address, stream, correlation, .. } = self;
         let hint =
-            if *correlation <= 2 { "; does security.protocol fit its listener?" } else { "" };
+            if *correlation <= 2 { "; does security.protocol match its listener?" } else { "" };
         let sending = async {
             stream.write_all(&frame).await?;
             stream.flush().await?;
@@ -140,8 +145,9 @@ impl Connection {
             with_timeout(sending).await.map_err(|error| connection_error(address, &error, hint))?
                 as usize;
         if length > bytes_max {
-            return Err(KafkaFault::TooLarge
-                .with_reason(format!("an answer of the broker at {address} has {length} bytes")));
+            return Err(KafkaFault::TooLarge.with_reason(format!(
+                "a response from the broker at {address} has {length} bytes"
+            )));
         }
         let mut answer = BytesMut::with_capacity(length).limit(length);
         while answer.has_remaining_mut() {
@@ -240,6 +246,6 @@ fn handshake_error(address: &str, error: &io::Error) -> KafkaError {
         return KafkaFault::OutdatedCertificate
             .with_reason(format!("the certificate of the broker at {address} {defect}"));
     }
-    let reason = format!("TLS with the broker at {address} fails: {}", failed_handshake(error));
+    let reason = format!("TLS with the broker at {address} failed: {}", failed_handshake(error));
     KafkaError { reason, ..connection_error(address, error, "") }
 }

@@ -119,7 +119,7 @@ impl<'c> Copier<'c> {
         if found.batches.into_iter().find_map(|it| checksum_at(it, last.end)) != Some(last.last_crc)
         {
             self.to.meter.add_warning(format!(
-                "{} does not have the records of the earlier backup, and is stored anew",
+                "{} does not have the records of the earlier backup, and is copied again in full",
                 self.reader.name()
             ));
             return Ok(Vec::new());

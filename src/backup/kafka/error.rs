@@ -56,5 +56,5 @@ pub(super) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Kafk
         _ if code.is_retriable() => KafkaFault::Unavailable,
         _ => KafkaFault::Unsupported,
     };
-    Err(fault.with_reason(format!("Kafka answers {code:?} for {}", what())))
+    Err(fault.with_reason(format!("Kafka returned {code:?} for {}", what())))
 }

@@ -17,8 +17,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-const NO_POSITIONS: &str =
-    "positions of groups: there are none in these topics, or the user may not describe the groups";
+const NO_POSITIONS: &str = "committed offsets of groups: there are none in these topics, or the user may not describe \
+     the groups";
 const MAY_BE_HIDDEN: &str = "groups that the user may not describe, if there are any: Kafka is sure \
     to list all groups only to a user with Describe on the cluster";
 const TRANSACTIONS_UNCHECKED: &str = "offsets that an open transaction holds, if there are any: \
@@ -53,8 +53,8 @@ impl SourceGroupOffsets {
                 unlisted.remove(name);
                 if is_share_group(group) {
                     groups.not_copied.insert(format!(
-                        "the positions and settings of the share group {}: it will skip the records \
-                         that wait, unless you set its share.auto.offset.reset",
+                        "the offsets and settings of the share group {}: it will skip the \
+                         unconsumed records, unless you set its share.auto.offset.reset",
                         one_line(name)
                     ));
                     continue;
@@ -71,9 +71,7 @@ impl SourceGroupOffsets {
         let after = brokers.listing().await?;
         // The coordinators also change when the first use of a group creates `__consumer_offsets`.
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
-            return Err(
-                KafkaFault::Unavailable.with_reason("the coordinators of groups are moving")
-            );
+            return Err(KafkaFault::Unavailable.with_reason("the group coordinators are moving"));
         }
         // Kafka hides a group from a client that may not describe it, without an error.
         if groups.positions.is_empty() {
@@ -141,7 +139,7 @@ impl SourceGroupOffsets {
         listing: &SourceTopicListing,
     ) -> Result<(), KafkaError> {
         let shown = one_line(name);
-        match check(offsets.error_code, || format!("the positions of the group {shown}")) {
+        match check(offsets.error_code, || format!("the committed offsets of the group {shown}")) {
             Err(error) if error.fault != KafkaFault::Unavailable => {
                 self.not_copied.insert(format!("the group {shown}: {error}"));
                 return Ok(());
@@ -157,7 +155,7 @@ impl SourceGroupOffsets {
                         one.partition_index
                     )));
                 }
-                check(one.error_code, || format!("a position of the group {shown}"))?;
+                check(one.error_code, || format!("a committed offset of the group {shown}"))?;
                 let partition = u32::try_from(one.partition_index).unwrap_or(u32::MAX);
                 if one.committed_offset < 0 || partition as usize >= known.leaders.len() {
                     continue;
@@ -171,7 +169,11 @@ impl SourceGroupOffsets {
                 let mut text = one.metadata.as_deref().unwrap_or_default();
                 if text.len() > POSITION_TEXT_BYTES_MAX {
                     text = "";
-                    self.not_copied.insert(format!("metadata of more than {POSITION_TEXT_BYTES_MAX} bytes in positions of the group {shown}"));
+                    self.not_copied.insert(format!(
+                        "metadata of more than \
+                         {POSITION_TEXT_BYTES_MAX} bytes in committed offsets of the group \
+                         {shown}"
+                    ));
                 }
                 let position = CommittedOffset {
                     offset: one.committed_offset,

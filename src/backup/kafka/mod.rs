@@ -164,7 +164,7 @@ async fn attempt(
         survey.check_same(&after)?;
         for group in &after.busy_groups {
             to.meter.add_warning(format!(
-                "the group {group} still has members, which will go on with Kafka"
+                "the group {group} still has members, which will keep consuming from Kafka"
             ));
         }
     } else {

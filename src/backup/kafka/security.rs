@@ -77,7 +77,7 @@ impl Security {
             key.contains('.') && key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.')
         };
         let shown =
-            |key: String| if is_key(&key) { key } else { "a line that is no property".into() };
+            |key: String| if is_key(&key) { key } else { "a line that is not a property".into() };
         Ok((Self { tls, login }, properties.into_keys().map(shown).collect()))
     }
 }

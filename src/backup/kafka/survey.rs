@@ -56,7 +56,10 @@ impl SourceSnapshot {
             let SourceTopicListing { topics, mut not_copied, unmatched_exclusions, .. } = listing;
             not_copied.extend(groups.not_copied);
             if topics.contains_key(SCHEMAS_TOPIC) {
-                not_copied.push(format!("schemas, other than as the records of {SCHEMAS_TOPIC}: `duramen schema import` takes them"));
+                not_copied.push(format!(
+                    "schemas, other than as the records of {SCHEMAS_TOPIC}: \
+                     `duramen schema import` imports them"
+                ));
             }
             Ok(Self {
                 topics,
@@ -125,7 +128,7 @@ impl SourceSnapshot {
         let mut keys = self.positions.keys().chain(after.positions.keys());
         match keys.find(|key| offset(self, *key) != offset(after, *key)) {
             Some((group, at)) => fail_as_changed(format!(
-                "the position of the group {} in {}/{} has moved",
+                "the committed offset of the group {} in {}/{} has moved",
                 one_line(group),
                 at.topic,
                 at.partition

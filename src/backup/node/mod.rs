@@ -111,7 +111,7 @@ impl NodeBackups {
         }
         Err(Refusal::not_now(format!(
             "the node's disk has {free} bytes free, less than twice log.reserve_free_bytes, so \
-             retention cannot wait for a backup: make room on it"
+             retention cannot wait for a backup: free some space on it"
         )))
     }
 
@@ -263,7 +263,8 @@ struct BackupHoldSession {
 }
 
 impl BackupHoldSession {
-    /// Performs one step of a cut. The error says why the cut must be taken again.
+    /// Performs one step of choosing a backup's end offsets, such as pausing commits. An error is the reason why the
+    /// client must repeat all steps.
     async fn run_cut_step(
         &mut self,
         step: pb::HoldStep,
@@ -302,7 +303,8 @@ impl BackupHoldHandle for BackupHoldSession {
             let step = step.map_err(|_| Refusal::invalid("this node does not know the step"))?;
             if !asked.cuts_schemas_last && self.node.has_schemas() {
                 return Err(Refusal::not_now(
-                    "the cluster has schemas, and this program would back up records without theirs: upgrade it",
+                    "the cluster has schemas, and this binary would back up records without \
+                     theirs: upgrade it",
                 ));
             }
             match step {

@@ -1,5 +1,6 @@
-//! Records the ids of the cuts that this node has taken part in, in its data directory. A backup uses them to verify
-//! that the directory has not been restored from a copy since an earlier backup.
+//! Stores the cut id of each backup that this node has taken part in. A cut id identifies a backup's set of end
+//! offsets. An incremental backup looks for its base's id to verify that the node's data directory has not been
+//! replaced by an older copy.
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};

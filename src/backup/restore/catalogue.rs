@@ -66,7 +66,7 @@ pub(super) fn build_new_catalogue(
     let raised = new.apply(&Command::RaiseProtocol { protocol: PROTOCOL });
     let fault = match raised {
         _ if old.protocol > PROTOCOL => {
-            Some(format!("it has protocol {}: use that cluster's newer program", old.protocol))
+            Some(format!("it has protocol {}: use that cluster's newer binary", old.protocol))
         }
         Ok(_) => new.fault(),
         Err(rejection) => Some(rejection.to_string()),

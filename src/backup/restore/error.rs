@@ -15,7 +15,7 @@ pub enum RestoreError {
     Directory(#[from] DataDirError),
     #[error("{} is not empty: it holds {example:?}", path.display())]
     NotEmpty { path: PathBuf, example: String },
-    #[error("{} is no standby: {why}", path.display())]
+    #[error("{} is not a standby: {why}", path.display())]
     NoStandby { path: PathBuf, why: &'static str },
     #[error("another process uses {}", path.display())]
     InUse { path: PathBuf },

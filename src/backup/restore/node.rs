@@ -23,7 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The first offset of the controller's log. At offset 0, nodes would expect the commands that founded the cluster.
+/// The first offset of the controller's log. At offset 0, nodes would expect the commands that bootstrap a cluster.
 const CATALOGUE_AT: Offset = Offset(1);
 
 /// The information that a backup or a surviving node provides about the old cluster.

@@ -76,7 +76,7 @@ impl Standby {
         } else if !own.is_dir() {
             "`duramen restore --follow` has not run there"
         } else if RealDisk.list(&own.join("backups")).map_or(true, |names| names.is_empty()) {
-            "it has no whole backup yet"
+            "it has no complete backup yet"
         } else {
             return Self::locked(path, |finish, lock| {
                 lock_with_retries(finish) && lock_with_retries(lock)

@@ -58,7 +58,9 @@ pub(crate) enum UploadError {
     Invalid(&'static str),
     #[error("the file must be sent again from its start: {0}")]
     Again(String),
-    #[error("the node's disk has {0} bytes free, and needs them for appends: make room on it")]
+    #[error(
+        "the node's disk has {0} bytes free, and needs them for appends: free some space on it"
+    )]
     NoRoom(u64),
     #[error(transparent)]
     Io(#[from] io::Error),
