@@ -11,9 +11,9 @@ mod here {
     /// The size from which an allocation gets its own pages, which return to the system when it is freed. This is also
     /// the maximum free memory kept at the end of the heap. Batches of common sizes are smaller.
     const KEPT_BYTES_MAX: libc::c_int = 4 << 20;
-    /// The number of processors per arena. By default glibc creates up to eight arenas for each processor, and threads
+    /// The number of CPUs per malloc arena. By default glibc creates up to eight arenas for each CPU, and threads
     /// cannot use the free memory of another arena. This value is enough for a node's allocations, and gives as many
-    /// arenas as a node has shards by default.
+    /// arenas as a node has shard threads by default.
     const PROCESSORS_PER_ARENA: usize = 2;
     /// The maximum number of arenas on any machine.
     const ARENAS_MAX: usize = 64;
@@ -43,7 +43,7 @@ mod here {
         ] {
             // SAFETY: `mallopt` takes two numbers and sets a parameter of the allocator, under the allocator's
             // own lock; no memory that is in use is touched. A value that is refused changes nothing.
-            #[allow(unsafe_code, reason = "see above; std has no word for it")]
+            #[allow(unsafe_code, reason = "see above; std has no equivalent")]
             unsafe {
                 libc::mallopt(parameter, value);
             }
@@ -68,7 +68,7 @@ mod here {
             }
             // SAFETY: `malloc_trim` takes a number, and returns free pages under
             // the allocator's own lock; no memory that is in use is touched.
-            #[allow(unsafe_code, reason = "see above; std has no word for it")]
+            #[allow(unsafe_code, reason = "see above; std has no equivalent")]
             unsafe {
                 libc::malloc_trim(0);
             }

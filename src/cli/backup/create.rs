@@ -185,7 +185,7 @@ impl BackupRunner<'_> {
                 format!("the backups in {} are gone", store.name("")),
             );
             return Err(failure.advice(
-                "check that its disk is mounted; to begin anew there, start the command again",
+                "check that its disk is mounted; to start over there, run the command again",
             ));
         }
         if self.taken_ms.is_some()
@@ -196,7 +196,7 @@ impl BackupRunner<'_> {
         }
         let created = match &self.origin {
             BackupSourceKind::Cluster(source) => {
-                with_progress(&meter, "taking the cut", backup::create(store, source, &meter))
+                with_progress(&meter, "choosing end offsets", backup::create(store, source, &meter))
                     .await
                     .map(|it| (it, None))
             }

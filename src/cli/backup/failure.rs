@@ -6,9 +6,9 @@ use duramen::backup::kafka::KafkaFault;
 use duramen_commands::{Failure, FailureClass};
 use duramen_store::{REISSUE_ADVICE, StoreError};
 
-const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
-                             new one with `duramen backup create URL --full`, and then delete the \
-                             damaged ones by name";
+const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are intact; \
+     make a new one with `duramen backup create URL --full`, and then delete the damaged ones by \
+     name";
 
 pub fn backup_failure(error: BackupError) -> Failure {
     let text = error.to_string();
@@ -30,7 +30,7 @@ pub fn backup_failure(error: BackupError) -> Failure {
             "--no-schemas restores the records anyway; their consumers then need the old cluster's registry, or they \
              may decode them with other schemas",
         ),
-        BackupError::NoRoom { .. } => (FailureClass::Io, "make room on the standby's disk"),
+        BackupError::NoRoom { .. } => (FailureClass::Io, "free some space on the standby's disk"),
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
             (FailureClass::BadInput, "`duramen backup list URL` shows the complete backups")
         }
@@ -40,7 +40,7 @@ pub fn backup_failure(error: BackupError) -> Failure {
         BackupError::Newer { .. } => (FailureClass::Config, "use the version that made the backup"),
         BackupError::OldNode { .. } => (
             FailureClass::Unavailable,
-            "upgrade all nodes, then type `duramen cluster finish-upgrade`",
+            "upgrade all nodes, then run `duramen cluster finish-upgrade`",
         ),
         BackupError::Interrupted { .. } => {
             (FailureClass::Temporary, "try again; `duramen cluster health` lists the problems")
@@ -63,9 +63,9 @@ fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
         ),
         KafkaFault::Hidden => (
             FailureClass::Permission,
-            "give the user in --command-config Describe on it again. To go on without it, copy to another \
-             URL. Or leave a topic out with --exclude-topic: --keep then deletes the copies that have it. A \
-             hidden group stops only a copy with --keep",
+            "give the user in --command-config Describe on it again. To continue without it, copy \
+             to another URL. Or leave a topic out with --exclude-topic: --keep then deletes the \
+             copies that have it. A hidden group stops only a copy with --keep",
         ),
         KafkaFault::OutdatedCertificate => (FailureClass::Config, REISSUE_ADVICE),
         KafkaFault::Misconfigured => {
@@ -87,7 +87,7 @@ fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
         KafkaFault::Changed => (
             FailureClass::Temporary,
             "stop Kafka's clients, wait until their transactions have ended, and try again; \
-             --exclude-topic leaves out a topic that cannot stand still, such as a vendor's canary",
+             --exclude-topic leaves out a topic that is never idle, such as a vendor's canary",
         ),
         KafkaFault::Replaced => {
             (FailureClass::Temporary, "run the command again: it copies what Kafka has now")
@@ -97,13 +97,13 @@ fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
 
 fn store_failure(mut error: StoreError) -> Failure {
     let (class, otherwise) = match &error {
-        error if error.is_denied() => (FailureClass::Permission, "check what the store permits"),
+        error if error.is_denied() => (FailureClass::Permission, "check the store's permissions"),
         error if error.is_missing_store() => (
             FailureClass::BadInput,
             "check the URL, and that its bucket exists or its disk is mounted",
         ),
         error if error.is_misconfigured() => {
-            (FailureClass::Config, "check how the store is reached")
+            (FailureClass::Config, "check the store's connection settings")
         }
         error if error.is_unavailable() => (
             FailureClass::Temporary,

@@ -108,11 +108,11 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let EdgeArgs { origin, origin_ca, listen: address, capacity, purges, .. } = args;
     let mut signals =
         Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
-    let address_of_origin = origin.expect("clap demands it");
+    let address_of_origin = origin.expect("clap requires --origin");
     let origin =
         OriginClient::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
             let file = origin_ca.as_ref().map(|file| format!(" from {}", file.display()));
-            let what = format!("cannot read the certificates of CAs{}", file.unwrap_or_default());
+            let what = format!("cannot read the CA certificates{}", file.unwrap_or_default());
             Failure::io(what, &error).advice(
                 "give the PEM file of the CA that signed the origin's certificate as --origin-ca",
             )
@@ -136,7 +136,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
             asked = signals.next() => match asked {
                 Asked::Drain(_) => switch.begin(),
                 Asked::LeaveNow(signal) => {
-                    let error = "stopped before all answers were sent";
+                    let error = "stopped before all responses were sent";
                     return Err(Failure::new(FailureClass::Signal(signal), error));
                 }
                 Asked::Reload | Asked::DumpTree | Asked::ReopenFiles => {}
@@ -156,7 +156,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
 
 async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let failed = |cause: String| {
-        Failure::new(FailureClass::Unavailable, format!("no edge answers at {address}"))
+        Failure::new(FailureClass::Unavailable, format!("no edge responds at {address}"))
             .cause(cause)
             .advice("give the address of an edge on this machine as --listen HOST:PORT")
     };
@@ -169,7 +169,7 @@ async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
     let answer = answer.map_err(|error| failed(cause(error)))?;
     let body = answer.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();
-    serde_json::from_slice(&body).map_err(|_| failed("another program answers there".into()))
+    serde_json::from_slice(&body).map_err(|_| failed("another program is listening there".into()))
 }
 
 fn as_table(listing: &CacheListing) -> String {

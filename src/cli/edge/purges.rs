@@ -132,7 +132,7 @@ impl PurgeFollower {
         let mut new = Self { topic, logger, open: None, next: None, is_away: false };
         let opened = tokio::time::timeout(FIRST_MAX, new.topic.open(None)).await;
         match opened
-            .unwrap_or_else(|_| Err(Failure::new(FailureClass::Unavailable, "no node answers")))
+            .unwrap_or_else(|_| Err(Failure::new(FailureClass::Unavailable, "no node responds")))
         {
             Ok(open) => new.on_connected(open),
             Err(failure) => new.on_disconnected(&failure),
@@ -180,7 +180,7 @@ impl PurgeFollower {
     async fn apply(&self, batches: Bytes, edge: &EdgeCache) {
         for record in records(batches, BatchLimits::default()) {
             let Ok((offset, record)) = record else {
-                warn!(self.logger, "cannot read a purge, so all answers are forgotten");
+                warn!(self.logger, "cannot read a purge, so the whole cache is cleared");
                 return edge.purge_all();
             };
             let value = record.value.unwrap_or_default();
@@ -203,7 +203,7 @@ impl PurgeFollower {
 
     fn on_disconnected(&mut self, failure: &Failure) {
         if !std::mem::replace(&mut self.is_away, true) {
-            warn!(self.logger, "purges do not arrive, the edge serves all the same";
+            warn!(self.logger, "purges do not arrive, but the edge keeps serving";
                 "error" => &failure.error, "cause" => &failure.cause, "advice" => &failure.advice);
         }
     }

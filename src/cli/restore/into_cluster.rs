@@ -61,19 +61,19 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     let meter = ProgressReporter::default();
     let restored = with_progress(
         &meter,
-        "reading positions and schemas",
+        "reading committed offsets and schemas",
         restore_into_cluster(store, &manifest, &target, &meter),
     )
     .await;
     let restored = restored.map_err(backup_failure).map_err(|failure| match failure.class {
         FailureClass::Temporary => failure.advice(format!(
-            "`duramen cluster health` lists the problems; the same command with --backup {} then goes on where \
-             this one was",
+            "`duramen cluster health` lists the problems; the same command with --backup {} then \
+             resumes this restore",
             manifest.name
         )),
         FailureClass::Io => failure.advice(
-            "`duramen backup verify URL --all` shows which backups are whole; before you take another with --backup, \
-             give up what has begun with `duramen topic delete`",
+            "`duramen backup verify URL --all` shows which backups are intact; before you choose \
+             another with --backup, remove the partly restored topics with `duramen topic delete`",
         ),
         _ => failure,
     })?;
@@ -85,7 +85,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     let mut text =
         format!("backup {name}, taken {taken}\n{}", lowered_text(&restored.lowered_positions));
     for group in &restored.omitted_groups {
-        text += &format!("no positions for the group {}\n", one_line(group));
+        text += &format!("no committed offsets for the group {}\n", one_line(group));
     }
     if restored.schemas > 0 {
         text += &format!("schemas added to the registry: {}\n", restored.schemas);

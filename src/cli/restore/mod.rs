@@ -215,8 +215,8 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
     }
     for other in &others {
         eprintln!(
-            "note: the newest of the other cluster {} was taken {}, with {} records; to restore it \
-             instead, start anew with --backup {}",
+            "note: the newest of the other cluster {} was taken {}, with {} records; to restore \
+             it instead, start over with --backup {}",
             one_line(&other.cluster_id),
             Timestamp(other.taken_ms).rfc3339(),
             other.records,
@@ -225,7 +225,7 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
     }
     if let Some(fault) = fault {
         eprintln!(
-            "note: an older backup may be of another cluster: {}",
+            "note: an older backup may belong to another cluster: {}",
             one_line(&with_causes(&fault))
         );
     }
@@ -235,17 +235,18 @@ fn note_access(access: RestoredAccess) {
     match access {
         RestoredAccess::Same => {}
         RestoredAccess::TurnedOn => eprintln!(
-            "note: access control is on, because an old node had it on by its settings. Start the \
-             node with its access.admins and keys; `duramen acl off` leaves it to the settings again"
+            "note: access control is on, because an old node enabled it in its settings. Start \
+             the node with its access.admins and keys; `duramen acl off` leaves it to the \
+             settings again"
         ),
         RestoredAccess::LacksFiles => eprintln!(
             "warning: the new node will be open to every client, unless it gets the old nodes' \
              access.model_file and access.policy_file, which no backup has"
         ),
         RestoredAccess::Doubtful => eprintln!(
-            "warning: the new node will be open to every client. The backup has users or rules, but \
-             is too old to say whether settings enforced them. If they did, start the node with \
-             DURAMEN_ACCESS_ENABLED=true"
+            "warning: the new node will be open to every client. The backup has users or ACLs, \
+             but is too old to say whether settings enforced them. If they did, start the node \
+             with DURAMEN_ACCESS_ENABLED=true"
         ),
     }
 }
@@ -269,7 +270,8 @@ fn lowered_text(positions: &[LoweredPosition]) -> String {
     let line = |LoweredPosition { group, topic, partition, from, to }: &LoweredPosition| {
         let group = one_line(group);
         format!(
-            "group {group}: its position in {topic}/{partition} is lowered from {from} to {to}\n"
+            "group {group}: its committed offset in {topic}/{partition} is lowered from {from} to \
+             {to}\n"
         )
     };
     positions.iter().map(line).collect()
@@ -285,7 +287,10 @@ fn outcome_text(restored: &Restored, directory: &Path) -> String {
     );
     if !omitted_topics.is_empty() {
         let names: Vec<_> = omitted_topics.iter().map(TopicName::as_str).collect();
-        text += &format!("left out, with the groups' positions in them: {}\n", names.join(", "));
+        text += &format!(
+            "left out, with the groups' committed offsets in them: {}\n",
+            names.join(", ")
+        );
     }
     text += &format!(
         "start it:    duramen serve --data-dir {directory}\n\
@@ -305,7 +310,7 @@ fn restore_failure(error: RestoreError) -> Failure {
         RestoreError::Store(error) => return backup_failure(error.into()),
         RestoreError::NotEmpty { example, .. } if example == STANDBY => (
             FailureClass::CannotCreate,
-            "it is a standby: --follow goes on with it, and --finish lets a node start".into(),
+            "it is a standby: --follow resumes it, and --finish lets a node start".into(),
         ),
         RestoreError::NoStandby { path, .. } if path.join("VERSION").exists() => (
             FailureClass::BadInput,

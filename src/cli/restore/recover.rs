@@ -56,8 +56,9 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
             print_json(&json!({"found": found, "restored": null}))?;
         }
         if !args.yes && !can_ask {
-            let error = "nothing was done: standard input is no terminal, so nobody can be asked";
-            return Err(Failure::new(FailureClass::BadInput, error).advice("add --yes to go on"));
+            let error = "nothing was done: standard input is not a terminal, so confirmation is \
+                 not possible";
+            return Err(Failure::new(FailureClass::BadInput, error).advice("add --yes to continue"));
         }
         if !args.yes {
             let _ = Consent::ask("A new cluster is built from these records.", "yes")?;
@@ -83,10 +84,10 @@ fn findings_text(found: &Findings) -> String {
         vec![name, one.start.to_string(), one.end.to_string(), loss_text(one)]
     }));
     format!(
-        "node {} of cluster {} has:\n{}\n{}\
-         Its last records are kept, also if they were never acknowledged. Partitions lag differently, so a \
-         transaction may be torn: kept in one partition and lost in another. Topics, users and rules are as this \
-         node last knew them.\n\n",
+        "node {} of cluster {} has:\n{}\n{}Its last records are kept, even if they were never \
+         acknowledged. Partitions lag differently, so a transaction may be torn: kept in one \
+         partition and lost in another. Topics, users and ACLs are as this node last knew \
+         them.\n\n",
         one_line(&found.node),
         found.cluster_id,
         table::align(&rows),

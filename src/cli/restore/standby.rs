@@ -98,7 +98,7 @@ pub(super) async fn follow(
         while !standby.is_asked_to_end() {
             sleep(END_LOOK).await;
         }
-        note("`duramen restore --finish` takes the directory, so the following ends");
+        note("`duramen restore --finish` is taking over the directory, so this command exits");
     };
     tokio::select! {
         _ = wait_for_stop_signal() => Ok(()),
@@ -168,7 +168,7 @@ async fn keep_current(
             }
             (Err(error), held) => {
                 figures.failures.update(|count| count + 1);
-                let state = held.map_or("has no whole backup yet".into(), |it| {
+                let state = held.map_or("has no complete backup yet".into(), |it| {
                     format!("stays {}", format_lag(age_ms(it.taken_ms)))
                 });
                 eprintln!(
@@ -243,6 +243,6 @@ pub(super) fn finish(
         })
     }))
     .inspect_err(|_| {
-        note("the directory is still a standby, but nothing follows: start --follow again")
+        note("the directory is still a standby, but it is no longer updated: start --follow again")
     })
 }

@@ -148,7 +148,7 @@ fn push_text(
         header.frame_bytes,
         header.durable,
     )
-    .expect("a vector accepts any text");
+    .expect("writing to a Vec cannot fail");
     if !with_records {
         return Ok(());
     }
@@ -169,7 +169,7 @@ fn push_records_text(
             "  offset={offset} timestamp={} key_bytes={key_bytes} value_bytes={value_bytes} ",
             record.timestamp
         )
-        .expect("a vector accepts any text");
+        .expect("writing to a Vec cannot fail");
         Format::Text.write(text, offset, record, for_terminal);
     })
 }
@@ -190,7 +190,7 @@ fn push_json(text: &mut Vec<u8>, frame: &DumpedFrame, with_records: bool) -> Res
     if with_records {
         push_records_json(&mut object, &batches_of(frame), &frame_location(frame))?;
     }
-    write!(text, "{object}").expect("a vector accepts any text");
+    write!(text, "{object}").expect("writing to a Vec cannot fail");
     Ok(())
 }
 

@@ -175,7 +175,7 @@ fn report_text(report: &StoreReport, name: &str) -> String {
     let index = if report.index_is_right { "" } else { ", index to be rebuilt" };
     let place = match verdict {
         "whole" => String::new(),
-        _ => format!(" behind byte {}: {reason}", report.end_bytes),
+        _ => format!(" after byte {}: {reason}", report.end_bytes),
     };
     format!(
         "{name} {verdict}{place}: offsets {}..{}, {} records in {} batches in {} frames, {} of {} \
@@ -234,7 +234,7 @@ fn fail_if_damaged(reports: &[StoreReport]) -> Result<(), Failure> {
         return Err(Failure::new(FailureClass::Config, error).cause(reason).advice(ADVICE_NEWER));
     }
     Err(Failure::new(FailureClass::Io, error)
-        .cause(format!("behind byte {}: {reason}", report.end_bytes))
+        .cause(format!("after byte {}: {reason}", report.end_bytes))
         .advice(ADVICE_DAMAGED))
 }
 
@@ -264,7 +264,7 @@ mod tests {
         let report = report(Tail::Torn { reason: "a short frame".into() });
         assert_eq!(
             report_text(&report, &file_name(&report.path)),
-            "00000000000000000000.store torn behind byte 900: a short frame: offsets 0..10, 10 \
+            "00000000000000000000.store torn after byte 900: a short frame: offsets 0..10, 10 \
              records in 2 batches in 2 frames, 900 of 4096 bytes, index to be rebuilt"
         );
         assert_eq!(fail_if_damaged(&[report]), Ok(()));
@@ -276,7 +276,7 @@ mod tests {
             [report(Tail::End), report(Tail::Corrupt { reason: "a wrong checksum".into() })];
         let failure = fail_if_damaged(&reports).unwrap_err();
         assert_eq!(failure.class, FailureClass::Io);
-        assert_eq!(failure.cause.as_deref(), Some("behind byte 900: a wrong checksum"));
+        assert_eq!(failure.cause.as_deref(), Some("after byte 900: a wrong checksum"));
         let object: serde_json::Value = serde_json::from_str(&report_json(&reports[1])).unwrap();
         assert_eq!((&object["verdict"], &object["last_index"]), (&"corrupt".into(), &2.into()));
         let later = fail_if_damaged(&[report(Tail::UnknownVersion { found: 9 })]).unwrap_err();

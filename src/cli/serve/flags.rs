@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(peer_addr, Some("n9.example.net:8400"));
     }
 
-    const BOOKS: [&str; 8] = [
+    const PROGLOG_FLAGS: [&str; 8] = [
         "server-tls-cert-file",
         "server-tls-key-file",
         "server-tls-ca-file",
@@ -134,13 +134,13 @@ mod tests {
 
     /// Returns a configuration file with proglog's setting names, each set to its own path below `dir`.
     fn books_file(dir: &str) -> Option<(PathBuf, String)> {
-        let lines = BOOKS.map(|name| format!("{name}: {dir}/{name}\n"));
+        let lines = PROGLOG_FLAGS.map(|name| format!("{name}: {dir}/{name}\n"));
         Some(("config.yaml".into(), lines.concat()))
     }
 
     #[test]
-    fn flags_with_the_books_names_set_what_its_file_sets() {
-        let line = BOOKS.map(|name| format!("--{name}=/etc/{name}"));
+    fn proglog_flags_set_the_same_settings_as_its_config_file() {
+        let line = PROGLOG_FLAGS.map(|name| format!("--{name}=/etc/{name}"));
         let flags = flags(&line.each_ref().map(String::as_str)).unwrap();
         let of_flags =
             SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_with_the_books_name_goes_before_the_environment_and_the_file() {
+    fn a_proglog_flag_overrides_the_environment_and_the_file() {
         let given = flags(&["--server-tls-cert-file=/flag", "--peer-tls-ca-file="]).unwrap();
         let environment = ["CERT_FILE", "KEY_FILE", "PEER_CA_FILE"]
             .map(|key| (format!("DURAMEN_TLS_{key}"), "/environment".to_owned()));
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(tls.cert_file.as_deref(), Some(Path::new("/flag")));
         assert_eq!(tls.key_file.as_deref(), Some(Path::new("/environment")));
         assert_eq!(tls.ca_file.as_deref(), Some(Path::new("/file/server-tls-ca-file")));
-        assert_eq!(tls.peer_ca_file, None, "an empty name is none, as in the book");
+        assert_eq!(tls.peer_ca_file, None, "an empty name means no file, as in proglog");
         assert_eq!(loaded.origin("tls.cert_file").to_string(), "--server-tls-cert-file");
     }
 

@@ -1,4 +1,4 @@
-//! The greeting for a user who starts a node on a terminal: its addresses, and what to type next.
+//! The startup banner for a node that runs on a terminal. It shows the node's addresses and some commands to try.
 
 use duramen::node::Node;
 use duramen_commands::support::stdout;

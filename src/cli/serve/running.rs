@@ -15,7 +15,7 @@ use slog::{Logger, crit, info, warn};
 use std::pin::pin;
 use std::time::Duration;
 
-/// How often the progress of recovery is reported to the service manager.
+/// The interval at which the progress of recovery is reported to the service manager.
 const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs a node from startup to shutdown. Requires a running actix system. Only a temporary node has a [`Startup`].
@@ -91,7 +91,7 @@ impl RunningNode<'_> {
         let notifier = self.notifier.clone();
         let settings = self.settings.clone();
         let logger = self.logger;
-        // The controller runs on this thread and has not run yet, so it cannot have founded or joined a cluster.
+        // The controller runs on this thread and has not run yet, so it cannot have bootstrapped or joined a cluster.
         let is_restart = node.data_dir().cluster().is_some();
         let mut announced = pin!(async {
             announce(node, &notifier, logger).await;

@@ -92,7 +92,7 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
         ("--dns-addr", is_shared(&args.dns_addr)),
     ];
     let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given) else { return Ok(()) };
-    Err(Failure::new(FailureClass::Config, format!("{flag} does not go with --nodes {count}"))
+    Err(Failure::new(FailureClass::Config, format!("{flag} cannot be used with --nodes {count}"))
         .cause("each node gets a name, a directory and free ports of its own")
         .advice(format!(
             "leave {flag} out, or start each node with --temporary and without --nodes"

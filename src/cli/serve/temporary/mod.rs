@@ -2,8 +2,8 @@
 //! behind.
 //!
 //! ```text
-//! startup.rs   what the node waits for and creates before it prints its line
-//! input.rs     standard input: its end, and the commands of --nodes
+//! startup.rs   waits for readiness, creates topics, and prints the addresses
+//! input.rs     detects that standard input has closed, and parses the commands of --nodes
 //! cluster.rs   --nodes: runs each node as a child process, which a command can kill
 //! ```
 

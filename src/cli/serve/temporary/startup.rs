@@ -131,7 +131,7 @@ fn check_membership(node: &Node, nodes: usize) -> Result<(), String> {
     let catalogue = control.catalogue();
     let is_listed = control.node().is_some_and(|me| catalogue.nodes.contains_key(&me));
     if !is_current || !is_listed {
-        return Err("it is no member of a cluster with a majority".into());
+        return Err("it is not a member of a cluster with a majority".into());
     }
     if nodes >= VOTERS_NEEDED && catalogue.controller.voters.len() < VOTERS_NEEDED {
         return Err("the controller has too few voters".into());
