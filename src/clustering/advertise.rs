@@ -63,7 +63,7 @@ pub(crate) fn with_advertised_addresses(
         if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
             settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
         } else if is_loopback(&kafka) && !is_loopback(&advertised_rpc(&settled, rpc_addr)) {
-            info!(logger, "Kafka's clients on other machines cannot reach this node";
+            info!(logger, "Kafka clients on other machines cannot reach this node";
                 "kafka" => &kafka, "advice" => "set kafka.addr to an address that they reach");
         }
         settled.node.labels.0.entry(KAFKA_LABEL.into()).or_insert(kafka);

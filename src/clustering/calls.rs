@@ -106,7 +106,7 @@ impl PeerCalls for ControllerPeerClient {
                 return Ok(Answered::AskAt(answer.ask_addr));
             }
             if answer.node == 0 || answer.cluster_id.is_empty() {
-                let message = format!("{addr} accepted this node without giving it a number");
+                let message = format!("{addr} accepted this node without assigning it an id");
                 return Err(ControlError::Unknown { message });
             }
             let members = answer.members.into_iter();

@@ -43,7 +43,7 @@ impl ShutdownHandOver {
         if count == 0 {
             return;
         }
-        info!(self.logger, "hands over what it leads"; "groups" => count);
+        info!(self.logger, "transferring leadership to other nodes"; "groups" => count);
         let handed_over = async {
             self.until_nothing_is_led().await;
             // Responses to clients wait until the new leaders are known, and a draining node would no longer learn of
@@ -55,8 +55,8 @@ impl ShutdownHandOver {
         if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err()
             && !self.transferable_groups().is_empty()
         {
-            warn!(self.logger, "others do not lead yet what this node leads: they will miss it and \
-                hold an election"; "groups" => self.transferable_groups().len());
+            warn!(self.logger, "the leadership transfer has not finished: the other nodes will \
+                 hold an election"; "groups" => self.transferable_groups().len());
         }
         let has_clients = self.kafka_connections.as_ref().is_some_and(|them| them.open() > 0);
         if has_clients && self.transferable_groups().len() < count {

@@ -54,9 +54,9 @@ pub(crate) struct ClusterComponents {
     /// This node's identity, set once it is a member.
     pub identity: Arc<OnceLock<LocalIdentity>>,
     pub acts: Arc<dyn ReplicaControl>,
-    /// The meter that serves [`ReplicaControl::usage`], once it is set.
+    /// Measures partition sizes and activity for [`ReplicaControl::usage`]. It is set later during startup.
     pub meter: Arc<OnceLock<UsageMeter>>,
-    /// The node's side of founding or joining a cluster, or `None` on a mirror.
+    /// The node's side of bootstrapping or joining a cluster, or `None` on a mirror.
     pub home: Option<Arc<NodeFormationHost>>,
     /// This node's replica of the controller's group, set once it has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
@@ -314,7 +314,7 @@ impl FormationHost for NodeFormationHost {
             settings: TopicSettings::default(),
         };
         let started = RunningReplica::start(&self.parent, &self.context, &plan)
-            .expect("the tree runs, and the name is this group's own");
+            .expect("the tree is running, and the group's name is unique");
         let handle = started.handle.clone();
         self.controller.get_or_init(|| handle.clone());
         *group = Some(started);

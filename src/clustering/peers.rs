@@ -122,7 +122,7 @@ pub async fn follow_members(
             match followed {
                 Ok(()) => debug!(logger, "peers"; "nodes" => ?peers.nodes()),
                 Err(TreeError::Ended) => return,
-                Err(error) => warn!(logger, "a replicator is not as it should be";
+                Err(error) => warn!(logger, "cannot update the replicators";
                     "error" => %error),
             }
             changes.next().await;
