@@ -1,4 +1,5 @@
-//! Provides the observer with control of the node's log levels, and with explanations of why something is waiting.
+//! Implements `duramen log` and `duramen explain` on a node: changes its log levels, and gathers the state from which
+//! explanations are derived.
 
 use crate::actors::log::{IoPool, SizeLimitExcess};
 use crate::actors::tiering::StoreAccess;

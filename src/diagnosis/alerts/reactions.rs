@@ -25,8 +25,8 @@ pub(super) trait Reaction {
 /// Labels the node in the catalogue while its disk is slow or it has damaged replicas. The controller then prefers
 /// other leaders, and does not balance leadership back to this node.
 ///
-/// The leaders on a slow node do not wait for the label. They hand over based on the node's condition, which needs no
-/// write.
+/// Leaders on a node with a slow disk do not wait for the label. They transfer leadership based on the node's in-memory
+/// health state, which needs no disk write.
 pub(super) struct HandOverLeadership {
     /// Whether a slow disk is labelled. If not, a label left over from before the node's start is removed.
     is_on: bool,
@@ -79,7 +79,8 @@ impl Reaction for HandOverLeadership {
     }
 }
 
-/// Finds the busiest client of each partition with a flood alert, and throttles that client to the alert's threshold.
+/// Finds the busiest client of each partition with a `flood` alert, which reports an unusually high append rate, and
+/// throttles that client to the alert's threshold.
 pub(super) struct ThrottleFloods {
     /// Whether to throttle. If not, the alert only names the client.
     pub is_on: bool,
@@ -94,7 +95,7 @@ impl Reaction for ThrottleFloods {
         for (cause, alert) in active {
             let Cause::Flood(partition) = cause else { continue };
             let flood = floods.of(partition, &self.clock);
-            // Pick a client only during the flood. Afterwards, the busiest client is an ordinary one.
+            // Pick a client only during the traffic spike. Afterwards, the busiest client is an ordinary one.
             if alert.client.is_none()
                 && alert.worst.departure.is_current
                 && let Some((client, bytes_per_second)) = flood.busiest()

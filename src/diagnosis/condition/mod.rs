@@ -149,7 +149,7 @@ impl ConditionMonitor {
         let reason = match handicap {
             Handicap::None => return info!(self.logger, "this node may lead again"),
             Handicap::Probation => {
-                return info!(self.logger, "this node is well again, and gets leaders back later";
+                return info!(self.logger, "this node has recovered, and regains leadership later";
                     "after_seconds" => probation.as_secs());
             }
             Handicap::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
@@ -158,7 +158,7 @@ impl ConditionMonitor {
                 "a write or sync has been pending for cluster.disk_stall_after"
             }
         };
-        warn!(self.logger, "this node gives up the leaders that other nodes can take";
+        warn!(self.logger, "this node transfers leadership to other nodes where possible";
             "reason" => reason, "advice" => "duramen explain node");
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
     }
     let Some(reading) = facts.reading(path) else {
         return Explanation {
-            sentence: "it runs, and nothing is recorded of it".into(),
+            sentence: "it is running, and has no recorded activity".into(),
             next: "nothing".into(),
             ..blank_explanation(path, Reason::Idle)
         };
@@ -41,19 +41,19 @@ pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
     let waiting = format_waiting_count("message", reading.mailbox as usize);
     match reading.handling {
         Some((message, id, since_ns)) => Explanation {
-            sentence: format!("it handles {message} (message {}); {waiting}", id.0),
+            sentence: format!("it is handling {message} (message {}); {waiting}", id.0),
             since: Some(facts.now.saturating_sub(Duration::from_nanos(since_ns))),
             next: "it takes the next message when it is done".into(),
             ..blank_explanation(path, Reason::Handling)
         },
         None if reading.mailbox > 0 => Explanation {
             sentence: format!("{waiting} for it: its thread is busy with others"),
-            next: "it is run when its thread comes to it".into(),
+            next: "it runs when its thread becomes free".into(),
             ..blank_explanation(path, Reason::Handling)
         },
         None => Explanation {
             sentence: format!("it waits for messages; it has handled {} so far", reading.handled),
-            next: "nothing, until a message comes".into(),
+            next: "nothing, until a message arrives".into(),
             ..blank_explanation(path, Reason::Idle)
         },
     }
@@ -72,7 +72,7 @@ fn supervisor(place: &TreeStatus, facts: &NodeObservations) -> Explanation {
         None if below.is_empty() => Explanation {
             sentence: format!("it runs, and so do all {} below it", place.len() - 1),
             since: place.uptime,
-            next: "nothing, until one of them ends".into(),
+            next: "nothing, until one of them exits".into(),
             ..blank_explanation(path, Reason::Serving)
         },
         None => {
@@ -90,13 +90,13 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
     Some(match &place.state {
         State::Running => return None,
         State::Quarantined { reason, since } => Explanation {
-            sentence: format!("it left service: {reason}"),
+            sentence: format!("it is quarantined: {reason}"),
             since: u64::try_from(facts.wall.0.saturating_sub(since.0))
                 .ok()
                 .map(Duration::from_millis),
             next: "nothing, until it is released; committed records can be read meanwhile".into(),
             advice: if has_crashed(place) {
-                format!("duramen crash show latest; mend the cause; duramen actor release {path}")
+                format!("duramen crash show latest; fix the cause; duramen actor release {path}")
             } else {
                 format!("duramen actor release {path}, once it may serve again")
             },
@@ -106,9 +106,9 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
             let crashed = has_crashed(place);
             Explanation {
                 sentence: if crashed {
-                    format!("it crashed and waits for its next life{because}")
+                    format!("it crashed and is waiting to restart{because}")
                 } else {
-                    "it was stopped, and waits for its next life".to_owned()
+                    "it was stopped, and is waiting to restart".to_owned()
                 },
                 next: format!(
                     "it starts again in {}",
@@ -119,19 +119,19 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
             }
         }
         State::Stopping => Explanation {
-            sentence: "it lets what is under way finish, and ends".into(),
-            next: "it ends when that is done, or when the grace time is over".into(),
+            sentence: "it is finishing its work in progress before it exits".into(),
+            next: "it exits when that is done, or when the grace period expires".into(),
             ..blank_explanation(path, Reason::Stopping)
         },
         State::Stopped => Explanation {
-            sentence: format!("it has ended{because}"),
-            next: "nothing: it does not come back by itself".into(),
+            sentence: format!("it has exited{because}"),
+            next: "nothing: it does not restart automatically".into(),
             advice: format!("duramen actor restart {path}"),
             ..blank_explanation(path, Reason::Stopped)
         },
         State::Starting => Explanation {
-            sentence: "it was not started yet, or its parts were not".into(),
-            next: "it starts when what it depends on has started".into(),
+            sentence: "it was not started yet, or its children were not".into(),
+            next: "it starts when its dependencies have started".into(),
             ..blank_explanation(path, Reason::Starting)
         },
     })
@@ -147,7 +147,10 @@ pub(super) fn long_handler(path: &str, facts: &NodeObservations) -> Option<Expla
     let (message, id, since_ns) = facts.reading(path)?.handling?;
     let since = facts.now.saturating_sub(Duration::from_nanos(since_ns));
     (since >= LONG_HANDLER).then(|| Explanation {
-        sentence: format!("it is inside one {message} (message {}) and answers nobody", id.0),
+        sentence: format!(
+            "it is still handling one {message} (message {}) and does not respond",
+            id.0
+        ),
         since: Some(since),
         next: format!(
             "it is replaced after {} without progress",

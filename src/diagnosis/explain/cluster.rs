@@ -8,7 +8,7 @@ use super::{
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
 
-/// The path of the actor that founds or joins a cluster, relative to the tree's root.
+/// The path of the actor that bootstraps or joins a cluster, relative to the tree's root.
 const FORMATION: &str = "/controller/formation";
 /// The maximum number of partitions that are listed as failing to accept results of the work queue.
 const RESULTS_NAMED_MAX: usize = 5;
@@ -25,15 +25,15 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
             sentence: "this node has not read all of its cluster's catalogue yet: it may not know \
                        every topic and node"
                 .into(),
-            next: "it goes on as soon as the controller has a leader that it can reach".into(),
+            next: "it continues as soon as the controller has a leader that it can reach".into(),
             advice: "duramen explain partition controller".into(),
             ..blank_explanation(&path("/controller/catalogue"), Reason::CatalogueBehind)
         });
     }
     if let Some(progress) = &cluster.leaving {
         found.push(Explanation {
-            sentence: format!("this node leaves its cluster: {progress}"),
-            next: "it is taken out when all is handed over".into(),
+            sentence: format!("this node is leaving its cluster: {progress}"),
+            next: "it is removed when all its replicas have moved".into(),
             advice: "if there is no progress: duramen cluster health".into(),
             ..blank_explanation(&path(""), Reason::Leaving)
         });
@@ -41,14 +41,14 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
     if let Some(reason) = &cluster.policy {
         found.push(Explanation {
             sentence: format!("it does not know the access policy, and rejects requests: {reason}"),
-            next: "it goes on as soon as it knows".into(),
+            next: "it continues as soon as it has the policy".into(),
             advice: "duramen explain partition controller".into(),
             ..blank_explanation(&path("/access"), Reason::PolicyUnknown)
         });
     }
     found.extend(cluster.hidden_kafka.as_ref().map(|address| Explanation {
         sentence: format!(
-            "Kafka's clients on other machines cannot reach this node: it serves them at {address}"
+            "Kafka clients on other machines cannot reach this node: it serves them at {address}"
         ),
         next: "they use the other nodes, and not the partitions that this one leads".into(),
         advice: "set kafka.addr to an address that they reach, or to none".into(),
@@ -83,7 +83,8 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
 /// Explains a node that was removed from its cluster.
 pub(super) fn removed(facts: &NodeObservations) -> Explanation {
     Explanation {
-        sentence: "this node was removed from its cluster, and what it shows is old".into(),
+        sentence: "this node was removed from its cluster, and the state that it shows is stale"
+            .into(),
         next: "nothing: a node that was removed does not come back".into(),
         advice: "stop it; to join as a new node, start it with an empty --data-dir".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Removed)
@@ -109,7 +110,7 @@ fn explain_result_failure(
 fn explain_full_port(port: &PortConnectionUsage, facts: &NodeObservations) -> Option<Explanation> {
     let PortConnectionUsage { name, connections, connections_max } = port;
     (connections >= connections_max).then(|| Explanation {
-        sentence: format!("it has {connections} connections, as many as it may"),
+        sentence: format!("it has {connections} connections, which is its limit"),
         next: "each new connection closes an old one, or is refused".into(),
         advice: format!("let clients keep and share connections; or raise {name}.connections_max"),
         ..blank_explanation(
@@ -135,9 +136,9 @@ pub(super) fn explain_remote_partition(
             let leader = cluster.name_of(leader);
             Explanation {
                 sentence: format!("this node has no replica of it: {leader} leads it"),
-                next: "requests are passed on to its leader".into(),
+                next: "requests are forwarded to its leader".into(),
                 advice: format!(
-                    "ask there: duramen explain partition {} --addr ADDRESS",
+                    "query the leader: duramen explain partition {} --addr ADDRESS",
                     there.name
                 ),
                 ..blank_explanation(&path, Reason::Elsewhere)
@@ -147,11 +148,11 @@ pub(super) fn explain_remote_partition(
             let nodes: Vec<_> = there.nodes.iter().map(|node| cluster.name_of(*node)).collect();
             Explanation {
                 sentence: format!(
-                    "no leader that can be reached is known here; its replicas are on {}",
+                    "this node knows no reachable leader; its replicas are on {}",
                     nodes.join(", ")
                 ),
                 next: "requests are refused until a leader is known; clients try again".into(),
-                advice: "see whether those nodes run: duramen cluster status".into(),
+                advice: "check that those nodes are running: duramen cluster status".into(),
                 ..blank_explanation(&path, Reason::NoLeader)
             }
         }
@@ -163,20 +164,20 @@ pub(super) fn joining(facts: &NodeObservations) -> Option<Explanation> {
     let Joining { asks, since, answer } = facts.joining.as_ref()?;
     let (asked, advice) = match &asks[..] {
         [] => (
-            "it knows no node that it could ask".to_owned(),
-            "give --join the gossip addresses of members, and see that they can be reached from \
+            "it knows no node that it could contact".to_owned(),
+            "give --join the gossip addresses of members, and check that they can be reached from \
              here by TCP and UDP"
                 .to_owned(),
         ),
         [first, ..] => (
-            format!("it asks {}", asks.join(", ")),
-            format!("see how the cluster is: duramen cluster status --addr {first}"),
+            format!("it is contacting {}", asks.join(", ")),
+            format!("check the cluster's state: duramen cluster status --addr {first}"),
         ),
     };
     Some(Explanation {
-        sentence: format!("it waits to join a cluster: {asked}; the last answer: {answer}"),
+        sentence: format!("it waits to join a cluster: {asked}; the last response: {answer}"),
         since: Some(facts.now.saturating_sub(*since)),
-        next: "it asks again within a second, and when gossip has news".into(),
+        next: "it retries within a second, and when gossip reports a change".into(),
         advice,
         ..blank_explanation(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
     })

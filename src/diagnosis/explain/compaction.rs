@@ -8,11 +8,11 @@ use duramen_api::compaction::CompactionState as State;
 pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.compaction.as_ref()?;
     let topic = known.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);
-    let compact = format!("`duramen topic compact {topic}` runs a pass now");
+    let compact = format!("`duramen topic compact {topic}` starts a compaction run now");
     let (reason, next, advice) = match status.state {
         State::DiskFull => (
             Reason::DiskFull,
-            "the partition does not shrink until there is room",
+            "the partition does not shrink until there is free space",
             format!("free some space; {compact}"),
         ),
         State::Damaged => (
@@ -22,7 +22,7 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         ),
         State::Failed => (Reason::ServiceFailing, "it is tried again", compact),
         State::OpenSegment | State::DirtyRatio => {
-            (Reason::Housekeeping, "a pass runs when more was appended", compact)
+            (Reason::Housekeeping, "compaction runs when more records have been appended", compact)
         }
         State::Tombstones => (
             Reason::Housekeeping,

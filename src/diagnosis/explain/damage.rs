@@ -13,7 +13,7 @@ pub(super) fn find_damage<'f>(
 
 pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explanation {
     let (reason, next) = if damage.is_out_of_service {
-        (Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
+        (Reason::Quarantined, "nothing, until it is repaired; other replicas continue without it")
     } else {
         (
             Reason::ServiceFailing,
@@ -33,7 +33,7 @@ pub(super) fn with_damage(
 ) -> Vec<Explanation> {
     match (down, damage) {
         (Some(down), Some(damage)) if damage.is_out_of_service => {
-            let advice = format!("{}; or mend the files, then: {}", damage.advice, down.advice);
+            let advice = format!("{}; or fix the files, then: {}", damage.advice, down.advice);
             vec![Explanation { advice, ..down }]
         }
         (down, damage) => {

@@ -16,9 +16,9 @@ use std::time::Duration;
 /// A snapshot of everything that is known about the node.
 #[derive(Debug, Clone)]
 pub struct NodeObservations {
-    /// The time of the snapshot, on the monotonic clock.
+    /// The time at which these observations were made, on the monotonic clock.
     pub now: Duration,
-    /// The time of the snapshot, on the wall clock.
+    /// The time at which these observations were made, on the wall clock.
     pub wall: Timestamp,
     pub tree: TreeStatus,
     /// The current activity of each actor and worker, by path.

@@ -66,9 +66,9 @@ pub fn group_problem(
                 names.join(", ")
             ),
             since,
-            next: "it goes on by itself as soon as a majority is there".into(),
-            advice: "start those nodes, or mend the network between them and this one; `duramen \
-                     cluster status` shows all nodes"
+            next: "it resumes as soon as a majority is reachable".into(),
+            advice: "start those nodes, or fix the network between them and this one; `duramen \
+                 cluster status` shows all nodes"
                 .into(),
         });
     }
@@ -81,8 +81,8 @@ pub fn group_problem(
             ),
             since: Some(since),
             next: "its replicas keep trying to elect one".into(),
-            advice: "ask the other nodes the same, as their replicas may be quarantined; \
-                     `duramen cluster status` shows where they are"
+            advice: "run the same command against the other nodes, as their replicas may be \
+                 quarantined; `duramen cluster status` shows where they are"
                 .into(),
         },
         since => RaftGroupProblem {
@@ -123,7 +123,7 @@ pub(super) fn slow_replica(
         ),
         since: Some(waited),
         next: "they are acknowledged when a majority has stored them".into(),
-        advice: "look at those nodes and the network to them: duramen explain node --addr ADDRESS"
+        advice: "check those nodes and the network to them: duramen explain node --addr ADDRESS"
             .into(),
         ..blank_explanation(known.path(), Reason::SlowReplica)
     })
@@ -135,7 +135,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -
     if known.status.role == ReplicaRole::Learner {
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
-            next: "it votes when it has everything".into(),
+            next: "it votes when it has caught up".into(),
             ..blank_explanation(known.path(), Reason::CatchingUp)
         });
     }
@@ -148,7 +148,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -
                 "a new replica is catching up: {}",
                 describe_replica_lag(new, known, facts)
             ),
-            next: "it votes when it has everything; no other replica is moved before".into(),
+            next: "it votes when it has caught up; no other replica is moved until then".into(),
             ..blank_explanation(known.path(), Reason::CatchingUp)
         });
     }
@@ -157,7 +157,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -
     if !lost.is_empty() {
         found.push(Explanation {
             sentence: format!(
-                "{} of its {} cannot be reached, and the others go on: {}",
+                "{} of its {} cannot be reached, and the others continue: {}",
                 lost.len(),
                 plural(known.group.voters.len(), "replica"),
                 lost.join(", ")
@@ -184,6 +184,6 @@ fn describe_replica_lag(
         let entries = if one.lag == 1 { "entry" } else { "entries" };
         format!("{name} lacks {} {entries}", one.lag)
     } else {
-        format!("{name} does not answer")
+        format!("{name} does not respond")
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn journal_problem(facts: &NodeObservations) -> Option<Explanation> {
         JournalTrouble::Failed(_) => (
             Reason::SlowFlush,
             "it is used again after the next start",
-            "look at the disk (dmesg), then restart the node",
+            "check the disk (dmesg), then restart the node",
         ),
         JournalTrouble::NoRoom => (
             Reason::Serving,

@@ -64,7 +64,7 @@ fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
                 "the disk is full: {free} are free, including log.reserve_free_bytes"
             ),
             since: Some(since),
-            next: "appends are refused until there is room".into(),
+            next: "appends are refused until there is free space".into(),
             advice,
             ..blank_explanation(path, Reason::DiskFull)
         };
@@ -91,7 +91,7 @@ fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)>
     let when = if left.is_zero() {
         "has ended".into()
     } else {
-        format!("ends in {}", format_duration(left))
+        format!("expires in {}", format_duration(left))
     };
     let finding = Explanation {
         sentence: format!("the certificate of this node {when}, at {}", end.rfc3339()),
@@ -122,9 +122,9 @@ fn backup(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
             format_duration(age)
         ),
         since: Some(age),
-        next: "newer records are in no backup".into(),
-        advice: "look at the job that runs `duramen backup create`; for rarer backups, raise \
-                 alerts.backup_age_max"
+        next: "newer records are not backed up".into(),
+        advice: "check the job that runs `duramen backup create`; for rarer backups, raise \
+             alerts.backup_age_max"
             .into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };

@@ -146,11 +146,12 @@ pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<E
     };
     match wait {
         Wait::Fence => Some(Explanation {
-            sentence: "it waits for a thread of an earlier life, which still writes".into(),
+            sentence: "it waits for a thread of an earlier incarnation, which is still writing"
+                .into(),
             since: Some(waited),
             next: "it begins when that thread's disk call returns, or fails after five seconds"
                 .into(),
-            advice: "look at the disk: iostat -x 1".into(),
+            advice: "check the disk: iostat -x 1".into(),
             ..blank_explanation(path, Reason::Fenced)
         }),
         Wait::Recovery => Some(Explanation {
@@ -160,12 +161,12 @@ pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<E
             ..blank_explanation(path, Reason::Recovering)
         }),
         Wait::Space { .. } if known.status.state == PartitionState::Recovering => Some(unopened(
-            "it looks for free space by itself four times a second",
+            "it checks for free space four times a second",
             FULL_DISK_ADVICE,
             Reason::DiskFull,
         )),
         Wait::Files => Some(unopened(
-            "it looks four times a second whether there are fewer",
+            "it checks four times a second whether fewer files are open",
             FILES_ADVICE,
             Reason::Recovering,
         )),
@@ -183,10 +184,9 @@ pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<E
                     format_duration(waited)
                 ),
                 since: Some(waited),
-                next: "they are acknowledged when the disk answers, and not before".into(),
+                next: "they are acknowledged when the disk responds, and not before".into(),
                 advice: format!(
-                    "look at the disk: iostat -x 1; \
-                 duramen tap '{}/log/flush' --slower-than 100ms",
+                    "check the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
                     known.name()
                 ),
                 ..blank_explanation(path, Reason::SlowFlush)
@@ -206,10 +206,7 @@ fn full_disk(known: &PartitionFacts, waited: Duration) -> Explanation {
     Explanation {
         sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
         since: needs.is_some().then_some(waited),
-        next: format!(
-            "it looks for free space by itself four times a second.{}",
-            needs.unwrap_or_default()
-        ),
+        next: format!("it checks for free space four times a second.{}", needs.unwrap_or_default()),
         advice: FULL_DISK_ADVICE.into(),
         ..blank_explanation(known.path(), Reason::DiskFull)
     }
@@ -245,13 +242,11 @@ fn overload(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanat
     let PartitionFacts { in_flight_bytes, in_flight_bytes_max, .. } = known;
     let (bound, key) = match streak.what {
         Load::Messages => (
-            format!("{in_flight} of the {in_flight_max} that may be under way are"),
+            format!("{in_flight} of the {in_flight_max} allowed requests are in flight"),
             "admission.messages_max",
         ),
         Load::Bytes => (
-            format!(
-                "{in_flight_bytes} of the {in_flight_bytes_max} bytes that may be under way are"
-            ),
+            format!("{in_flight_bytes} of the {in_flight_bytes_max} allowed bytes are in flight"),
             "admission.bytes_max",
         ),
         Load::Mailbox => {
@@ -261,8 +256,8 @@ fn overload(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanat
     Some(Explanation {
         sentence: format!("it refuses requests: {bound}"),
         since: Some(facts.now.saturating_sub(streak.since)),
-        next: "it accepts the next request as soon as one is answered; rejected clients know when \
-            to try again"
+        next: "it accepts the next request as soon as one completes; rejected clients know when \
+             to try again"
             .into(),
         advice: format!("send from fewer clients or in larger batches; or raise {key}"),
         ..blank_explanation(known.path(), Reason::Overloaded)
@@ -293,7 +288,7 @@ fn explain_recent_slowness(
         ),
         next: "each flush that takes long holds up the requests behind it".into(),
         advice: format!(
-            "look at the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
+            "check the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
             known.name()
         ),
         ..blank_explanation(known.path(), Reason::SlowFlush)
@@ -321,7 +316,7 @@ fn readers_stuck(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explan
                 next: "it gets the next records when its client reads; nobody else waits for it"
                     .into(),
                 advice: format!(
-                    "look at the client at {peer}: it holds the stream and does not read"
+                    "check the client at {peer}: it holds the stream and does not read"
                 ),
                 ..blank_explanation(known.path(), Reason::ConsumerStuck)
             }
@@ -336,7 +331,7 @@ fn explain_healthy(known: &PartitionFacts, facts: &NodeObservations) -> Explanat
     let requests = format_waiting_count("request", known.in_flight);
     match (known.flush, known.entry) {
         ((Wait::Write | Wait::Sync, at), _) => Explanation {
-            sentence: format!("a flush is under way; {requests} for it or the next"),
+            sentence: format!("a flush is in progress; {requests} for it or the next"),
             since: since(at),
             next: "they are acknowledged when the disk has stored them".into(),
             ..blank_explanation(path, Reason::Flushing)
@@ -359,7 +354,7 @@ fn explain_healthy(known: &PartitionFacts, facts: &NodeObservations) -> Explanat
         ((_, at), _) if known.in_flight == 0 => Explanation {
             sentence: "it serves, and waits for requests".into(),
             since: since(at),
-            next: "nothing, until a request comes".into(),
+            next: "nothing, until a request arrives".into(),
             ..blank_explanation(path, Reason::Idle)
         },
         _ => Explanation {

@@ -38,9 +38,10 @@ fn explain_throttling(
     facts: &NodeObservations,
 ) -> Explanation {
     Explanation {
-        sentence: format!("{client} is slowed down by its quota of {quota}"),
+        sentence: format!("{client} is throttled by its quota of {quota}"),
         since: Some(*lasts),
-        next: "its requests wait, or are rejected with the time to wait; other clients go on"
+        next: "its requests wait, or are rejected with the time to wait; other clients are not \
+             affected"
             .into(),
         advice: "only if it should be faster: raise that quota; see duramen quota --help".into(),
         ..blank_explanation(&format!("{}/frontends", facts.tree.path), Reason::Serving)

@@ -47,21 +47,22 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
              segment_age_max=1s, and once they are gone, --set segment_age_max="
         );
         if !excess.rolls_early {
-            advice += "; for smaller segments from then on, set retention_bytes for the topic anew";
+            advice +=
+                "; for smaller segments from then on, set retention_bytes for the topic again";
         }
         if excess.open_bytes < excess.open_bytes_max {
             format!(
-                "the open segment has {open}, and its space comes free when it is closed, at \
+                "the open segment has {open}, and its space is freed when it is closed, at \
                  {closes_at} or by its age"
             )
         } else {
-            format!("the open segment has {open}, and goes after the next append")
+            format!("the open segment has {open}, and is deleted after the next append")
         }
     } else if known.tiering.is_some() {
-        "space comes free as soon as the oldest segments are in the store".into()
+        "space is freed as soon as the oldest segments are in the store".into()
     } else {
-        "the oldest segments go within a minute, unless a backup, a transaction, compaction or a \
-         follower needs them, or the node is cut off from its cluster"
+        "the oldest segments are deleted within a minute, unless a backup, a transaction, \
+         compaction or a follower needs them, or the node is cut off from its cluster"
             .into()
     };
     let has = format_size(excess.size_bytes);

@@ -134,9 +134,9 @@ fn node(facts: &NodeObservations) -> Explanation {
         let under_way: usize = facts.partitions.iter().map(|known| known.in_flight).sum();
         let readers: usize = facts.partitions.iter().map(|known| known.readers.len()).sum();
         return Explanation {
-            sentence: format!("all is well: requests under way: {under_way}, readers: {readers}"),
+            sentence: format!("all is well: requests in flight: {under_way}, readers: {readers}"),
             since: facts.tree.uptime,
-            next: "nothing, until a request comes or a part fails".into(),
+            next: "nothing, until a request arrives or a component fails".into(),
             also: found,
             ..blank_explanation(&path, Reason::Serving)
         };
@@ -201,12 +201,12 @@ fn explain_invalid_requests(
     let InvalidRequests { peer, requests, since, last, reason } = known;
     (facts.now.saturating_sub(*last) < COMPLAINT_RECENT).then(|| Explanation {
         sentence: format!(
-            "the client {peer} sent {} that made no sense; the last: {reason}",
+            "the client {peer} sent {} that the node rejected as invalid; the last: {reason}",
             plural(*requests as usize, "request")
         ),
         since: Some(facts.now.saturating_sub(*since)),
-        next: "each is refused; nothing else suffers".into(),
-        advice: format!("look at the client at {peer}"),
+        next: "each is refused; nothing else is affected".into(),
+        advice: format!("check the client at {peer}"),
         ..blank_explanation(&format!("{}/frontends", facts.tree.path), Reason::BadClient)
     })
 }

@@ -14,7 +14,7 @@ pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> 
         let path = format!("{}/shards/shard-{number}", facts.tree.path);
         Some(Explanation {
             sentence: format!(
-                "the thread of shard {number} does not answer, and holds up {} and {}; new \
+                "the thread of shard {number} does not respond, and holds up {} and {}; new \
                  connections go to other shards",
                 plural(shard.partitions, "partition"),
                 plural(shard.connections, "connection")

@@ -1,6 +1,7 @@
 //! Reports a stalled disk that no partition reports.
 //!
-//! A partition only knows that its own writes wait. The call that hangs may instead belong to the journal or to a vote.
+//! A partition knows only whether its own writes are waiting. The disk call that hangs may instead be a write of the
+//! shared journal or of a Raft vote.
 
 use super::partition;
 use super::wording::blank_explanation;
@@ -23,9 +24,10 @@ pub(super) fn stalled_disk(facts: &NodeObservations) -> Option<Explanation> {
         sentence:
             "the disk has stalled: a write or sync has been pending for cluster.disk_stall_after"
                 .into(),
-        next: "other nodes take the leaders that they can, and other requests wait for the disk"
+        next: "other nodes take over leadership where possible, and other requests wait for the \
+             disk"
             .into(),
-        advice: "look at the disk: iostat -x 1".into(),
+        advice: "check the disk: iostat -x 1".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::SlowFlush)
     })
 }

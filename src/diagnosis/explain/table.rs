@@ -4,8 +4,8 @@ use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
 use crate::partition::table::IndexState;
 
-const MEANWHILE: &str = "appends go on; reads by key search the records, and conditional writes are rejected while \
-                         this replica leads";
+const MEANWHILE: &str = "appends continue; reads by key search the records, and conditional \
+     writes are rejected while this replica leads";
 
 /// Returns an explanation if a table's replica lacks its key index. The `Reason` counts as healthy unless an operator
 /// must act.

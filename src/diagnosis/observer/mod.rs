@@ -195,9 +195,8 @@ impl ObserveApi for NodeObserver {
             }
             let at = ActorPath::from(path.as_str());
             if action == Action::Quarantine && entrance.is_within(&at) {
-                let message = format!(
-                    "{path} holds the way by which it would have to be released: restart it"
-                );
+                let message =
+                    format!("{path} serves the command that would release it: restart it instead");
                 return Err(ObserveError::NotNow { message });
             }
             info!(logger, "an operator acts"; "action" => action.name(), "place" => &path,
@@ -236,8 +235,8 @@ fn check_len(text: &str) -> Result<(), ObserveError> {
         return Ok(());
     }
     let message = format!(
-        "the name takes {} bytes, and no name takes more than {NAME_BYTES_MAX}: `duramen ps` shows \
-         the names there are",
+        "the name takes {} bytes, and the limit is {NAME_BYTES_MAX}: `duramen ps` shows the \
+         existing names",
         text.len()
     );
     Err(ObserveError::Invalid { message })
@@ -290,8 +289,8 @@ fn next_step_advice(action: Action, path: &str, affected: &[(String, &'static st
     let others = affected.iter().filter(|(place, _)| place != path).count();
     let with = match others {
         0 => String::new(),
-        1 => " with one other place of its fault domain".into(),
-        more => format!(" with {more} other places of its fault domain"),
+        1 => " with one other member of its fault domain".into(),
+        more => format!(" with {more} other members of its fault domain"),
     };
     match action {
         Action::Restart => format!(
@@ -299,12 +298,12 @@ fn next_step_advice(action: Action, path: &str, affected: &[(String, &'static st
              again. `duramen ps` shows when it runs"
         ),
         Action::Quarantine => format!(
-            "it stops{with} and accepts no more requests; what was committed can still be read. It \
-             comes back by `duramen actor release {path}`"
+            "it stops{with} and accepts no more requests; what was committed can still be read. \
+             Release it with `duramen actor release {path}`"
         ),
         Action::Release => format!(
             "it starts again{with}, from what is on disk, and accepts requests once it runs; its \
-             count of crashes starts at zero. `duramen explain actor {path}` shows how far it is"
+             count of crashes starts at zero. `duramen explain actor {path}` shows its progress"
         ),
     }
 }
@@ -343,7 +342,7 @@ mod tests {
             [("node/p/log".to_owned(), "stopping"), ("node/p/raft".to_owned(), "stopping")]
         );
         assert!(
-            next_step_advice(Action::Restart, "node/p/raft", &found).contains("one other place")
+            next_step_advice(Action::Restart, "node/p/raft", &found).contains("one other member")
         );
         let found = affected_members(&root, &"node/p".into(), &"node/p".into());
         assert_eq!(found.len(), 3, "{found:?}");

@@ -250,7 +250,7 @@ fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
         let mut explanation = of_node(&facts);
         let slowed = explanation.also.pop().unwrap();
         assert_eq!((explanation.reason, slowed.reason.is_well()), (reason, true));
-        let sentence = "the user ada is slowed down by its quota of 5 bytes per second for reading";
+        let sentence = "the user ada is throttled by its quota of 5 bytes per second for reading";
         assert!(slowed.sentence.starts_with(sentence), "{}", slowed.sentence);
     }
 }

@@ -267,7 +267,10 @@ fn an_actor_inside_one_message_for_long_is_named_with_the_message() {
         Some(("Propose", MessageId(9), 97_000_000_000));
     let explanation = of_partition(&facts);
     assert_eq!((explanation.reason, explanation.subject.as_str()), (Reason::Hung, RAFT));
-    assert_eq!(explanation.sentence, "it is inside one Propose (message 9) and answers nobody");
+    assert_eq!(
+        explanation.sentence,
+        "it is still handling one Propose (message 9) and does not respond"
+    );
     assert_eq!(explanation.next, "it is replaced after 10.0 s without progress");
     facts.readings.get_mut(RAFT).unwrap().handling =
         Some(("Propose", MessageId(9), 99_500_000_000));
@@ -341,7 +344,11 @@ fn a_bad_client_is_named_with_its_last_mistake_and_forgotten_after_a_minute() {
     facts.invalid_requests.push(complaint());
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::BadClient);
-    assert!(explanation.sentence.ends_with("3 requests that made no sense; the last: bad crc"));
+    assert!(
+        explanation
+            .sentence
+            .ends_with("3 requests that the node rejected as invalid; the last: bad crc")
+    );
     facts.invalid_requests[0].last = ago(61_000);
     assert_eq!(of_node(&facts).reason, Reason::Serving);
 }
@@ -371,8 +378,8 @@ fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
     assert_eq!(explanation.subject, "node/controller/formation");
     assert_eq!(
         explanation.sentence,
-        "it waits to join a cluster: it asks 10.0.0.1:8400, 10.0.0.2:8400; the last answer: \
-         10.0.0.1:8400: the controller is slow"
+        "it waits to join a cluster: it is contacting 10.0.0.1:8400, 10.0.0.2:8400; the last \
+         response: 10.0.0.1:8400: the controller is slow"
     );
     assert!(
         explanation.advice.ends_with("duramen cluster status --addr 10.0.0.1:8400"),
@@ -380,7 +387,10 @@ fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
     );
     facts.joining = Some(Joining { asks: Vec::new(), since: ago(0), answer: "none yet".into() });
     let explanation = of_node(&facts);
-    assert!(explanation.sentence.contains("it knows no node that it could ask"), "{explanation:?}");
+    assert!(
+        explanation.sentence.contains("it knows no node that it could contact"),
+        "{explanation:?}"
+    );
     assert!(explanation.advice.contains("--join"), "{explanation:?}");
 }
 
