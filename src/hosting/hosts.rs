@@ -1,4 +1,5 @@
-//! Runs a service on this node: one host for each replica of the internal topics that hold the service's state.
+//! Runs a replicated service, such as the group coordinator, on this node. Each local replica of the service's internal
+//! topics gets a *host*, which runs the service's state machine on that partition.
 //!
 //! Each host is an actor below `services`, so a panic restarts only that host. A host serves only while the service's
 //! task runs, so taking the task out of service stops all its hosts.
@@ -34,7 +35,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceTopicError {
     /// Some nodes do not support internal topics yet.
-    #[error("upgrade all nodes, then type `duramen cluster finish-upgrade`")]
+    #[error("upgrade all nodes, then run `duramen cluster finish-upgrade`")]
     TooEarly,
     /// The name belongs to a user's topic or to another service.
     #[error("there is another topic of this name")]

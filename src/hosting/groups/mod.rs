@@ -245,7 +245,7 @@ impl NodeGroupCoordinators {
         let why = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
             () if is_known && catalogue.protocol < INTERNAL_SINCE => {
-                "consumer groups cannot be used yet: upgrade all nodes, then type `duramen cluster \
+                "consumer groups cannot be used yet: upgrade all nodes, then run `duramen cluster \
                  finish-upgrade`"
             }
             () => return None,

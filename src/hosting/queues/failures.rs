@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The time for which failures must last before they are reported. Shorter ones are normal, for example during a leader
 /// change.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
-/// How often a series of failures is logged.
+/// The minimum interval between log messages about one series of failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A shard's number, and the partition that its results go to.

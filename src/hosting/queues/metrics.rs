@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the metrics are gathered.
+/// The interval at which the metrics are collected.
 const GATHER_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of namespaces with metric series. Those with the most messages are chosen, but alerts cover all
 /// namespaces.

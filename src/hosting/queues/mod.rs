@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How often the leader of a draining shard checks whether it is empty.
+/// The interval at which the leader of a draining queue shard checks whether the shard is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for a new namespace to become usable.
 const CREATION_MAX: Duration = Duration::from_secs(10);

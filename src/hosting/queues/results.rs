@@ -43,8 +43,8 @@ const PRODUCERS: u64 = 0x7175_6575_6500_0000;
 /// The first cluster protocol in which a producer epoch for results may begin at any sequence number.
 const FIRST_NUMBER_SINCE: u32 = 7;
 /// The error reported when a new epoch cannot help, because the cluster runs an older protocol.
-const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's protocol to \
-                            allow that: upgrade all nodes, then type `duramen cluster finish-upgrade`";
+const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's \
+     protocol to allow that: upgrade all nodes, then run `duramen cluster finish-upgrade`";
 
 #[derive(Clone)]
 pub(crate) struct QueueResultsTask {
@@ -309,7 +309,7 @@ impl QueueResultAppender {
         let (topic, partition) = self.target;
         match self.topic() {
             Ok(name) => format!("{name}/{partition}"),
-            Err(_) => format!("{partition} of topic number {topic}"),
+            Err(_) => format!("{partition} of topic id {topic}"),
         }
     }
 }
