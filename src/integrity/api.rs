@@ -102,7 +102,7 @@ impl IntegrityApi for NodeIntegrityService {
             let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
             let address = self.topics.address_of(node);
             let answer = self.request_remote_check(&address, request).await;
-            let failed = |why| format!("{} cannot be asked: {why}", self.topics.name_of(node));
+            let failed = |why| format!("{} cannot be queried: {why}", self.topics.name_of(node));
             Ok(answer.map_err(failed)?.replicas)
         })
     }

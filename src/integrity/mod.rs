@@ -158,7 +158,8 @@ impl IntegrityChecker {
         let task = root.find(&root.path.child("check"));
         let Some(State::Quarantined { reason, .. }) = task.map(|task| &task.state) else { return };
         let why = format!(
-            "the node's checks are out of service ({reason}): type `duramen actor release check` there"
+            "the node's checks are out of service ({reason}): run `duramen actor release check` \
+             there"
         );
         for request in self.requests.lock().values_mut() {
             if !matches!(request, CheckRequestState::Ended(_)) {
