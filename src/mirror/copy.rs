@@ -367,7 +367,7 @@ impl PartitionCopier {
         if start > next.0 {
             return MirrorError::Stop(format!(
                 "the source has dropped the records {next} to {} before they were copied \
-                 (retention): a copy with a gap is none; move the mirror's data directory away \
+                 (retention): a mirror cannot have a gap; move the mirror's data directory away \
                  and start again from offset {start}",
                 start - 1
             ));

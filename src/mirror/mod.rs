@@ -3,7 +3,7 @@
 //!
 //! A mirror reads its catalogue from the source instead of agreeing on it with other nodes. The catalogue
 //! holds the topic, its partitions, and this node as the only one with replicas. Starting replicas and
-//! serving readers works as on any other node. A mirror founds no cluster, joins none, and does not gossip.
+//! serving readers works as on any other node. A mirror neither bootstraps nor joins a cluster, and does not gossip.
 
 mod control;
 mod copy;
@@ -277,14 +277,14 @@ impl Mirror {
                     return Ok(None);
                 }
                 Err(format!(
-                    "there is no topic {} at {}: make it there, or stop this mirror",
+                    "there is no topic {} at {}: create it there, or stop this mirror",
                     self.plan.topic,
                     self.plan.source()
                 ))
             }
             Err(GuardedError::Failed(MirrorError::Stop(reason))) => Err(reason),
             Err(GuardedError::Failed(error)) => {
-                warn!(self.logger, "the source does not answer"; "error" => %error);
+                warn!(self.logger, "the source does not respond"; "error" => %error);
                 Ok(None)
             }
             // An open breaker was already logged when it opened. Timeouts are not logged here.
@@ -386,8 +386,9 @@ impl Mirror {
             && known.topic_id != found.id
         {
             return Err(MirrorError::Stop(format!(
-                "the topic {topic} was deleted at the source and made anew; what was copied is of \
-                 the old one: stop this mirror, move its data directory away, and start again"
+                "the topic {topic} was deleted at the source and recreated; the copied records \
+                 belong to the old one: stop this mirror, move its data directory away, and start \
+                 again"
             )));
         }
         let described = client.describe(topic.as_str()).await?;
@@ -399,7 +400,7 @@ impl Mirror {
         let partitions: Vec<_> = partitions.collect();
         if partitions.len() < found.partitions.len() {
             return Err(MirrorError::Passing(format!(
-                "{} of {} partitions of {topic} can be asked for",
+                "{} of {} partitions of {topic} are available",
                 partitions.len(),
                 found.partitions.len()
             )));
@@ -434,7 +435,7 @@ impl Mirror {
             if is_here || start == Offset(0) {
                 continue;
             }
-            info!(self.logger, "the source has dropped what came before: the copy begins there";
+            info!(self.logger, "the source has deleted earlier records: the copy begins at its start offset";
                 "partition" => hosted.partition, "offset" => start.0);
             let context = self.context.clone();
             let plan = plan_from(&hosted, &catalogue);
@@ -474,7 +475,7 @@ fn begin_at(
     let disk = &*context.disk;
     let directory = plan.directory(&context.settings);
     let failed = |error: &dyn std::error::Error| {
-        format!("{} cannot be made: {}", directory.display(), with_causes(error))
+        format!("{} cannot be created: {}", directory.display(), with_causes(error))
     };
     files::reject_symlinks(&context.settings.data_dir, &directory)
         .map_err(|error| failed(&error))?;
