@@ -205,7 +205,7 @@ impl Node {
             () = self.hand_over.keep_transferring() => false,
         };
         if is_late {
-            warn!(self.logger, "the grace time is over"; "grace" => ?grace);
+            warn!(self.logger, "the grace period has expired"; "grace" => ?grace);
         }
         let is_open = |group: &RunningReplica| !group.plan.is_closed();
         let are_closed = || {
