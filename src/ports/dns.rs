@@ -102,8 +102,8 @@ async fn watch(
                 records.store(Arc::new(changed));
                 info!(logger, "the DNS records were read again"; "file" => %path.display());
             }
-            Err(cause) => error!(logger, "the DNS records have changed and cannot be used; those \
-                before stay in force"; "file" => %path.display(), "error" => cause),
+            Err(cause) => error!(logger, "the DNS records have changed and cannot be used; the \
+                 previous ones stay in force"; "file" => %path.display(), "error" => cause),
         }
     }
 }
