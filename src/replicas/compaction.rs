@@ -155,7 +155,7 @@ impl ColdPeers for NodeCompactionService {
     }
 
     fn is_cut_off(&self) -> bool {
-        // A mirror is no member of the cluster whose nodes it lists.
+        // A mirror is not a member of a cluster, so it cannot be cut off from one.
         if self.topics.read_only.is_some() {
             return false;
         }

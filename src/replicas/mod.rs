@@ -154,8 +154,8 @@ impl Partitions {
         Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, seen_incarnation, logger })))
     }
 
-    /// Creates the first partition of a node that founds a cluster, or adopts the log of a node from before there were
-    /// clusters. This function blocks, and is called before any actor runs.
+    /// Creates the first partition of a node that bootstraps a cluster, or adopts the log that a release without
+    /// clustering wrote. This function blocks, and is called before any actor runs.
     ///
     /// # Errors
     /// Fails if the replica cannot be recorded.
@@ -326,7 +326,7 @@ impl Partitions {
         names.extend(new.iter().filter_map(|plan| Some(plan.place.as_ref()?.0.clone())));
         names.dedup();
         for plan in new {
-            info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
+            info!(self.0.logger, "a replica was assigned to this node"; "partition" => plan.name(),
                 "replica" => %plan.me);
             let Some((topic, partition)) = plan.place.clone() else { continue };
             let inner = Arc::clone(&self.0);

@@ -219,7 +219,8 @@ impl RunningReplica {
     ) -> Result<Self, TreeError> {
         let SharedReplicaContext { settings, disk, clock, logger, instruments, shards, .. } =
             context;
-        // One-for-all: a Raft core must never restart on a log that was not recovered with it.
+        // Restart all of the replica's actors together (one-for-all), because the Raft state machine must never restart
+        // on a log that was not recovered with it.
         let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, settings);
         let supervisor = parent.try_supervisor(spec.named(wanted.name()))?;
         let path = supervisor.path().clone();

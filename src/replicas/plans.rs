@@ -32,8 +32,8 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> Partition
     let topic = catalogue.topics.get(hosted.topic);
     let founders = match topic.and_then(|topic| topic.partitions.get(hosted.partition as usize)) {
         Some(placement) if !placement.founders.is_empty() => placement.founders.clone(),
-        // Without a list of founders (before protocol 2) the replica with the lowest incarnation
-        // founds the group alone. The others join through it.
+        // Before protocol 2, the catalogue does not list a group's initial voters. The replica with the lowest
+        // incarnation then bootstraps the Raft group alone, and the other replicas join it.
         Some(placement) if hosted.replica.state == ReplicaState::Member => {
             let mut others = placement.replicas.iter();
             let is_first = others.all(|other| other.id.incarnation() >= id.incarnation());

@@ -65,7 +65,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             match &followed {
                 Ok(()) => std::future::pending().await,
                 Err(error) => {
-                    warn!(logger, "the node's replicas are not yet as planned";
+                    warn!(logger, "the node's replicas do not match the catalogue yet";
                         "error" => with_causes(error));
                     tokio::time::sleep(AGAIN_AFTER).await;
                 }

@@ -80,7 +80,8 @@ impl NodeShardThreads {
         thread
     }
 
-    /// Adds the actor that lends the shard's runtime to connections. The watchdog sees only actors.
+    /// Adds an actor that makes the shard thread's runtime available to client connections. An actor is needed because
+    /// the watchdog detects a hung thread only through the actors that run on it.
     fn add_actor(&self, parent: &Supervisor, number: usize, thread: ActorThread) {
         let pool = Arc::clone(&self.view.pool);
         let hang_after = self.hang_after;

@@ -38,8 +38,8 @@ pub(super) fn recover(
     };
     let name = plan.name();
     let reason = format!(
-        "{reason}: a replica without its vote must not vote; put the files back, or type \
-         `duramen partition repair {name}`"
+        "{reason}: a replica without its vote must not vote; put the files back, or run `duramen \
+         partition repair {name}`"
     );
     warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
     let path = spawn_absent(parent, context, &plan, reason.clone());
@@ -73,7 +73,10 @@ pub(super) fn start(
             let path = parent.path().child(&plan.name());
             warn!(context.logger, "a replica is not started"; "partition" => plan.name(),
                 "error" => %error);
-            ReplicaSlot::Absent(path, format!("it has no place in the tree: {error}"))
+            ReplicaSlot::Absent(
+                path,
+                format!("it cannot be added to the supervision tree: {error}"),
+            )
         }
     };
     Arc::new(LocalReplica { plan, slot })

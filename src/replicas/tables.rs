@@ -20,7 +20,7 @@ pub(super) fn begin(
     if partition.published().table().is_some() {
         return Ok(());
     }
-    // A topic that becomes a table again has the same placement as the first time.
+    // If the topic was a table before, its keys map to the same partitions as they did then.
     let create = || Table::new(placement, Arc::clone(&context.index_memory));
     let table = partition.published().begin_table(create);
     let partition = partition.clone();

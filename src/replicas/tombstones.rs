@@ -131,7 +131,7 @@ fn strictest_limit<'r>(
                 TombstoneExpiryLimit::not_yet(format!("the replica on {node} does not compact yet"))
             }
             None => TombstoneExpiryLimit::not_yet(format!(
-                "{node} is absent or not ready: {}",
+                "{node} is unreachable or not ready: {}",
                 other.error
             )),
         }
@@ -158,7 +158,7 @@ mod tests {
             (report(3, Some(Some(7)), ""), 7, "node 3 still has the older records"),
             (report(3, Some(None), ""), 0, "node 3 runs an older version"),
             (report(3, None, ""), 0, "node 3 does not compact yet"),
-            (report(3, None, "no answer"), 0, "node 3 is absent or not ready: no answer"),
+            (report(3, None, "no answer"), 0, "node 3 is unreachable or not ready: no answer"),
         ] {
             let found = strictest_limit(
                 &Catalogue::default(),
