@@ -100,7 +100,7 @@ impl Certificates {
         // Without a separate peer certificate, the served one may be valid for servers only, which is enough for a
         // single node.
         let dialed = dialed.into_iter().filter(|_| settings.tls.peer_cert_file.is_some());
-        let dialed = dialed.map(|fault| format!("no other node would let it in: {fault}"));
+        let dialed = dialed.map(|fault| format!("no other node would accept it: {fault}"));
         Ok(served.chain(dialed).chain(expired).collect())
     }
 
@@ -144,14 +144,14 @@ impl Certificates {
                 reject its certificate"; "error" => fault,
                 "advice" => "replace it: duramen tls node NAME");
         }
-        // Faults that were logged above are not repeated.
+        // Skip problems that were already logged for the server certificate.
         for fault in faults.dialed.iter().filter(|fault| !faults.served.contains(fault)) {
             warn!(logger, "other nodes will refuse connections from this one: they reject its \
                 certificate"; "error" => fault,
                 "advice" => "replace it: duramen tls node NAME");
         }
         for (file, ca) in self.tls.expired_authorities(wall) {
-            warn!(logger, "a CA has expired: nodes go on trusting it, and other programs do not";
+            warn!(logger, "a CA has expired: nodes keep trusting it, and other programs do not";
                 "file" => file.display().to_string(), "error" => ca.to_string(),
                 "advice" => "have the old and the new one in ca.pem until all certificates are replaced");
         }
@@ -186,8 +186,8 @@ impl Certificates {
         task::TaskStep::named("LoadCertificates").end(problem.is_none());
         if let Some(problem) = problem {
             self.failures.one();
-            error!(self.logger, "certificates have changed and cannot be used; those \
-                before stay in force"; "error" => problem);
+            error!(self.logger, "certificates have changed and cannot be used; the previous ones \
+                 stay in force"; "error" => problem);
         }
     }
 

@@ -80,7 +80,7 @@ enum AccessPolicyStatus {
     Doubtful,
 }
 
-/// The stamps of the model, policy and token key files.
+/// The metadata of the casbin model, policy and token key files, which is compared to detect that a file has changed.
 type FileStamps = [Option<FileStamp>; 3];
 
 impl NodeAccessControl {
@@ -279,13 +279,17 @@ impl NodeAccessControl {
     fn policies(&self, state: AccessPolicyStatus, policy: &Policy, generation: u64) -> Policies {
         let cluster = match state {
             AccessPolicyStatus::Off => PolicyState::Off,
-            AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => PolicyState::Unknown("its catalogue is not up to date yet".into()),
+            AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => {
+                PolicyState::Unknown("its catalogue is not up to date yet".into())
+            }
             AccessPolicyStatus::Doubtful => PolicyState::Unknown(
-                "it has not heard for too long (access.stale_after) that its policy is the cluster's \
-                 newest: it may be cut off, or nobody leads the controller"
+                "it has not heard for too long (access.stale_after) that its policy is the \
+                 cluster's newest: it may be cut off, or the controller has no leader"
                     .into(),
             ),
-            AccessPolicyStatus::On => self.state_of(Evaluator::of(policy).map_err(|error| error.to_string())),
+            AccessPolicyStatus::On => {
+                self.state_of(Evaluator::of(policy).map_err(|error| error.to_string()))
+            }
         };
         let files = evaluator_of_files(&self.settings)
             .map_or(PolicyState::Off, |evaluator| self.state_of(evaluator));
@@ -406,7 +410,7 @@ fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, Str
     match (&settings.model_file, &settings.policy_file) {
         (None, None) => None,
         (Some(model), Some(policy)) => Some(evaluator(model, policy)),
-        _ => Some(Err("a model and a policy go together".into())),
+        _ => Some(Err("a model and a policy must be set together".into())),
     }
 }
 
