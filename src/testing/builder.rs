@@ -209,5 +209,5 @@ fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
 fn shards() -> u32 {
     let Ok(text) = std::env::var("DURAMEN_NODE_SHARDS") else { return 1 };
     let count = text.trim().parse();
-    count.unwrap_or_else(|_| panic!("DURAMEN_NODE_SHARDS=\"{text}\" is no number; try 3"))
+    count.unwrap_or_else(|_| panic!("DURAMEN_NODE_SHARDS=\"{text}\" is not a number; try 3"))
 }

@@ -12,7 +12,7 @@ pub const SEED_VARIABLE: &str = "DURAMEN_SEED";
 pub fn seed() -> u64 {
     match std::env::var(SEED_VARIABLE) {
         Ok(text) => text.trim().parse().unwrap_or_else(|_| {
-            panic!("{SEED_VARIABLE}=\"{text}\" is no number; try {SEED_VARIABLE}=7")
+            panic!("{SEED_VARIABLE}=\"{text}\" is not a number; try {SEED_VARIABLE}=7")
         }),
         Err(_) => RandomState::new().hash_one(0),
     }

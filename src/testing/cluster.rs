@@ -160,7 +160,7 @@ impl Cluster {
     /// # Panics
     /// Panics on timeout.
     pub fn until_healthy(&self) {
-        self.until("every node sees a cluster that is well", |cluster| {
+        self.until("every node sees a healthy cluster", |cluster| {
             cluster.nodes().all(|(_, node)| {
                 let catalogue = node.cluster().control.catalogue();
                 let goal = duramen_metadata::cluster::controller_group(&catalogue).len();
@@ -238,7 +238,7 @@ impl Cluster {
     /// See [`Cluster::admin`].
     pub fn client(&self, number: usize) -> Client {
         let address = self.node(number).rpc_addr().to_string();
-        block_on(Client::connect(&address, ClientOptions::default())).expect("the node answers")
+        block_on(Client::connect(&address, ClientOptions::default())).expect("the node responds")
     }
 
     /// Creates a topic and waits until all its replicas and leaders are up.
@@ -253,8 +253,8 @@ impl Cluster {
             replication_factor,
             settings: None,
         };
-        block_on(self.admin(number).create_topic(asked)).expect("the topic is made");
-        let name = TopicName::new(name).expect("it was made");
+        block_on(self.admin(number).create_topic(asked)).expect("the topic is created");
+        let name = TopicName::new(name).expect("it was created");
         self.until("every node knows the topic, and has its replicas", |cluster| {
             cluster.nodes().all(|(_, node)| {
                 let catalogue = node.cluster().control.catalogue();

@@ -138,7 +138,7 @@ pub(super) struct EventLine<'a>(pub(super) &'a Event);
 impl fmt::Display for EventLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Event { path, generation, at, kind } = self.0;
-        write!(f, "{:>10.3} ms  {path} (life {generation}) ", at.as_secs_f64() * 1e3)?;
+        write!(f, "{:>10.3} ms  {path} (generation {generation}) ", at.as_secs_f64() * 1e3)?;
         match kind {
             EventKind::Exited { reason } => write!(f, "exited: {reason}"),
             EventKind::Escalated { reason } => write!(f, "escalated: {reason}"),

@@ -205,7 +205,7 @@ impl TestNode {
     /// # Panics
     /// Panics on timeout.
     pub fn await_life_after(&self, path: &str, generation: u64) {
-        self.until(&format!("{path} runs in a life after {generation}"), |node| {
+        self.until(&format!("{path} runs in a generation after {generation}"), |node| {
             let place = node.place(path);
             place.generation > generation && place.state == State::Running
         });
@@ -356,7 +356,8 @@ impl TestNode {
         for place in flatten_tree(&self.tree().status()) {
             let TreeStatus { path, state, generation, in_flight, refused, .. } = place;
             text += &format!(
-                "  {path}: {state}, life {generation}, {in_flight} in flight, {refused} refused\n"
+                "  {path}: {state}, generation {generation}, {in_flight} in flight, {refused} \
+                 refused\n"
             );
         }
         let (events, missed) = self.handles().history.recent_events(EVENTS_SHOWN);
@@ -376,7 +377,7 @@ impl TestNode {
     pub fn inject(&self, path: &str, fault: Fault) -> Mark {
         let full = self.path(path);
         let mark = self.mark();
-        self.until_some(&format!("{full} has a life"), |node| {
+        self.until_some(&format!("{full} is running"), |node| {
             match block_on(node.tree().inject(&full, fault.clone())) {
                 Ok(()) => Some(()),
                 Err(TreeError::NotNow { .. }) => None,
@@ -389,7 +390,7 @@ impl TestNode {
     /// Makes the actor panic at, delay or drop the `n`-th message with this name from now on.
     ///
     /// # Panics
-    /// When there is no such actor.
+    /// Panics if there is no such actor.
     pub fn on_message(&self, path: &str, message: &str, n: u32, mishap: MessageFault) {
         self.recorder(path).plan_nth(Some(message), mishap, n);
     }

@@ -34,7 +34,7 @@ pub(super) fn until_settled(nodes: &[&TestNode]) {
         if IS_OWN_TEST_BUILD {
             panic!("a node has not settled in {time_max:?}: {pending}");
         }
-        eprintln!("a node has not settled in {time_max:?}, and the test goes on: {pending}");
+        eprintln!("a node has not settled in {time_max:?}, and the test continues: {pending}");
     }
 }
 
@@ -67,7 +67,7 @@ fn is_majority(voters: &[NodeId], running: &BTreeSet<NodeId>) -> bool {
 /// Checks whether a node has settled. The error describes what is still missing.
 fn check(node: &TestNode, running: &BTreeSet<NodeId>) -> Result<(), String> {
     let control = &node.cluster().control;
-    let me = control.node().ok_or("it is no member of a cluster")?;
+    let me = control.node().ok_or("it is not a member of a cluster")?;
     let is_current = control.is_current();
     let catalogue = control.catalogue();
     if !is_current || !catalogue.is_founded() {

@@ -93,14 +93,14 @@ pub(super) fn format_merged_messages() -> String {
     for (number, story) in stories.iter().enumerate() {
         let NodeMessageLog { name, seed, .. } = &**story;
         writeln!(text, "{name}: seed {seed}; the same again with {variable}={seed}")
-            .expect("a string accepts any text");
+            .expect("writing to a String cannot fail");
         lines.extend(story.entries().into_iter().map(|(path, entry)| (number, path, entry)));
     }
     lines.sort_by_key(|(_, _, entry)| (entry.id, entry.taken_ns));
     let surplus = lines.len().saturating_sub(LINES_MAX);
     if surplus > 0 {
         writeln!(text, "({surplus} earlier messages are left out)")
-            .expect("a string accepts any text");
+            .expect("writing to a String cannot fail");
     }
     for (number, path, entry) in &lines[surplus..] {
         let Entry { id, cause, sender, message, request, items, bytes, .. } = entry;
@@ -117,7 +117,7 @@ pub(super) fn format_merged_messages() -> String {
             entry.waited_ns() / 1000,
             entry.took_ns() / 1000,
         )
-        .expect("a string accepts any text");
+        .expect("writing to a String cannot fail");
     }
     text
 }

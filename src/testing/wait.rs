@@ -13,7 +13,7 @@ use std::time::Duration;
 /// promise of speed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause between two checks is an eighth of the time waited so far, within these limits. A short wait ends
-/// promptly, and a long one leaves the processor to the nodes, even if each check starts a process.
+/// promptly, and a long one leaves the CPU to the nodes, even if each check starts a process.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 

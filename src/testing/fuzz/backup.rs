@@ -32,7 +32,7 @@ fn kafka_properties(bytes: &[u8]) {
         let options = properties::jaas_options(value).unwrap_or_default();
         assert!(
             options.values().map(String::len).sum::<usize>() <= value.len(),
-            "nothing is made up"
+            "parsing must not add content"
         );
     }
 }
@@ -66,7 +66,11 @@ fn kafka_records(bytes: &[u8]) {
 
 fn note(bytes: &[u8]) {
     let Some(note) = ProgressNote::decode(bytes) else { return };
-    assert_eq!(ProgressNote::decode(&note.encode()).as_ref(), Some(&note), "written and read");
+    assert_eq!(
+        ProgressNote::decode(&note.encode()).as_ref(),
+        Some(&note),
+        "encoding must round-trip"
+    );
     ProgressNote::replay(note.changes).values().for_each(has_plain_keys);
 }
 
@@ -77,7 +81,11 @@ fn page(text: &str) {
 
 fn manifest(bytes: &[u8]) {
     let Ok(manifest) = Manifest::decode(bytes) else { return };
-    assert_eq!(Manifest::decode(&manifest.encode()).as_ref(), Ok(&manifest), "written and read");
+    assert_eq!(
+        Manifest::decode(&manifest.encode()).as_ref(),
+        Ok(&manifest),
+        "encoding must round-trip"
+    );
     manifest.partitions.iter().for_each(has_plain_keys);
 }
 

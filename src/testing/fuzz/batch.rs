@@ -42,7 +42,7 @@ fn sealed(bytes: &[u8]) -> Option<Bytes> {
 
 fn check_raw_batches(bytes: Bytes) {
     let taken = validate(bytes.clone(), &LIMITS);
-    assert_eq!(taken, validate(bytes.clone(), &LIMITS), "two looks at the same bytes");
+    assert_eq!(taken, validate(bytes.clone(), &LIMITS), "results differ for the same bytes");
     // Splitting and reading also work on invalid bytes, up to the first error.
     let read: Result<Vec<(Offset, Record)>, BatchError> = records(bytes.clone(), LIMITS).collect();
     let split = batches(&bytes).filter_map(Result::ok);
@@ -50,9 +50,9 @@ fn check_raw_batches(bytes: Bytes) {
     assert!(whole <= bytes.len(), "no byte is in two batches");
     let Ok(valid) = taken else { return };
     let received = receive(valid.bytes().clone(), &LIMITS);
-    assert_eq!(received.as_ref(), Ok(&valid), "what a leader took its followers take");
+    assert_eq!(received.as_ref(), Ok(&valid), "followers accept what a leader accepted");
     assert_eq!(validate(valid.bytes().clone(), &LIMITS).as_ref(), Ok(&valid), "corrected once");
-    let read = read.expect("what was taken can be read");
+    let read = read.expect("what was accepted can be read");
     let newest = read.iter().map(|(_, record)| record.timestamp).max();
     assert_eq!(newest, Some(valid.max_timestamp()), "whatever the headers said");
     let again: Result<Vec<_>, _> = records(valid.bytes().clone(), LIMITS).collect();
@@ -62,7 +62,7 @@ fn check_raw_batches(bytes: Bytes) {
     check_reencoding(&valid, &read);
 }
 
-/// Checks that stamping makes offsets contiguous, and leaves checksums and records unchanged.
+/// Checks that assigning offsets to batches makes them contiguous, and leaves checksums and records unchanged.
 fn check_stamping(valid: &ValidBatches, read: &[(Offset, Record)]) {
     let stamped = valid.clone().stamped(Offset(1000), 7);
     for (_, batch) in stamped.batches() {
@@ -80,7 +80,7 @@ fn check_stamping(valid: &ValidBatches, read: &[(Offset, Record)]) {
 
 fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
     let first = valid.batches().next().expect("there is one").0;
-    let compression = first.compression().expect("it was taken");
+    let compression = first.compression().expect("it was accepted");
     let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE);
     for (_, record) in read {
         match builder.push(record) {
@@ -88,7 +88,7 @@ fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
             // The records came from two batches that were each within the limits, or their timestamps are too far apart
             // for one batch.
             Err(BatchError::Full) => return,
-            Err(error) => panic!("a record that was taken cannot be written: {error}"),
+            Err(error) => panic!("a record that was accepted cannot be written: {error}"),
         }
     }
     let built = builder.finish().expect("at least one record");

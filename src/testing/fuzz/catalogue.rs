@@ -18,21 +18,25 @@ pub(super) fn run(bytes: &[u8]) {
             assert_eq!(
                 ForwardedCommandResponse::decode(&answer.encode()),
                 Some(answer),
-                "written and read again"
+                "encoding must round-trip"
             );
         }
         if let Ok(record) = CatalogueRecord::decode(line) {
             let again = CatalogueRecord::decode(&record.encode());
-            assert_eq!(again, Ok(record), "written and read again");
+            assert_eq!(again, Ok(record), "encoding must round-trip");
         }
         let next = one.next();
         let before = one.catalogue().cloned();
         let folded = one.apply_record(next, line);
-        assert_eq!(folded, other.apply_record(next, line), "two nodes, one answer");
-        assert_eq!(one.catalogue(), other.catalogue(), "two nodes, one catalogue");
+        assert_eq!(folded, other.apply_record(next, line), "both nodes must get the same result");
+        assert_eq!(one.catalogue(), other.catalogue(), "both nodes must have the same catalogue");
         match folded {
             Ok(ReplayOutcome::Applied(Err(_))) | Err(_) => {
-                assert_eq!(one.catalogue(), before.as_ref(), "refused, and changed");
+                assert_eq!(
+                    one.catalogue(),
+                    before.as_ref(),
+                    "a rejected record changed the catalogue"
+                );
             }
             Ok(_) => check_invariants(one.catalogue().expect("it begins at the beginning")),
         }
@@ -115,10 +119,10 @@ pub(super) fn placement(bytes: &[u8]) {
         check_invariants(&catalogue);
     }
     let planned = plan(&catalogue, &sight, 4096);
-    assert!(planned.len() < 4096, "planning has no end: {:?}", planned.last());
-    assert_eq!(planned, plan(&catalogue, &sight, 4096), "two looks at the same cluster");
+    assert!(planned.len() < 4096, "planning does not terminate: {:?}", planned.last());
+    assert_eq!(planned, plan(&catalogue, &sight, 4096), "results differ for the same cluster");
     for step in planned {
-        catalogue.apply(&step).expect("what is planned is taken");
+        catalogue.apply(&step).expect("every planned step is accepted");
         check_invariants(&catalogue);
     }
 }

@@ -13,7 +13,7 @@ const NOW: Timestamp = Timestamp(1_700_000_000_000);
 pub(super) fn run(bytes: &[u8]) {
     let Some((kind, bytes)) = super::choice(bytes, KINDS) else { return };
     if kind == 1 {
-        assert_eq!(revoked_in(bytes), revoked_in(bytes), "two looks at the same list");
+        assert_eq!(revoked_in(bytes), revoked_in(bytes), "results differ for the same list");
         return;
     }
     let certificate = bytes.into();
@@ -21,8 +21,8 @@ pub(super) fn run(bytes: &[u8]) {
     let described = describe(&certificate);
     if let Ok(Identity { subject, peer }) = &identity {
         for name in subject.iter().chain(peer) {
-            assert!((1..=256).contains(&name.len()), "a name that is none, or too long");
-            assert!(!name.chars().any(char::is_control), "a name that moves a cursor");
+            assert!((1..=256).contains(&name.len()), "the name is empty or too long");
+            assert!(!name.chars().any(char::is_control), "the name has control characters");
         }
         let shown = identity.clone().map(|identity| identity.caller().to_string());
         assert!(!shown.is_ok_and(|shown| shown.chars().any(char::is_control)), "as it is shown");
@@ -33,7 +33,7 @@ pub(super) fn run(bytes: &[u8]) {
         let role = described.as_ref().map(Described::role);
         assert!(!role.is_ok_and(|role| role.chars().any(char::is_control)), "as it is shown");
     }
-    assert_eq!(described, describe(&certificate), "two looks at the same certificate");
+    assert_eq!(described, describe(&certificate), "results differ for the same certificate");
 }
 
 /// Returns the seed certificates. Their keys are random, so the seeds differ on each call.

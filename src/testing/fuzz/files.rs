@@ -84,7 +84,7 @@ fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt:
     let Ok(read) = serde_json::from_slice::<T>(bytes) else { return };
     let written = serde_json::to_vec(&read).expect("texts and numbers");
     let again = serde_json::from_slice::<T>(&written).expect("written by us");
-    assert_eq!(again, read, "written and read again");
+    assert_eq!(again, read, "encoding must round-trip");
 }
 
 fn replicas(bytes: &[u8]) {
@@ -92,7 +92,7 @@ fn replicas(bytes: &[u8]) {
     let Some(Replicas { replicas, .. }) = Replicas::parse(bytes) else { return };
     for record in replicas {
         for id in record.founders.iter().chain([&record.replica]) {
-            assert!(ReplicaId::from_raw(id.raw()).is_some(), "{id} is nobody");
+            assert!(ReplicaId::from_raw(id.raw()).is_some(), "{id} is not a valid replica id");
         }
     }
 }

@@ -46,7 +46,7 @@ fn forwarded(bytes: &[u8]) {
     if name("", "").is_none() {
         return;
     }
-    assert_ne!(name("", "host=one"), name("", "host=two"), "two hosts share their answers");
+    assert_ne!(name("", "host=one"), name("", "host=two"), "two hosts share their responses");
     assert_eq!(name("for=192.0.2.1,", ""), name("For=\"[2001:db8::1]\",", ""), "two clients");
 }
 

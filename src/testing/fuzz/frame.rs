@@ -13,7 +13,7 @@ pub(super) fn run(bytes: &[u8]) {
 
 fn check_frame(bytes: &[u8]) {
     let found = verify(bytes);
-    assert_eq!(found, verify(bytes), "two looks at the same bytes");
+    assert_eq!(found, verify(bytes), "results differ for the same bytes");
     let Ok(header) = found else { return };
     assert_eq!(FrameHeader::parse(bytes), Ok(header), "the header alone says the same");
     let length = header.frame_bytes as usize;

@@ -14,8 +14,8 @@ pub(super) fn run(bytes: &[u8]) {
         0 => append(bytes),
         1 => {
             let read = log_v1(bytes);
-            assert_eq!(read, log_v1(bytes), "two looks at the same body");
-            assert_eq!(queue(bytes), queue(bytes), "two looks at the same body");
+            assert_eq!(read, log_v1(bytes), "results differ for the same body");
+            assert_eq!(queue(bytes), queue(bytes), "results differ for the same body");
         }
         _ => query(bytes),
     }
@@ -24,7 +24,7 @@ pub(super) fn run(bytes: &[u8]) {
 /// Checks that records are unchanged when their JSON output is appended again.
 fn append(bytes: &[u8]) {
     let taken = records(bytes, ARRIVAL);
-    assert_eq!(taken, records(bytes, ARRIVAL), "two looks at the same body");
+    assert_eq!(taken, records(bytes, ARRIVAL), "results differ for the same body");
     let Ok(taken) = taken else { return };
     let shown: Vec<Value> = taken
         .iter()
@@ -42,7 +42,7 @@ fn append(bytes: &[u8]) {
 
 fn query(bytes: &[u8]) {
     let Ok(uri) = Uri::try_from([b"/v1/topics/log/records?", bytes].concat()) else { return };
-    assert_eq!(queries(&uri), queries(&uri), "two looks at the same query");
+    assert_eq!(queries(&uri), queries(&uri), "results differ for the same query");
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {

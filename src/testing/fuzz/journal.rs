@@ -1,5 +1,5 @@
-//! A journal file. The input becomes the body of the file's only round, with valid checksums so that the entry parser
-//! is reached. It is also used unchanged as the content of the journal's file list.
+//! Fuzzes reading a journal file. The input becomes the body of the file's only group of entries, with valid checksums
+//! so that the entry parser is reached. It is also used unchanged as the content of the journal's file list.
 
 use crate::log::batch::BatchBuilder;
 use crate::log::disk::{Disk, SimDisk};

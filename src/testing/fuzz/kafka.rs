@@ -55,7 +55,7 @@ pub(super) fn run(bytes: &[u8]) {
     let asked = correlation_ids(bytes, PREFIX_BYTES);
     let mut asked = asked.into_iter();
     for answered in correlation_ids(&answers, 0) {
-        assert!(asked.any(|number| number == answered), "answers leave in the order of requests");
+        assert!(asked.any(|number| number == answered), "responses must be in request order");
     }
 }
 

@@ -90,9 +90,9 @@ fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
             | LogError::FileDamaged { .. }
             | LogError::UnknownVersion { .. }),
         ) => {
-            assert_eq!(files_of(&disk), *files, "refused, and changed");
+            assert_eq!(files_of(&disk), *files, "a failed open changed the files");
             let again = open(&disk).map(|_| ()).expect_err("as before");
-            assert_eq!(again.to_string(), error.to_string(), "two answers for the same bytes");
+            assert_eq!(again.to_string(), error.to_string(), "errors differ for the same bytes");
             return;
         }
         Err(error) => panic!("neither opened nor called damaged: {error}"),
@@ -129,8 +129,8 @@ fn check_append_after_open(disk: &SimDisk, mut log: Log) {
     let base = appended.placed[0].base;
     let _ = log.sync().expect("nothing fails");
     log.close().expect("nothing fails");
-    let (log, recovered) = open(disk).expect("a log that was closed in order");
-    assert_eq!((recovered.last_index, recovered.cut_bytes), (next, 0), "closed in order");
+    let (log, recovered) = open(disk).expect("a log that was closed cleanly");
+    assert_eq!((recovered.last_index, recovered.cut_bytes), (next, 0), "closed cleanly");
     let stored = log.view().entry(next).expect("it was synced");
     assert_eq!((stored.base, stored.records), (base, 1), "the entry that was added");
 }
@@ -139,7 +139,7 @@ fn check_append_after_open(disk: &SimDisk, mut log: Log) {
 fn run_offline_tools(disk: &SimDisk) {
     let reports = inspect::verify(disk, directory()).map_err(|error| error.to_string());
     let again = inspect::verify(disk, directory()).map_err(|error| error.to_string());
-    assert_eq!(reports, again, "two looks at the same files");
+    assert_eq!(reports, again, "results differ for the same files");
     let Ok(dump) = inspect::dump(Arc::new(disk.clone()), directory()) else { return };
     let mut frames = 0;
     for frame in dump {

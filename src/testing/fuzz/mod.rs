@@ -43,7 +43,7 @@ pub struct Target {
     /// Decodes the bytes, and checks the result.
     ///
     /// # Panics
-    /// When a check fails.
+    /// Panics if a check fails.
     pub run: fn(&[u8]),
     /// Returns the seed inputs, most of which are valid.
     pub seeds: fn() -> Vec<Vec<u8>>,

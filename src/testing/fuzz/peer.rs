@@ -43,7 +43,7 @@ fn decoded<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8], first: bool) 
     if let Ok(message) = &decoded {
         assert_ne!(look, Err(Unbounded::Unreadable), "the two read alike");
         let again = M::decode(message.encode_to_vec().as_slice());
-        assert_eq!(again.as_ref(), Ok(message), "written and read again");
+        assert_eq!(again.as_ref(), Ok(message), "encoding must round-trip");
     }
     if look.is_ok() { decoded.ok() } else { None }
 }
@@ -87,7 +87,7 @@ fn snapshot(bytes: &[u8]) {
         assert_eq!(ProducerTable::decode(&used.encode()), Ok(used), "valid after housekeeping");
         let state = snapshot_state(Offset(3), &table);
         let (offset, again) = read_snapshot_state(state).expect("written by us");
-        assert_eq!((offset, again.encode()), (Offset(3), bytes), "written and read again");
+        assert_eq!((offset, again.encode()), (Offset(3), bytes), "encoding must round-trip");
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(policy) = text.parse::<Policy>() else { return };
     assert_eq!(policy.to_string().parse::<Policy>().as_ref(), Ok(&policy), "written and read");
-    let judge = Evaluator::of(&policy).expect("what was taken can be judged by");
+    let judge = Evaluator::of(&policy).expect("a parsed policy can be evaluated");
     let cluster = PolicyState::InForce(Evaluator::of(&policy).expect("as before"));
     let gate = Gate::new(Policies { cluster, ..Policies::default() });
     let named = policy.rules.iter().map(|rule| rule.subject.as_str());
@@ -34,7 +34,7 @@ pub(super) fn run(bytes: &[u8]) {
                 && !speaking.iter().any(|rule| rule.effect == Effect::Deny);
             let is_permitted = judge.permits(subject, action, object);
             assert_eq!(is_permitted, gives, "{subject:?} {action} {object:?}");
-            assert!(!is_permitted || is_subject(subject), "{subject:?} is nobody");
+            assert!(!is_permitted || is_subject(subject), "{subject:?} is not a valid subject");
             let subject = Some((*subject).into());
             let caller = Caller { subject, proof: Proof::Certificate, peer: None };
             for _ in 0..2 {
@@ -54,7 +54,7 @@ pub(super) fn model(bytes: &[u8]) {
     let model = if of_the_book { MODEL } else { model };
     if let Ok(empty) = Evaluator::of_files(model, "") {
         for subject in ["alice", "root"].into_iter().chain(ODD) {
-            assert!(!empty.permits(subject, Action::Produce, "log"), "by no rule: {subject:?}");
+            assert!(!empty.permits(subject, Action::Produce, "log"), "by no ACL: {subject:?}");
         }
     }
     let Ok(judge) = Evaluator::of_files(model, policy) else { return };
@@ -63,7 +63,7 @@ pub(super) fn model(bytes: &[u8]) {
         for action in [Action::Produce, Action::Peer] {
             let is_permitted = judge.permits(subject, action, "log");
             assert_eq!(is_permitted, judge.permits(subject, action, "log"), "asked twice");
-            assert!(!is_permitted || is_subject(subject), "{subject:?} is nobody");
+            assert!(!is_permitted || is_subject(subject), "{subject:?} is not a valid subject");
             let is_named = || {
                 let fields = |line: &str| {
                     let field = |field: &str| field.trim().trim_matches('"').to_owned();
@@ -72,7 +72,7 @@ pub(super) fn model(bytes: &[u8]) {
                 };
                 lines_of(policy).any(|line| fields(line) == ["p", subject, "*", action.name()])
             };
-            assert!(!is_permitted || !of_the_book || is_named(), "{subject} {action}: no rule");
+            assert!(!is_permitted || !of_the_book || is_named(), "{subject} {action}: no ACL");
         }
     }
 }

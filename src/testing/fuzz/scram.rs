@@ -21,7 +21,7 @@ pub(super) fn run(bytes: &[u8]) {
     let (first, last) = text.split_once('\n').unwrap_or((&text, ""));
     let finished = ClientFirstMessage::read(first).and_then(|read| {
         let (exchange, answer) = read.challenge(KEYS.clone(), SERVER_NONCE);
-        assert_eq!(answer.matches(',').count(), 2, "a client adds no field to the answer");
+        assert_eq!(answer.matches(',').count(), 2, "a client adds no field to the challenge");
         exchange.finish(last)
     });
     assert_eq!(finished.is_ok(), first.strip_prefix("n,,") == Some(BARE) && last == LAST);

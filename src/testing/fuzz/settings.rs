@@ -26,7 +26,7 @@ fn file(name: &str, text: &str) {
         Ok(loaded) => check_round_trip(&loaded),
         Err(error) => {
             let again = sources.merge_and_validate().expect_err("as before");
-            assert_eq!(again.to_string(), error.to_string(), "two looks at the same file");
+            assert_eq!(again.to_string(), error.to_string(), "results differ for the same file");
         }
     }
 }

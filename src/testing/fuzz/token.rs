@@ -52,10 +52,10 @@ pub(super) fn run(bytes: &[u8]) {
 
 fn verified(token: &str) -> Result<VerifiedToken, TokenError> {
     let verified = keys().verify(token, NOW);
-    assert_eq!(verified, keys().verify(token, NOW), "two looks at the same token");
+    assert_eq!(verified, keys().verify(token, NOW), "results differ for the same token");
     if let Ok(VerifiedToken { subject, until, .. }) = &verified {
         assert!(is_subject(subject), "a name that nobody can have");
-        assert!(NOW < *until, "its time is over");
+        assert!(NOW < *until, "the token has expired");
         assert_eq!(keys().verify(token, *until), Err(TokenError::Expired), "until then");
     }
     verified
@@ -106,7 +106,7 @@ fn keys_file(bytes: &[u8]) {
         read.map(|keys| format!("{keys:?}")).map_err(|error| format!("{error}"))
     };
     let first_summary = summary(read);
-    assert_eq!(first_summary, summary(again), "two looks at the same keys");
+    assert_eq!(first_summary, summary(again), "results differ for the same keys");
     if let Ok(secret) = SigningKeys::read(text) {
         let again = SigningKeys::read(&secret.text()).expect("written by us");
         assert_eq!(again.text(), secret.text(), "written and read again");

@@ -93,7 +93,7 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Led
     let (goal, goals) = watch::channel(None);
     let Ok(begin) = tokio::time::timeout(patience, end_of_log(&shared)).await else {
         panic!(
-            "the log's end was not answered in {patience:?}: {:?}",
+            "the log's end was not reported within {patience:?}: {:?}",
             shared.ledger().consumer_errors
         )
     };

@@ -112,7 +112,7 @@ impl Load {
     /// and the whole log has been read back. A node must be serving.
     ///
     /// # Panics
-    /// When the log cannot be read to its end in time.
+    /// Panics if the log cannot be read to its end in time.
     pub fn finish(mut self) -> Ledger {
         self.shared.stop.store(true, Ordering::Release);
         let thread = self.thread.take().expect("finished once");
