@@ -33,7 +33,7 @@ use tokio::time::{Instant, timeout};
 use duramen_services::transactions::SERVICE;
 /// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
 pub(super) const PARTITIONS: u32 = 8;
-/// How long a request waits for a coordinator that is being created or elected.
+/// The maximum time that a request waits for a coordinator that is being created or elected.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 /// The maximum time that a request waits for its markers. After that, the client is told to retry.
 const MARKING_MAX: Duration = Duration::from_secs(3);

@@ -40,7 +40,7 @@ pub(crate) fn explain_open_transaction(
     Some(Explanation {
         sentence,
         since: Some(age),
-        next: "readers and retention go on when it commits, aborts or reaches its timeout".into(),
+        next: "readers and retention continue when it commits, aborts or reaches its timeout".into(),
         advice: "`duramen transaction list` shows its id and client; `duramen transaction abort` ends it, and discards its records".into(),
         ..blank_explanation(known.path(), reason)
     })

@@ -67,7 +67,7 @@ impl NodeTransactionCoordinators {
             coordinators.iter().map(|(_, topic, n, _)| self.wait_for_markers(*topic, *n));
         let finished = timeout_at(until, join_all(finishing)).await.map_err(|_| late)?;
         if finished.contains(&false) {
-            return Err("a coordinator of transactions is changing");
+            return Err("a transaction coordinator is changing");
         }
         Ok(CommitPauseGuard { transactions: self.clone(), release, coordinators })
     }
@@ -98,7 +98,7 @@ impl NodeTransactionCoordinators {
             )
             .await;
             let Ok(Ok((_, TransactionCoordinatorResponse::Listed(mut left)))) = listed else {
-                return vec![format!("coordinator {} of transactions does not answer", shard.1)];
+                return vec![format!("transaction coordinator {} does not respond", shard.1)];
             };
             let watched = watched.get_or_insert_with(|| left.iter().map(key).collect());
             left.retain(|one| watched.contains(&key(one)));
@@ -168,7 +168,7 @@ impl CommitPauseGuard {
         });
         match timeout(PAUSE_MAX, join_all(confirming)).await {
             Ok(ends) if !ends.contains(&None) => Ok(()),
-            _ => Err("a coordinator of transactions has changed"),
+            _ => Err("a transaction coordinator has changed"),
         }
     }
 }

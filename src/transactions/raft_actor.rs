@@ -22,8 +22,8 @@ impl RaftActor {
         }
     }
 
-    /// Returns whether the table has transactions and comes from a snapshot to which the log has not been reset yet.
-    /// Such a table may lack aborted transactions of the old log, so it is neither published nor saved.
+    /// Returns whether the producer table has transactions and comes from a Raft snapshot to which the log has not been
+    /// reset yet. Such a table may lack aborted transactions of the old log, so it is neither published nor saved.
     pub(crate) fn is_table_ahead(&self) -> bool {
         let is_in_flight = self.appending.as_ref().is_some_and(|one| one.installed.is_some());
         (is_in_flight || self.writes.install.is_some())

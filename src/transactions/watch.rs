@@ -167,7 +167,7 @@ impl NodeTransactionCoordinators {
         match participant {
             Participant::Partition(topic, partition) => match catalogue.topic_name(*topic) {
                 Some(name) => format!("partition {name}/{partition}"),
-                None => format!("partition {partition} of topic number {}", topic.0),
+                None => format!("partition {partition} of topic id {}", topic.0),
             },
             Participant::Group(group) => format!("group {}", one_line(group)),
         }

@@ -237,8 +237,8 @@ impl ProducerSequenceTracker {
         self.upto >= self.leads_from
     }
 
-    /// Decides whether to store a batch or a marker. Only the leader decides. Tables apply whatever is committed, so
-    /// replicas of any version agree.
+    /// Decides whether to store a batch or a transaction marker. Only the leader decides. Every replica applies all
+    /// committed entries to its producer table without checking them, so replicas of different versions agree.
     pub fn decide_admission(
         &mut self,
         batch: &ProducerBatch,
@@ -348,15 +348,15 @@ fn rejection_for(batch: &BatchFacts, verdict: Verdict) -> BatchAdmissionDecision
         Verdict::OutOfOrder { expected } => (
             SequenceFault::Gap,
             format!(
-                "producer {id} sent a batch from sequence {first} on where {expected} comes next: one \
-                 before it is missing, or it is older than what is remembered; read the log's end, then go \
-                 on under a new producer id"
+                "producer {id} sent a batch from sequence {first} on where {expected} comes next: \
+                 one before it is missing, or it is older than what is remembered; read the log's \
+                 end, then continue under a new producer id"
             ),
         ),
         Verdict::Fenced { epoch: newer } => (
             SequenceFault::Fenced,
             format!(
-                "producer {id} was heard of with epoch {newer}: its epoch {epoch} is over; another \
+                "producer {id} was seen with epoch {newer}: its epoch {epoch} is over; another \
                  process sends under its id, stop this one or give it an id of its own"
             ),
         ),
@@ -364,8 +364,8 @@ fn rejection_for(batch: &BatchFacts, verdict: Verdict) -> BatchAdmissionDecision
             SequenceFault::Forgotten,
             format!(
                 "nothing is known (any more) of producer {id}, and a batch from sequence {first} \
-                 on is not its first: whether it is stored is unknown; read the log's end, then go \
-                 on under a new producer id"
+                 on is not its first: whether it is stored is unknown; read the log's end, then \
+                 continue under a new producer id"
             ),
         ),
     };
