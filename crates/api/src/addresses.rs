@@ -129,7 +129,7 @@ impl Addresses {
         }
         let presence = self.presence.now();
         for (node, place) in &mut members {
-            // Gossip learns of a move before the catalogue, which needs a leader to record it.
+            // Gossip learns a node's new address before the catalogue does, because a catalogue change needs a leader.
             let moved = presence.get(&place.uuid).filter(|seen| {
                 seen.node == Some(*node) && seen.seen == Seen::Alive && !seen.rpc_addr.is_empty()
             });

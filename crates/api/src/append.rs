@@ -1,7 +1,7 @@
 //! Appends inside a node: the request, and an error that has a variant for each case that callers handle.
 //!
-//! [`ProduceError`] is released and cannot gain variants. An [`AppendError`] is converted to it at the library's
-//! boundary, where a released message prefix identifies the original variant.
+//! [`ProduceError`] is part of the stable public API and cannot gain variants. An [`AppendError`] is converted to it
+//! at the library's boundary, where a fixed message prefix identifies the original variant.
 
 use super::partition::ProduceError;
 use super::producers::TransactionFault;
@@ -22,7 +22,8 @@ pub enum AppendRequest {
     Transactional {
         /// The batch.
         raw: Bytes,
-        /// The transaction in which the coordinator has enlisted the partition; `None` joins the open one.
+        /// The number of the transaction to which the coordinator has added this partition. With `None`, the batch
+        /// joins the producer's open transaction.
         number: Option<u32>,
         /// Whether an unknown producer may continue at the sequence of this batch.
         may_resume: bool,
@@ -46,7 +47,7 @@ pub enum AppendError {
         /// A message that names the producer and says what it should do.
         why: String,
     },
-    /// Any other failure, represented by the released error type.
+    /// Any other failure, represented by the library's public error type.
     #[error(transparent)]
     Other(ProduceError),
 }

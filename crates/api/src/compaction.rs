@@ -1,4 +1,4 @@
-//! The state of a replica's cold files, and of the compaction runs that write them.
+//! The compaction status of a replica. Compaction runs rewrite closed segments into immutable "cold files".
 
 use duramen_model::{Offset, Timestamp};
 use std::time::Duration;

@@ -89,7 +89,7 @@ impl NodeCondition {
     /// leader shares does not count.
     pub fn why_not_successor_of(&self, leader: &Self, group: GroupId) -> Option<&'static str> {
         if self.failed_replicas.contains(&group) {
-            return Some("its replica is out of service");
+            return Some("its replica is quarantined or has failed");
         }
         if self.is_disk_full && !leader.is_disk_full {
             return Some("its disk is full");
@@ -97,10 +97,10 @@ impl NodeCondition {
         match self.handicap() {
             Handicap::StalledDisk => Some("its disk has stalled"),
             handicap if handicap <= leader.handicap() => None,
-            Handicap::KafkaPort => Some("its Kafka port is out of service"),
+            Handicap::KafkaPort => Some("its Kafka port is quarantined"),
             Handicap::SlowDisk => Some("its disk is slow"),
             Handicap::Probation => Some(
-                "it was sick a short time ago, and leads again once it has been well for a while",
+                "it was unhealthy recently, and leads again once it has been healthy for a while",
             ),
             Handicap::None => None,
         }

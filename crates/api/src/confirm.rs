@@ -1,6 +1,6 @@
 //! Leadership confirmation. A leader that is cut off from the cluster does not learn immediately that it was replaced.
-//! Before it sends a response that stores nothing but asserts an end offset, an absence, a committed offset or an
-//! effect, a majority must therefore confirm that it is still the leader.
+//! A write reveals that, because it fails to commit, but a read does not. A majority must therefore confirm the leader
+//! before it responds from memory, for example with an end offset, a committed offset or "not found".
 
 use super::control::Answering;
 use super::partition::{PartitionApi, ReadError};
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The interval at which a replica that is waiting for a majority checks whether it has stepped down.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a request waits for this node to catch up with the catalogue.
+/// The maximum time that a request waits for this node to catch up with the catalogue.
 const CATALOGUE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The reason why leadership could not be confirmed.

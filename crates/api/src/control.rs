@@ -19,8 +19,8 @@ pub use NodeJoinRequest as JoinAsked;
 /// A pending response from the controller.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send>>;
 
-/// Resolves once the catalogue is current and belongs to a founded cluster, so that it lists all topics and nodes.
-/// Never resolves if the node stops first.
+/// Resolves once the cluster has been bootstrapped and this node's catalogue has caught up, so that it lists all topics
+/// and nodes. Never resolves if the node stops first.
 pub async fn until_complete(control: &dyn ControlApi) {
     until_catalogue(control, |catalogue| control.is_current() && catalogue.is_founded()).await;
 }
@@ -54,8 +54,8 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         self.watch()
     }
 
-    /// Returns whether the catalogue is at least as recent as this node's start. If so, anything missing from it either
-    /// does not exist or was only just created.
+    /// Returns whether the catalogue includes every change that was committed before this node started. If so, anything
+    /// missing from it either does not exist or was only just created.
     fn is_current(&self) -> bool {
         true
     }

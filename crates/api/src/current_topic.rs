@@ -2,8 +2,9 @@
 //! current, or that a write's condition holds.
 //!
 //! A node's catalogue can be out of date, and a name can belong to a new topic after a deletion. Confirming a
-//! partition's leader does not reveal that, because the only replica of a deleted topic confirms itself. Such
-//! responses therefore need a [`CurrentTopic`], which only a confirmation of the catalogue creates.
+//! partition's leadership does not reveal that: if the deleted topic had one replica, that replica is still a majority
+//! of its Raft group. Such responses therefore need a [`CurrentTopic`], which can only be obtained after the controller
+//! has confirmed that the catalogue is up to date.
 
 use super::confirm::{catch_up_if_unknown, is_confirmed};
 use super::keys::KeyedTopic;
@@ -32,8 +33,8 @@ pub enum ResolveError {
     Topic(#[from] TopicError),
     /// The controller did not confirm this node's catalogue in time.
     #[error(
-        "no majority has confirmed that this node's view of {topic} is current: try again, or at \
-         another node (a read by key also works with --stale, and one of records without \
+        "no majority has confirmed that this node's view of {topic} is current: try again, or use \
+         another node (a read by key also works with --stale, and a read of records without \
          --consistency linearizable)"
     )]
     Unconfirmed {
@@ -127,7 +128,8 @@ fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicE
     match topics.keyed(name) {
         Some(topic) => Ok(topic),
         None => {
-            // Look the partition up for its error, which lists the existing topics if the catalogue is complete.
+            // This lookup is made only for its error message, which lists the existing topics if the catalogue is
+            // complete.
             topics.partition(name, 0)?;
             Err(TopicError::NotKnownYet { topic: name.into() })
         }

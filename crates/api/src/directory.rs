@@ -69,17 +69,18 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
     /// Another node accepts registrations. The string is its human-readable name.
-    #[error("{1} takes registrations: ask there")]
+    #[error("{1} accepts registrations: send the request there")]
     Elsewhere(LeaderHint, String),
     /// No node accepts registrations at the moment.
-    #[error("no node takes registrations now: ask again")]
+    #[error("no node accepts registrations now: try again")]
     Busy,
     /// The request cannot be served at the moment, for the given reason.
     #[error("{0}")]
     NotNow(String),
     /// There are [`ADDRESSES_MAX`] addresses already.
     #[error(
-        "{ADDRESSES_MAX} addresses are registered, and no more are accepted: wait until some of them end"
+        "{ADDRESSES_MAX} addresses are registered, and no more are accepted: wait until some of \
+         them expire"
     )]
     Full,
 }

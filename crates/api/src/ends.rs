@@ -16,7 +16,7 @@ pub use EndOffsetsFuture as Ending;
 /// A future for the end offsets of partitions, in request order.
 pub type EndOffsetsFuture = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
 
-/// A future for the extents of partitions, in request order. An entry is `None` if its extent is unknown.
+/// A future for the offset ranges of partitions, in request order. An entry is `None` if its range is unknown.
 pub type PartitionExtentsFuture =
     Pin<Box<dyn Future<Output = Vec<Option<PartitionExtent>>> + Send>>;
 
@@ -54,7 +54,7 @@ impl PartitionExtent {
         }
     }
 
-    /// Returns where the partition ends for a reader that does or does not wait for open transactions.
+    /// Returns the last stable offset for a `read_committed` reader, and the high watermark for any other reader.
     pub fn end_for(&self, reads_committed: bool) -> Offset {
         if reads_committed { self.end } else { self.uncommitted_end.unwrap_or(self.end) }
     }

@@ -97,7 +97,7 @@ pub enum KeyError {
     #[error(transparent)]
     Produce(#[from] ProduceError),
     /// A read timed out waiting for the transaction that wrote its key. Every other replica would have to wait as well.
-    #[error("{IN_TRANSACTION}: ask again")]
+    #[error("{IN_TRANSACTION}: try again")]
     InTransaction {
         /// The delay before the caller should retry.
         retry_after: Duration,
@@ -106,7 +106,7 @@ pub enum KeyError {
     #[error("{0}")]
     NoConditions(String),
     /// See [`ANSWER_BYTES_MAX`].
-    #[error("the records of these keys have more than {} MiB together: ask for fewer at once", ANSWER_BYTES_MAX >> 20)]
+    #[error("the records of these keys have more than {} MiB together: request fewer keys at once", ANSWER_BYTES_MAX >> 20)]
     TooLarge,
 }
 
@@ -122,7 +122,8 @@ impl From<AppendError> for KeyError {
 
 impl KeyError {
     pub(super) fn unsupported() -> Self {
-        ProduceError::Invalid { message: "this partition has no requests by key".into() }.into()
+        ProduceError::Invalid { message: "this partition does not support requests by key".into() }
+            .into()
     }
 }
 

@@ -204,9 +204,9 @@ impl Leadership {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Records that the local replica is starting from the term on its disk. A higher term without a leader is a term
-    /// that the replica failed to persist. No other replica has heard of that term, and keeping it would hide their
-    /// leader.
+    /// Records that the local replica is starting from the term on its disk. If the table has a higher term without a
+    /// leader, the replica entered that term but failed to persist it, so no other replica has heard of it. That term
+    /// is discarded, because reports of the real leader would otherwise be ignored as outdated.
     pub fn starts_at(&self, group: GroupId, term: Term) {
         if let Some(known) =
             self.lock_leaders().get_mut(&group).filter(|known| known.leader.is_none())
@@ -323,7 +323,7 @@ mod tests {
         );
         table.learn(GroupId::LOG, Term(4), Some(one));
         assert_eq!(table.leaderless_since(GroupId::LOG), None);
-        // The leader is not heard for a while, but stays known within its term.
+        // Contact with the leader is lost, but the table keeps that leader until the term changes.
         table.learn(GroupId::LOG, Term(4), None);
         assert_eq!(table.leaderless_since(GroupId::LOG), Some(clock.monotonic()));
         assert_eq!(table.of(GroupId::LOG).and_then(|known| known.leader), Some(one));

@@ -2,7 +2,7 @@
 //! the catalogue, and observe the node. It consists of traits and their types, which the `duramen` crate implements,
 //! and of shared tables of the cluster's nodes and leaders. Start reading at the modules `topics` and `partition`.
 //!
-//! This crate is internal to duramen. Only the types that duramen's released modules name are stable.
+//! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 
 pub mod addresses;
 #[doc(hidden)]
@@ -45,6 +45,6 @@ pub mod tiering;
 pub mod topics;
 pub mod transactions;
 
-// This alias remains because released types refer to the module as `coordinator`.
+// This alias keeps `coordinator`, the module's name in earlier releases, working.
 #[doc(hidden)]
 pub use transactions as coordinator;

@@ -27,7 +27,7 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// Reports on the components that match `pattern`, or on all components. Parents come before their children.
     ///
     /// # Errors
-    /// When nothing matches the pattern.
+    /// Fails if no component matches the pattern.
     fn tree(&self, pattern: Option<&Pattern>) -> Result<TreeReport, ObserveError>;
 
     /// The shard threads, and which actors run on them.
@@ -38,13 +38,13 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// Opens a tap, which streams a copy of the actor messages that match `filter`.
     ///
     /// # Errors
-    /// When nothing matches its pattern, or the limit of taps is reached.
+    /// Fails if no component matches the filter's pattern, or if too many taps are open.
     fn tap(&self, filter: TapFilter) -> Result<OpenTap, ObserveError>;
 
     /// Explains what a node, partition or actor is waiting for.
     ///
     /// # Errors
-    /// When the subject does not exist.
+    /// Fails if the subject does not exist.
     fn explain(&self, subject: Subject) -> Result<Explanation, ObserveError>;
 
     /// Returns the active alerts, followed by the resolved alerts, newest first.
@@ -70,13 +70,13 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// Returns the current log levels.
     ///
     /// # Errors
-    /// When the node does not control its logger.
+    /// Fails if the node is embedded in an application that supplies its own logger.
     fn log_levels(&self) -> Result<LogLevels, ObserveError>;
 
     /// Changes the log levels.
     ///
     /// # Errors
-    /// When the specification is invalid, or the node does not control its logger.
+    /// Fails if the specification is invalid, or if the embedding application supplies its own logger.
     fn set_log_levels(&self, spec: &str) -> Result<LogLevels, ObserveError>;
 }
 
@@ -128,7 +128,7 @@ pub type Acting = Pin<Box<dyn Future<Output = Result<Acted, ObserveError>> + Sen
 pub struct Acted {
     /// The full path of the component.
     pub path: String,
-    /// The component and the other members of its fault domain that are not running, each with its current state.
+    /// The component, and those that restart together with it and are not running, each with its current state.
     pub affected: Vec<(String, &'static str)>,
     /// A description of what happens next.
     pub next: String,
@@ -193,7 +193,7 @@ pub trait Explainer: Send + Sync + 'static {
 /// The reason why a request to inspect or control a node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObserveError {
-    /// Nothing in the tree has this path.
+    /// No component of the supervision tree has this path.
     #[error("there is no {path} in the tree{}", did_you_mean(nearest))]
     UnknownPlace {
         /// The requested path.
@@ -202,7 +202,7 @@ pub enum ObserveError {
         nearest: Option<String>,
     },
     /// The requested path is a suffix of several paths.
-    #[error("{path} is any of {}: give more of the path", candidates.join(", "))]
+    #[error("{path} matches {}: give more of the path", candidates.join(", "))]
     AmbiguousPlace {
         /// The requested path.
         path: String,
@@ -221,11 +221,11 @@ pub enum ObserveError {
         /// A description of why the action is not possible.
         message: String,
     },
-    /// The limit of taps is reached.
+    /// The maximum number of taps (live streams of actor messages) is already open.
     #[error(transparent)]
     TooManyTaps(#[from] TooManyTaps),
     /// The node runs inside a program that has a logger of its own.
-    #[error("this node's log levels are the affair of the program that it runs in")]
+    #[error("this node's log levels are controlled by the application that embeds it")]
     ForeignLogger,
     /// The node has stopped.
     #[error("the node has stopped")]

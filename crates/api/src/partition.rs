@@ -22,8 +22,9 @@ use tokio::sync::{oneshot, watch};
 
 /// The interface through which front ends use a partition. Cheap to clone, and callable from any thread.
 ///
-/// The default methods suit only a test double without transactions, replicas or tiering. They exist because the trait
-/// is released with them. A real implementation denies `clippy::missing_trait_methods`, so that it cannot inherit one.
+/// The default methods suit only a test double without transactions, replicas or tiering. They remain because removing
+/// them would break the public API. A real implementation denies `clippy::missing_trait_methods`, so that it cannot
+/// inherit one by accident.
 pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Validates, admits and queues records without waiting. The result arrives through [`PendingAck`].
     ///
@@ -176,7 +177,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Like [`PartitionApi::read_isolated`], but returns `None` while the records are being loaded from an object
-    /// store. Completion of the load counts as a change for [`Reader::mark_at_change`].
+    /// store. When the load completes, readers that registered with [`Reader::mark_at_change`] are woken.
     fn read_or_load(
         &self,
         from: Offset,
@@ -265,8 +266,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// it only for a log without retention limits.
     fn release_before(&self, _offset: Offset) {}
 
-    /// Reports why the service on this partition could not read or store its state. `None` reports that the service has
-    /// recovered.
+    /// Reports why the replicated service that keeps its state in this partition, such as a group coordinator, could
+    /// not read or store that state. `None` reports that the service has recovered.
     fn service_failed(&self, _reason: Option<&str>) {}
 
     /// Registers a reader of the partition until the returned value is dropped. Returns `None` if the implementation
@@ -346,8 +347,8 @@ impl PendingAck {
     pub fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<AppendOutcome> {
         Pin::new(&mut self.0).poll(cx).map(|received| {
             received.unwrap_or_else(|_| {
-                let message = "the partition went down before it answered; the records may or may \
-                               not be stored: read the log's end before sending them again";
+                let message = "the partition went down before it responded; the records may or \
+                               may not be stored: read the log's end before sending them again";
                 Err((ProduceError::Unknown { message: message.into() }.into(), Vec::new()))
             })
         })
@@ -418,7 +419,7 @@ pub struct PartitionStatus {
     pub start: Offset,
     /// One past the newest committed record.
     pub high_watermark: Offset,
-    /// Bytes of frames in all segments.
+    /// The total size of the entries in all log segments, including their framing.
     pub size_bytes: u64,
     /// Number of segments.
     pub segments: u32,

@@ -1,5 +1,6 @@
 //! Reports on the components of a node's supervision tree: supervisors, actors, and the workers of an actor. A report
-//! combines a component's status in the tree with the counters of its recorder. Workers have only a recorder.
+//! combines a component's status in the tree with the message counters of its flight recorder. Workers are not in the
+//! tree, so they have only the counters.
 
 use duramen_model::Timestamp;
 use std::collections::HashMap;
@@ -66,7 +67,7 @@ pub struct PartReport {
     pub quarantine: Option<(String, Timestamp)>,
     /// The minimum time until the component starts again, if it is restarting.
     pub again_in: Option<Duration>,
-    /// The number of the current incarnation.
+    /// The number of the component's current incarnation, which increases with each start.
     pub generation: u64,
     /// The number of restarts.
     pub restarts: u64,

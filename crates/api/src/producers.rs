@@ -56,7 +56,7 @@ impl TransactionFault {
 }
 
 impl ProduceError {
-    /// The fault, if this error was made by [`TransactionFault::error`].
+    /// Returns the kind of transaction conflict, if this error was created by [`TransactionFault::error`].
     pub fn transaction_fault(&self) -> Option<TransactionFault> {
         use TransactionFault::{Conflict, Ended, NotEnlisted};
         let Self::Invalid { message } = self else { return None };

@@ -76,7 +76,7 @@ impl Readers {
     }
 
     /// Wakes the readers that registered with [`Reader::mark_at_change`]. Must be called after every change that a
-    /// reader could see: a change of the partition's offsets, role or state, or the completion of a load.
+    /// reader could see: a change of the partition's offsets, role or state, or a completed load from the object store.
     pub fn changed(&self) {
         let mut watching = self.watching.lock();
         // Pop the entries one by one, because `clear` would free the map's memory.
@@ -145,7 +145,7 @@ impl Reader {
     pub fn waits(&self, wait: ReaderWait, next: Offset) {
         let now = self.clock.monotonic();
         if let Some(status) = self.readers.lock().get_mut(&self.number) {
-            // The time starts again with each response that the client reads.
+            // Restart the wait's timer whenever the reader advances or begins to wait for something else.
             if status.wait != wait || status.next != next {
                 status.since = now;
             }

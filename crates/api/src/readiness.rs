@@ -9,7 +9,7 @@ pub struct NodeInfo {
     pub name: String,
     /// The address at which clients reach the node's gRPC port, as `host:port`.
     pub rpc_addr: String,
-    /// The program's version.
+    /// The version of the node's binary.
     pub version: String,
 }
 
@@ -49,7 +49,7 @@ pub struct SubsystemStatus {
 }
 
 /// Reports the node's condition to front ends. Implementations never block and never call an actor, so that they still
-/// respond while a shard hangs.
+/// respond while a shard thread hangs.
 pub trait Readiness: Send + Sync + 'static {
     /// The condition of every subsystem.
     fn readiness(&self) -> Vec<SubsystemStatus>;

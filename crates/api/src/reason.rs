@@ -34,7 +34,7 @@ pub enum Reason {
     ServiceFailing,
     /// Requests are rejected until some of the requests in progress complete.
     Overloaded,
-    /// A thread of the previous incarnation is still using the disk.
+    /// The partition is restarting, but must wait for a thread from before the restart that is still using the disk.
     Fenced,
     /// The partition is reading its files after a start.
     Recovering,

@@ -129,7 +129,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     #[doc(hidden)]
     fn keyed(&self, name: &str) -> Option<KeyedTopic>;
 
-    /// Whether the cluster view is at least as new as the start of this node.
+    /// Returns whether the cluster view includes every change that was committed before this node started.
     fn is_current(&self) -> bool;
 
     /// Returns whether this node's catalogue lacks the partition and may be stale. Called for every request.
@@ -175,7 +175,7 @@ impl Elsewhere {
                 format!("this node has no replica of {topic}/{partition}, and knows of none")
             }
             nodes => format!(
-                "this node has no replica of {topic}/{partition}: ask {}",
+                "this node has no replica of {topic}/{partition}: send the request to {}",
                 nodes.join(" or ")
             ),
         }
@@ -265,7 +265,8 @@ pub enum TopicError {
     },
     /// This node does not know all topics yet.
     #[error(
-        "this node does not know a topic {topic:?}, nor yet all topics of its cluster: ask again"
+        "this node does not know a topic {topic:?}, and has not caught up with its cluster's \
+         topics yet: try again"
     )]
     NotKnownYet {
         /// The requested name, which is a valid topic name.
@@ -347,8 +348,8 @@ mod tests {
         };
         let place = ("orders".to_owned(), 4);
         let there = Elsewhere { place, leader: None, nodes: vec![node(2), node(3)] };
-        let expected =
-            "this node has no replica of orders/4: ask x (node 2, h:2) or x (node 3, h:3)";
+        let expected = "this node has no replica of orders/4: send the request to \
+                        x (node 2, h:2) or x (node 3, h:3)";
         assert_eq!(there.sentence(), expected);
         let nowhere = Elsewhere { nodes: Vec::new(), ..there };
         assert!(nowhere.sentence().ends_with("knows of none"));

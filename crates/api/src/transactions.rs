@@ -43,7 +43,7 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         by: TransactionCaller,
     ) -> TransactionFuture<TransactionGrant>;
 
-    /// Enlists participants at the coordinator, on whichever node it runs. Returns the transaction's number.
+    /// Adds partitions or groups to a transaction, whichever node coordinates it. Returns the transaction's number.
     fn enlist(
         &self,
         id: &str,
@@ -101,9 +101,10 @@ pub enum Participant {
 pub struct TransactionCaller {
     /// The client's authenticated name. Empty while access control is off.
     pub subject: String,
-    /// Whether an ACL grants the id to the client, in which case the id may have had another owner.
+    /// Whether an ACL grants the transactional id to the client. If so, the client may use the id even if another
+    /// client owns it.
     pub is_granted: bool,
-    /// The client id. Only [`TransactionRequest::Init`] stores it and `host`.
+    /// The client id. The coordinator stores this field and `host` only for [`TransactionRequest::Init`].
     pub client: String,
     pub host: String,
 }
@@ -150,8 +151,9 @@ pub enum EndTransactionGuard {
     /// The request ends only the transaction with this number, which is the last transaction that its connection was
     /// used in.
     Number(u32),
-    /// Like [`EndTransactionGuard::Number`], but the request may also end a transaction that was open at this time on the node's
-    /// monotonic clock, when the connection's client was seen to be alive.
+    /// Like [`EndTransactionGuard::Number`], but the request may also end a transaction that was already open at the
+    /// given monotonic time. The client is known to have been using the connection then, so the request is not a
+    /// leftover on an abandoned connection.
     NumberOrTime(u32, Duration),
     /// There is no protection. The request ends whichever transaction is open.
     Off,
@@ -229,7 +231,7 @@ pub struct TransactionDescription {
     pub began: Option<(Timestamp, Duration)>,
     /// The participants of an unfinished transaction.
     pub participants: Vec<Participant>,
-    /// The subject that the id belongs to; empty if none.
+    /// The authenticated name of the client that owns the transactional id, or an empty string if there is none.
     pub owner: String,
     /// The client id of the producer.
     pub client: String,
@@ -255,7 +257,7 @@ pub enum TxnOffsetsRequest {
 impl TxnOffsetsRequest {
     /// Returns the response of groups that do not support transactions.
     pub(super) fn without_transactions(&self) -> Result<Vec<TopicPartition>, GroupError> {
-        let why = "these groups take part in no transactions";
+        let why = "these groups do not support transactions";
         matches!(self, Self::Pending).then(Vec::new).ok_or(GroupError::NoGroups { why })
     }
 }
@@ -263,9 +265,9 @@ impl TxnOffsetsRequest {
 /// The reason why a request to a transaction coordinator failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    #[error("a transactional id has 1 to {ID_BYTES_MAX} bytes")]
+    #[error("a transactional id must have 1 to {ID_BYTES_MAX} bytes")]
     InvalidId,
-    #[error("a group's name has 1 to {GROUP_ID_BYTES_MAX} bytes")]
+    #[error("a group's name must have 1 to {GROUP_ID_BYTES_MAX} bytes")]
     InvalidGroup,
     #[error("the timeout must be from 1 ms to 24 hours: set transaction.timeout.ms accordingly")]
     InvalidTimeout,
@@ -280,33 +282,33 @@ pub enum TransactionError {
     Fenced,
     #[error("the id has no open transaction that this request belongs to")]
     NotOpen,
-    #[error("the markers of the id's last transaction are not all stored yet: ask again")]
+    #[error("the markers of the id's last transaction are not all stored yet: try again")]
     Ending,
     /// The request may be a delayed request for an earlier transaction. Contains the number of the open transaction.
-    #[error("this connection was not used in the open transaction: ask again")]
+    #[error("this connection was not used in the open transaction: try again")]
     Unconfirmed(u32),
     #[error("a transaction has at most {PARTITIONS_MAX} partitions and {GROUPS_MAX} groups")]
     TooLarge,
     #[error(
-        "this coordinator has {IDS_MAX} transactional ids, which is the most: use ids again, or \
+        "this coordinator has {IDS_MAX} transactional ids, which is the maximum: reuse ids, or \
          wait until idle ones expire"
     )]
     TooManyIds,
     #[error("the transactional id belongs to another subject: use another id")]
     NotOwner,
-    #[error("this node does not coordinate the transactional id: ask again")]
+    #[error("this node does not coordinate the transactional id: try again")]
     NotCoordinator,
-    #[error(
-        "a coordinator of transactions is starting, busy or not reached: ask again in a moment"
-    )]
+    #[error("a transaction coordinator is starting, busy or unreachable: try again in a moment")]
     Loading,
     #[error(
-        "the node that coordinates a transaction denies this one, and its `duramen audit tail` says \
-         why: upgrade all nodes, and give each a node's certificate or the same gossip.key"
+        "the node that coordinates a transaction denies access to this node, and its `duramen \
+         audit tail` says why: upgrade all nodes, and give each a node's certificate or the same \
+         gossip.key"
     )]
     NodeDenied,
     #[error(
-        "transactions cannot be used yet: upgrade all nodes, then type `duramen cluster finish-upgrade`"
+        "transactions cannot be used yet: upgrade all nodes, then run `duramen cluster \
+         finish-upgrade`"
     )]
     TooEarly,
     #[error("a mirror has no transactions: use its source")]

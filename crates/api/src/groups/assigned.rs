@@ -102,7 +102,8 @@ pub struct ConsumerHeartbeat {
     pub assignor: Option<String>,
     /// The partitions that the member owns, excluding those of topics that the front end does not know.
     pub owned: Option<TopicIdPartitionSet>,
-    /// The id of the newest topic that the front end knew when it translated `owned`.
+    /// The id of the newest topic that the front end knew when it built `owned`. Partitions of newer topics are
+    /// missing from `owned` even if the member owns them.
     pub newest_topic: u32,
 }
 
@@ -167,11 +168,11 @@ pub enum ConsumerError {
     Group(#[from] GroupError),
     #[error("the member's epoch is not the current one: release all partitions, and join again")]
     FencedEpoch,
-    #[error("the member's epoch is outdated: ask again after the next heartbeat")]
+    #[error("the member's epoch is outdated: try again after the next heartbeat")]
     StaleEpoch,
     #[error(
         "a member with this instance id is in the group: give each client its own id. If that \
-         member was killed, try again when its session has ended"
+         member was killed, try again when its session has expired"
     )]
     UnreleasedInstance,
     #[error("there is no such assignor: set group.remote.assignor to uniform or range")]
@@ -183,7 +184,7 @@ pub enum ConsumerError {
     Invalid(&'static str),
     #[error(
         "the group is full: it may have {MEMBERS_MAX} members, each with {SUBSCRIPTION_BYTES_MAX} \
-         bytes of subscription and all with {SUBSCRIPTIONS_BYTES_MAX}. Use several groups"
+         bytes of subscription and {SUBSCRIPTIONS_BYTES_MAX} bytes in total. Use several groups"
     )]
     Full,
     #[error(
@@ -194,7 +195,7 @@ pub enum ConsumerError {
     #[error("this is a share group, not a consumer group: choose another name, or delete it")]
     Share,
     #[error(
-        "group.protocol=consumer cannot be used yet: upgrade all nodes, then type `duramen cluster \
+        "group.protocol=consumer cannot be used yet: upgrade all nodes, then run `duramen cluster \
          finish-upgrade`"
     )]
     NotUpgraded,

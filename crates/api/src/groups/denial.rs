@@ -1,5 +1,5 @@
 //! Distinguishes denied access to a client's subscribed topics from denied access to the group. [`GroupError`] is
-//! released and cannot gain variants, so the message carries the distinction.
+//! part of the stable public API and cannot gain variants, so the message carries the distinction.
 
 use super::GroupError;
 use duramen_model::DetailedReason;

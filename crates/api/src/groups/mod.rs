@@ -234,7 +234,7 @@ pub struct JoinGroup {
     pub host: String,
     /// The time without a heartbeat after which the member is removed.
     pub session_timeout: Duration,
-    /// How long the member may take to join again when the group rebalances.
+    /// The maximum time that the member may take to rejoin when the group rebalances.
     pub rebalance_timeout: Duration,
     /// The group's protocol type, such as `consumer`. It must be the same for all members.
     pub protocol_type: String,
@@ -297,7 +297,8 @@ pub struct CommitOffsets {
 pub struct RestoredGroupOffsets {
     /// The topic's new name and id.
     pub topic: (TopicName, TopicId),
-    /// Whether the offsets belong to a share group. If so, each is the offset of the first record that was not settled.
+    /// Whether the offsets belong to a share group. If so, each is a start offset: that of the first record that was
+    /// not yet accepted, rejected or dropped.
     pub is_share: bool,
     /// The partition indexes with their committed offsets.
     pub positions: Vec<(u32, CommittedOffset)>,
@@ -498,8 +499,8 @@ pub enum GroupError {
     /// The member's protocols or protocol type are incompatible with the group's.
     #[error(
         "the member and the rest of the group have no protocol in common, or are of different \
-         types: let all of them use the same group.protocol and assignment strategy, or take \
-         another name if this is a share group's"
+         types: let all of them use the same group.protocol and assignment strategy, or choose \
+         another name if this one belongs to a share group"
     )]
     InconsistentProtocol,
     /// The member has been assigned an id, and must rejoin with it.
@@ -521,7 +522,7 @@ pub enum GroupError {
     )]
     InvalidSessionTimeout,
     /// The group's name is empty or too long.
-    #[error("a group's name has 1 to {GROUP_ID_BYTES_MAX} bytes")]
+    #[error("a group's name must have 1 to {GROUP_ID_BYTES_MAX} bytes")]
     InvalidGroupId,
     /// One of the member's strings is too long, or it offers too many protocols.
     #[error(
@@ -529,17 +530,18 @@ pub enum GroupError {
          member offers at most {PROTOCOLS_MAX} protocols"
     )]
     InvalidMember,
-    #[error("the text stored with a position has at most {POSITION_TEXT_BYTES_MAX} bytes")]
+    #[error("the metadata of a committed offset may have at most {POSITION_TEXT_BYTES_MAX} bytes")]
     PositionTextTooLong,
     /// The commit is too large.
     #[error(
-        "a group may have {POSITIONS_MAX} positions, and a commit {COMMIT_BYTES_MAX} bytes: use \
-         several groups, or commit less at once"
+        "a group may have {POSITIONS_MAX} committed offsets, and a commit {COMMIT_BYTES_MAX} \
+         bytes: use several groups, or commit less at once"
     )]
     TooManyPositions,
     /// No further group can be created.
     #[error(
-        "this coordinator has {GROUPS_MAX} groups, which is the most: delete some that are unused"
+        "this coordinator has {GROUPS_MAX} groups, which is the maximum: delete some that are \
+         unused"
     )]
     TooManyGroups,
     /// The group has members.
@@ -549,10 +551,10 @@ pub enum GroupError {
     #[error("{NO_GROUP}")]
     UnknownGroup,
     /// Another node coordinates the group.
-    #[error("this node does not coordinate the group: ask for the coordinator, and try there")]
+    #[error("this node does not coordinate the group: look up the coordinator, and try there")]
     NotCoordinator,
     /// The coordinator is not ready.
-    #[error("the group's coordinator is still starting or busy: ask again in a moment")]
+    #[error("the group's coordinator is still starting or busy: try again in a moment")]
     Loading,
     /// The client may not use the group. The string gives the reason.
     #[error("{0}")]

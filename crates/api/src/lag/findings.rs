@@ -146,7 +146,7 @@ impl GroupDiagnosis {
         let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_store()).collect();
         let advice = format!("duramen explain partition {}", format_partition(waiting.first()?));
         let sentence = format!(
-            "its next records in {} are in the object store, which fails",
+            "its next records in {} are in the object store, which is failing",
             format_partitions(&waiting)
         );
         Some(
@@ -234,7 +234,7 @@ impl<'a> GroupDiagnosisInput<'a> {
     fn describe_unread(&self, of: &[&GroupPartitionProgress]) -> String {
         let age = oldest(of.iter().copied(), self.wall).map(time);
         match (unread(of.iter().copied()), age) {
-            (None, _) => "how much is unread is not known".into(),
+            (None, _) => "the number of unread records is unknown".into(),
             (Some(1), None) => "1 record is unread".into(),
             (Some(1), Some(age)) => format!("1 record is unread, {age} old"),
             (Some(count), None) => format!("{count} records are unread"),
@@ -279,12 +279,12 @@ impl<'a> GroupDiagnosisInput<'a> {
             let awaited: Vec<_> = group.members.iter().filter(|one| one.is_awaited).collect();
             let sentence = match join_names(awaited.iter().map(|one| one.member.clone())) {
                 _ if awaited.is_empty() => "its members are getting their partitions".into(),
-                awaited => format!("it rebalances, and waits for {awaited}"),
+                awaited => format!("it is rebalancing, and waits for {awaited}"),
             };
             let severity = if since < REBALANCE_USUAL { Severity::Info } else { Severity::Warning };
             let finding =
                 GroupDiagnosis::new(GroupDiagnosisKind::Rebalancing, severity, sentence, &[])
-                    .advice("wait: members that do not answer are removed");
+                    .advice("wait: members that do not respond are removed");
             found.push(GroupDiagnosis { since: Some(since), ..finding });
         }
         let silent = group.members.iter().filter(|one| one.silent_for >= SILENCE_MIN);
@@ -296,7 +296,7 @@ impl<'a> GroupDiagnosisInput<'a> {
                 sentence,
                 &[],
             )
-            .advice("look at this client; if it stays silent, others get its partitions");
+            .advice("check this client; if it stays silent, others get its partitions");
             found.push(GroupDiagnosis {
                 since: Some(one.silent_for),
                 member: one.member.clone(),
@@ -310,7 +310,7 @@ impl<'a> GroupDiagnosisInput<'a> {
         let waiting = self.partitions_where(GroupPartitionProgress::has_unread);
         if self.is_read_without_members() {
             let left = self.describe_unread(&self.partitions_where(|_| true));
-            let sentence = format!("it has no members, but its positions advance; {left}");
+            let sentence = format!("it has no members, but its committed offsets advance; {left}");
             return GroupDiagnosis::new(
                 GroupDiagnosisKind::NoMembers,
                 Severity::Info,
@@ -335,7 +335,7 @@ impl<'a> GroupDiagnosisInput<'a> {
         let mut found = Vec::new();
         let leaderless = self.partitions_where(|one| !one.has_leader());
         if let Some(first) = leaderless.first() {
-            let sentence = format!("no leader answers for {}", format_partitions(&leaderless));
+            let sentence = format!("no leader responds for {}", format_partitions(&leaderless));
             let finding = GroupDiagnosis::new(
                 GroupDiagnosisKind::NoLeader,
                 Severity::Warning,
@@ -368,7 +368,7 @@ impl<'a> GroupDiagnosisInput<'a> {
             let at = format_partitions(&new);
             let left = self.describe_unread(&new);
             let sentence =
-                format!("it has no position in {at}, so all records there count: {left}");
+                format!("it has no committed offset in {at}, so all records there count: {left}");
             found.push(GroupDiagnosis::new(
                 GroupDiagnosisKind::NoPosition,
                 Severity::Info,
@@ -411,7 +411,7 @@ impl<'a> GroupDiagnosisInput<'a> {
                 !is_busy && trail.is_overdue(self.now)
             };
             let mut standing: Vec<_> = own.extract_if(.., stands).collect();
-            // A member that began at the end has nothing to commit in a partition until a record arrives there.
+            // A member that started at the log's end has nothing to commit in a partition until a record arrives there.
             standing.retain(|(one, trail)| {
                 !commits || one.committed().is_some() || trail.is_overdue_for_new(self.now)
             });
@@ -452,10 +452,10 @@ impl<'a> GroupDiagnosisInput<'a> {
         let at = format_partitions(&partitions);
         let left = self.describe_unread(&partitions);
         let (what, advice) = if commits {
-            ("has stopped advancing", "look at this client: it hangs, or fails at one record")
+            ("has stopped advancing", "check this client: it hangs, or fails at one record")
         } else {
-            let advice = "look at this client: it hangs, unless it is meant not to commit, or began \
-                          at the end and no record has come since";
+            let advice = "check this client: it hangs, unless it is meant not to commit, or \
+                          began at the end and no record has come since";
             ("has never committed", advice)
         };
         let sentence = format!("member {id} at {host} {what} in {at}; {left}");
@@ -486,7 +486,7 @@ impl<'a> GroupDiagnosisInput<'a> {
             GroupDiagnosisKind::CatchingUp => {
                 let needs =
                     time(Duration::try_from_secs_f64(needs.ceil()).unwrap_or(Duration::MAX));
-                (Severity::Info, format!("it catches up in {at} in about {needs}: {rates}"), "")
+                (Severity::Info, format!("it will catch up in {at} in about {needs}: {rates}"), "")
             }
             _ if self.history.is_skipped => {
                 let sentence = format!("its coordinator has too many groups to observe it in {at}");
@@ -494,8 +494,8 @@ impl<'a> GroupDiagnosisInput<'a> {
             }
             _ => {
                 let sentence =
-                    format!("it has not been observed for long enough to judge it in {at}");
-                (Severity::Info, sentence, "ask again in half a minute")
+                    format!("it has not been observed for long enough to diagnose it in {at}");
+                (Severity::Info, sentence, "check again in half a minute")
             }
         };
         GroupDiagnosis::new(kind, severity, format!("{sentence}; {left}"), partitions)

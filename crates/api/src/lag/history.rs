@@ -64,8 +64,8 @@ impl GroupLagHistory {
         Self { is_skipped: true, ..Self::default() }
     }
 
-    /// Returns whether this member has never committed, and no record that was seen to arrive is overdue. This is how a
-    /// healthy member appears if it started at the end of a quiet topic.
+    /// Returns whether this member has never committed, but no record that arrived during the sampled period has waited
+    /// too long for a commit. This is how a healthy member appears if it started at the end of a quiet topic.
     pub fn may_wait_at_the_end(
         &self,
         member: &str,
@@ -148,7 +148,7 @@ impl OffsetSampleSeries {
         self.waited(now) >= self.overdue_threshold()
     }
 
-    /// Like `is_overdue`, but only for the records that were seen to arrive.
+    /// Like `is_overdue`, but ignores any earlier backlog: only records that arrived between two samples count.
     pub fn is_overdue_for_new(&self, now: Duration) -> bool {
         self.new_wait.is_some_and(|since| since + self.overdue_threshold() <= now)
     }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 /// The maximum number of partitions per group that are included despite having neither a committed offset nor a member.
 const UNTOUCHED_MAX: usize = 1_000;
-/// A lag of up to this many offsets may well consist only of transaction markers.
+/// The largest lag, in offsets, that is likely to consist only of transaction markers instead of unread records.
 const MARKERS_USUAL: u64 = 4;
-/// The maximum number of partitions with a lag of at most `MARKERS_USUAL` that one measurement checks, in addition to
-/// those with the most unread records.
+/// The maximum number of nearly caught-up partitions (with a lag of at most `MARKERS_USUAL`) that one measurement
+/// reads, to find out whether only transaction markers remain in them.
 const NEAR_END_MAX: usize = 4 * TIMES_MAX;
 
 /// A group's progress in one partition.
@@ -84,7 +84,7 @@ impl GroupPartitionProgress {
         unreadable_before.is_some_and(|before| self.next().unwrap_or(0) < before.0)
     }
 
-    /// Whether an open transaction has records that the group has not passed.
+    /// Returns whether the partition has an open transaction, and the group has not reached the high watermark.
     pub(super) fn waits_for_transaction(&self) -> bool {
         let uncommitted_end = self.extent.and_then(|extent| extent.uncommitted_end);
         uncommitted_end.is_some_and(|end| self.next().unwrap_or(0) < end.0)

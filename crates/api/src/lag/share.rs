@@ -73,7 +73,7 @@ pub fn diagnose_share_group(
         let fine = match case.waiting(|_| true).1 {
             0 => GroupDiagnosis::caught_up("settled", measured),
             count => {
-                let sentence = format!("its members work; {} to settle", records(count));
+                let sentence = format!("its members are working; {} to settle", records(count));
                 GroupDiagnosis::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[])
             }
         };
@@ -138,7 +138,7 @@ impl<'a> ShareDiagnosisInput<'a> {
         let leaderless: Vec<_> =
             self.all.iter().map(|it| it.1).filter(|it| !it.has_leader()).collect();
         if let Some(first) = leaderless.first() {
-            let sentence = format!("no leader answers for {}", format_partitions(&leaderless));
+            let sentence = format!("no leader responds for {}", format_partitions(&leaderless));
             let finding = GroupDiagnosis::new(
                 GroupDiagnosisKind::NoLeader,
                 Severity::Warning,
@@ -165,7 +165,7 @@ impl<'a> ShareDiagnosisInput<'a> {
                 sentence,
                 &standing,
             );
-            let advice = "look at these clients: they hang, or do not acknowledge";
+            let advice = "check these clients: they hang, or do not acknowledge";
             found.push(GroupDiagnosis { since, ..finding.advice(advice) });
         }
         found
@@ -205,7 +205,7 @@ impl<'a> ShareDiagnosisInput<'a> {
             );
             let member = lock.as_ref().map(|(member, _)| member.clone()).unwrap_or_default();
             let advice = format!(
-                "a member fails at it, or is too slow: {}",
+                "a member fails to process it, or is too slow: {}",
                 print_record_command(one, at.start)
             );
             (*deliveries >= COMES_BACK_FROM.min(limit))
@@ -247,7 +247,7 @@ impl<'a> ShareDiagnosisInput<'a> {
                 sentence,
                 &at,
             )
-            .advice("look at this client; if it is only slow, lower its max.poll.records");
+            .advice("check this client; if it is only slow, lower its max.poll.records");
             GroupDiagnosis { since: Some(held), member: id.into(), ..finding }
         });
         let silent =
@@ -260,7 +260,7 @@ impl<'a> ShareDiagnosisInput<'a> {
                 sentence,
                 &[],
             )
-            .advice("look at this client; others get its records when their locks end");
+            .advice("check this client; others get its records when their locks expire");
             GroupDiagnosis { since: Some(one.silent_for), member: one.member.clone(), ..finding }
         });
         holding.chain(silent).collect()
@@ -270,7 +270,7 @@ impl<'a> ShareDiagnosisInput<'a> {
         self.all.iter().filter_map(|(one, measured)| {
             let last = one.last_dropped.last()?;
             let sentence = format!(
-                "{} of {} dropped at the limit of deliveries, the last at offset {}",
+                "{} of {} dropped at the delivery limit, the last at offset {}",
                 records(one.dropped),
                 format_partition(measured),
                 join_names(one.last_dropped.iter().rev().map(offsets))

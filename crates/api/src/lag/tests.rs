@@ -206,7 +206,7 @@ fn a_partition_without_a_leader_is_not_fine_and_no_fault_of_its_member() {
     world.extent(1).is_led = false;
     world.partitions[2].extent = None;
     assert_eq!(world.idle(120), ["no_leader"]);
-    assert_eq!(world.sentence(), "no leader answers for t/1, t/2");
+    assert_eq!(world.sentence(), "no leader responds for t/1, t/2");
     world.extent(1).is_led = true;
     world.partitions.pop();
     assert_eq!(world.idle(20), ["observing"]);

@@ -20,7 +20,8 @@ pub fn quoted(name: &str) -> String {
 /// would commit the backlog, and the group's real consumers would never receive it.
 pub fn start_consumers_advice(topic: &str) -> String {
     format!(
-        "start its consumers; `duramen consume {topic}` shows the records, and moves no position"
+        "start its consumers; `duramen consume {topic}` shows the records without committing an \
+         offset"
     )
 }
 

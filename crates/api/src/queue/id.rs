@@ -63,7 +63,7 @@ impl fmt::Display for MessageId {
 
 /// The error for a string that is not a valid message id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not the id of a message: give it as the answer to its enqueueing has it")]
+#[error("not the id of a message: use the id that was returned when the message was enqueued")]
 pub struct InvalidId;
 
 impl FromStr for MessageId {

@@ -96,7 +96,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Returns the id and the partition count of a topic to which results can be appended.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
-    /// Records, for alerting, whether a shard was late with its delivery preview. `now` is monotonic time.
+    /// Records, for alerting, whether a queue shard was late in reporting which messages it would deliver next. `now`
+    /// is monotonic time.
     fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
 
     /// Returns the leader of a shard, if it is another node.
@@ -247,7 +248,7 @@ pub struct DeliveryPreviewRequest {
     pub limit: usize,
     /// The maximum time to wait while no message is ready.
     pub wait: Duration,
-    /// The number of workers that are waiting behind this request.
+    /// The number of waiting workers on whose behalf this request is made.
     pub workers: usize,
 }
 
@@ -322,7 +323,7 @@ pub struct ListCursor {
     pub place: u32,
 }
 
-/// A worker's request to settle a leased message.
+/// A worker's request to finish, return or release a leased message, or to extend its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettleMessageRequest {
     /// The id of the leased message.
@@ -412,20 +413,22 @@ pub enum QueueError {
     NameTaken,
     /// The shard has reached its message limit.
     #[error(
-        "the namespace's shard holds {HELD_MAX} messages, which is the most: let workers catch up"
+        "the namespace's shard holds {HELD_MAX} messages, which is the maximum: let workers catch \
+         up"
     )]
     Full,
     /// The shard has reached its limit for results that are waiting to be appended to their topics.
     #[error(
-        "{} MiB of results wait to be appended to their topics, which is the most: nothing was settled in this shard. \
-         Ask again in a moment; if it lasts, `duramen explain node` on the shard's leader shows why",
+        "{} MiB of results wait to be appended to their topics, which is the maximum: nothing was \
+         settled in this shard. Try again in a moment; if this persists, `duramen explain node` on \
+         the shard's leader shows why",
         RESULT_BYTES_MAX >> 20
     )]
     ResultsFull,
     /// This node cannot tell whether a namespace or topic exists.
     #[error(
-        "this node has not caught up with its cluster, and may not know every namespace and topic: ask again in a \
-         moment, or ask another node"
+        "this node has not caught up with its cluster, and may not know every namespace and topic: \
+         try again in a moment, or use another node"
     )]
     NotKnownYet,
     /// The leader's disk has room only for acknowledgements.
@@ -435,10 +438,10 @@ pub enum QueueError {
     )]
     DiskFull,
     /// The shard's leader is starting, has changed, or has too much to do.
-    #[error("the shard's leader is busy, or another node is about to lead: ask again in a moment")]
+    #[error("the shard's leader is busy, or another node is about to lead: try again in a moment")]
     Busy,
     /// The shard's leader stepped down while an enqueue was in progress.
-    #[error("the shard's leader has changed, and the messages may have been stored all the same")]
+    #[error("the shard's leader has changed, and the messages may have been stored anyway")]
     Interrupted,
     /// The cluster does not allow the request at the moment.
     #[error("{0}")]

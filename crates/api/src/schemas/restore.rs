@@ -59,8 +59,8 @@ pub struct RestoreResponse {
 }
 
 impl RegistryEdit {
-    /// Records that the counter skips these ids because they belong to another cluster. Without it, a later restore
-    /// could not tell them from ids whose schemas were deleted permanently.
+    /// Returns an edit that records that the schema id allocator skips `ids`, because they belong to another cluster.
+    /// Without that record, a later restore could not tell them from ids whose schemas were deleted permanently.
     pub fn reservation(cluster_id: &str, ids: &RangeInclusive<u32>) -> Self {
         let name = format!("{RESERVATION_PREFIX}{cluster_id}:{}-{}", ids.start(), ids.end());
         Self::Config(name.into(), Some(Config::default()))

@@ -67,7 +67,7 @@ pub struct ShareHeartbeat {
 pub enum ShareGroupResponse {
     Assigned(HeartbeatAssignment),
     Described(Box<ShareGroup>),
-    /// The topics that the group had read.
+    /// The names of the topics whose state was deleted.
     Forgotten(Vec<TopicName>),
     Done,
 }
@@ -103,7 +103,7 @@ pub struct SharePartition {
     pub is_subscribed: bool,
     /// The first offset that was never delivered; `None` until the first fetch.
     pub next: Option<u64>,
-    /// The records before `next` that are not settled, in order.
+    /// The records before `next` that are not settled (accepted, rejected or dropped), in offset order.
     pub unsettled: Vec<UnsettledRecordRange>,
     /// The number of redeliveries.
     pub redelivered: u64,
@@ -118,7 +118,7 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// The offset before which all records are settled.
+    /// Returns the start offset, before which all records have been accepted, rejected or dropped.
     pub fn start(&self) -> Option<u64> {
         self.unsettled.first().map(|first| first.offsets.start).or(self.next)
     }
@@ -188,5 +188,5 @@ pub enum ShareError {
     NotUpgraded,
 }
 
-const NOT_UPGRADED: &str = "share groups cannot be used yet: upgrade all nodes, then type `duramen \
-                            cluster finish-upgrade`";
+const NOT_UPGRADED: &str =
+    "share groups cannot be used yet: upgrade all nodes, then run `duramen cluster finish-upgrade`";

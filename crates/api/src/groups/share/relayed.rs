@@ -27,6 +27,7 @@ pub enum RelayedShareRequest {
     /// Reads the group's settings. Returns [`RelayedShareResponse::Settings`].
     Settings,
     /// Sets the given settings, or resets them to their defaults. With `is_whole`, all other settings are reset too.
+    /// With `is_trial`, the edits are only validated.
     Configure { edits: Vec<(String, Option<String>)>, is_whole: bool, is_trial: bool },
     /// Lists the groups that have settings on this partition of the internal topic, or on all partitions for `None`.
     /// This request is not addressed to a single group. Returns [`RelayedShareResponse::Names`].
@@ -45,7 +46,7 @@ pub struct ShareFetchId {
     pub stamp: u64,
 }
 
-/// A request that settles records and then locks further records.
+/// A request that acknowledges delivered records and then acquires locks on further records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AckAndAcquireRequest {
     pub by: ShareFetchId,
@@ -188,7 +189,7 @@ pub struct AcquiredRecordRange(pub ShareOffsetRange, pub u16);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AckError {
     #[error(
-        "the member does not hold a record's lock: it has ended, or the record is settled. \
+        "the member does not hold a record's lock: the lock has expired, or the record is settled. \
          Acknowledge sooner, renew, or raise share.record.lock.duration.ms"
     )]
     NotLocked,
@@ -204,7 +205,7 @@ pub enum AckError {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RelayError {
     /// The coordinator is unreachable. The request may have taken effect.
-    #[error("the group's coordinator does not answer: ask again")]
+    #[error("the group's coordinator does not respond: try again")]
     Unavailable,
     #[error("there is no such share group")]
     UnknownGroup,
