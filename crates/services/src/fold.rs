@@ -9,8 +9,9 @@ use std::hash::RandomState;
 use std::hash::{BuildHasher, Hash};
 use std::time::Duration;
 
-/// The maximum ratio of log length to live keys. A queue that is consumed in order has one removal record for each live
-/// message, so with a ratio of 2 nearly every message would be rewritten.
+/// The maximum ratio of records in the log to live keys. Beyond it, the oldest live records are appended again, so that
+/// the log's start can be deleted. A ratio of 2 would be too low: a queue that is consumed in order has one tombstone
+/// for each live message, so nearly every message would be rewritten.
 const LOG_PER_LIVE: u64 = 4;
 /// The number of records by which the log may exceed `LOG_PER_LIVE` times the live keys. Beyond that, the oldest live
 /// records are appended again.
@@ -18,7 +19,8 @@ const LOG_SLACK: u64 = 1_000;
 
 /// The new state of one key; `None` removes the key. It becomes one record.
 ///
-/// A change with an empty key amends the state of other keys. It is retained as long as their preceding records are.
+/// A change with an empty key is an event that updates other keys, such as the lease of several queue messages. It
+/// stays in the log as long as the earlier records of those keys do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyChange {
     pub key: Bytes,

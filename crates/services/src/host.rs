@@ -4,7 +4,8 @@
 //! that is committed. Each request therefore sees the changes of earlier ones, and no response reveals a change that
 //! could still be lost. A round without changes sends its responses once a majority has confirmed the leader.
 //!
-//! Requests, and rounds that store something, appear as messages in the recorder of the actor that runs the service.
+//! Requests, and rounds that store something, appear as messages in the flight recorder of the actor that runs the
+//! service, so that `duramen tap` shows them.
 
 use super::fold::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
@@ -41,10 +42,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceUnavailable {
     /// This replica is not the leader, or lost leadership before it could respond.
-    #[error("this node does not lead the service: ask the node that does, or ask again")]
+    #[error("this node does not lead the service: send the request to the leader, or try again")]
     NotLeader,
     /// The request queue is full.
-    #[error("{WAITING_MAX} requests wait for this service: ask again in a moment")]
+    #[error("{WAITING_MAX} requests are queued for this service: try again in a moment")]
     Busy,
 }
 
@@ -193,8 +194,8 @@ struct ServiceReplica<S: Service> {
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
     recording: ServiceRecorder,
-    /// The recorder's receipt for the current round, if the round stored anything and its responses have not been sent
-    /// yet.
+    /// Identifies the current round in the flight recorder, so that its completion can be recorded. It is set only if
+    /// the round stored changes and its responses have not been sent yet.
     round: Option<Receipt>,
 }
 
@@ -399,7 +400,8 @@ impl<S: Service> ServiceReplica<S> {
         self.store(changes).await && (stores || !has_claims || self.is_current(term).await)
     }
 
-    /// Stores changes, and moves old records to the end of a log that has grown long.
+    /// Stores changes. If the log has grown long, also appends its oldest live records again, so that its start can be
+    /// deleted.
     async fn store(&mut self, mut changes: Vec<KeyChange>) -> bool {
         if self.live.needs_rewrite() {
             let wanted = MOVED_MAX.max(2 * changes.len());

@@ -1,7 +1,7 @@
 //! Replicated services: state machines whose input is the committed records of a partition. Start with `fold`, which
 //! defines the `Service` trait, and `host`, which runs a service. Each other module is one service.
 //!
-//! This crate is internal to duramen: only the types that duramen's released modules name are stable.
+//! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 
 pub mod directory;
 pub mod fold;

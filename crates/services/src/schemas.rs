@@ -24,8 +24,7 @@ pub enum SchemaStoreResponse {
     Conflict,
 }
 
-/// The registry's state. An edit copies the registry while any snapshot exists, so a snapshot is current exactly if it
-/// is the same allocation.
+/// The registry's state. Edits are copy-on-write, so comparing pointers shows whether a snapshot is still current.
 #[derive(Debug, Default)]
 pub struct SchemaStoreService(Arc<Registry>);
 
@@ -91,7 +90,7 @@ impl Service for SchemaStoreService {
 
 fn change_of(edit: &RegistryEdit) -> KeyChange {
     fn json(value: impl Serialize) -> Bytes {
-        serde_json::to_vec(&value).expect("its keys are texts").into()
+        serde_json::to_vec(&value).expect("all map keys are strings").into()
     }
     let (key, value) = match edit {
         RegistryEdit::Schema(id, stored) => (format!("schema/{id}"), stored.as_deref().map(json)),

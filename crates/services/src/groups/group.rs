@@ -212,7 +212,8 @@ impl Group {
         GroupResponse::Left(left)
     }
 
-    /// Resolves the member that leaves. Returns `None` if it had only been given an id, which is now discarded.
+    /// Returns the id of the leaving member. Returns `None` if the client had been given a member id but had not joined
+    /// with it yet, in which case that id is discarded.
     fn resolve_leaving_member(
         &mut self,
         member: String,
@@ -265,7 +266,7 @@ impl Group {
             self.remove(id, turn);
         }
         let cause = gone.first().map(|id| {
-            format!("member {id} sent no heartbeat in time, or did not ask for its assignment")
+            format!("member {id} sent no heartbeat in time, or did not request its assignment")
         });
         self.after_removal(cause, turn);
     }

@@ -1,8 +1,8 @@
 //! Authorizes requests to a group. Requests of every protocol pass through here, so the same rules apply to all.
 //!
-//! A committed offset belongs to the clients that may consume its topic. Only clients that may consume what a member
-//! reads can affect that member. Its subscription can name more topics, because a pattern matches every topic that the
-//! client may know of.
+//! A client may change a committed offset only if it may consume the offset's topic. It may affect a member only if it
+//! may consume the topics that the member reads. A member's subscription can name more topics than the member may read,
+//! because clients expand a pattern to every topic that they can see.
 
 use super::group::Group;
 use super::member::{ClassicMemberState, Subscription};

@@ -148,7 +148,8 @@ impl Group {
         if self.has_members() {
             let is_stable = self.phase == RebalancePhase::Stable || self.consumers.is_some();
             if is_stable && let Some(read) = self.topics_read() {
-                // In a record without a topic id, the time may be that of the last change rather than the last commit.
+                // Old records, which have no topic id, were not refreshed when the same offset was committed again.
+                // Their timestamp may therefore be older than the last commit.
                 let is_old =
                     |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;
                 self.remove_offsets(|at, known| is_old(known) && !read.contains(&at.topic), turn);

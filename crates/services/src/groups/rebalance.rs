@@ -37,7 +37,8 @@ impl Group {
     /// Returns the time at which the next generation begins even if members are missing.
     pub fn join_deadline(&self) -> Option<Duration> {
         let RebalancePhase::Preparing { since, gathers_until } = self.phase else { return None };
-        // A group with only absent static members restarts its wait repeatedly, so the wait needs a lower bound.
+        // If all members are static and none has rejoined, the wait restarts each time it expires. A minimum duration
+        // keeps a tiny rebalance timeout from causing a busy loop.
         let is_absent =
             |member: &ClassicMemberState| member.instance.is_some() && !member.has_joined();
         let least = if self.members.values().all(is_absent) && !self.members.is_empty() {

@@ -10,8 +10,8 @@ use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
 use prost::Message;
 use std::time::Duration;
 
-/// The key of the record that seals a retired shard against new messages. No message has such an id before the year
-/// 2106.
+/// The key of the record that seals a retired shard against new messages. Message ids begin with their creation time,
+/// so none can collide with this key before the year 2106.
 pub(super) const SEAL: &[u8; 12] = &[0xff; 12];
 /// The space reserved for a message's id and numeric fields, in bytes.
 const HEAD_BYTES: usize = 96;

@@ -46,7 +46,8 @@ impl QueueShard {
     ) -> QueueShardResponse {
         let state = if *leased { State::Leased } else { State::Delayed };
         let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        // After a leader change, messages with the same time are listed again rather than skipped.
+        // Slab indexes differ between leaders. With another leader's cursor, restart at the first message with the
+        // cursor's time, so that messages may be listed twice but are never skipped.
         let first = (from.due, if from.leader == leader { from.place } else { 0 });
         let all = self.messages.count(queue, state);
         let mut listed = Vec::new();

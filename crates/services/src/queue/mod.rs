@@ -66,7 +66,8 @@ pub struct QueueShard {
     polls: PendingLongPolls<(usize, Duration)>,
     /// The waiting delivery preview requests, each with its message limit and number of workers.
     looks: PendingLongPolls<(usize, usize)>,
-    /// The generation before which the shard rejects new messages. See [`QueueShardRequest::Seal`].
+    /// The shard rejects new messages from nodes that know only an older generation of the namespace's shard layout.
+    /// See [`QueueShardRequest::Seal`].
     sealed: u64,
     recent: RecentMessageCache,
     outbox: Outbox,

@@ -24,7 +24,8 @@ use std::ops::Bound;
 const UNDER_WAY_MAX: usize = 5;
 /// The maximum number of results for a deleted topic that one step removes.
 const DROPPED_MAX: usize = 1_000;
-/// The key prefix of the record with a partition's sequence numbers. No message has such an id before the year 2106.
+/// The key prefix of the record with a partition's sequence numbers. Message ids begin with their creation time, so
+/// none can have this prefix before the year 2106.
 const NUMBERS: [u8; 4] = [0xff; 4];
 /// The number of sequence numbers, after which they wrap to 0.
 const SEQUENCES: u64 = 1 << 31;
@@ -49,7 +50,7 @@ pub struct OutgoingJobResult {
     pub produce: JobResultRecord,
     /// The time at which the message was finished.
     pub at: Timestamp,
-    /// The epoch, counted across all producers that the shard has used for the partition.
+    /// The producer epoch. It keeps counting when the shard runs out of epochs and switches to another producer id.
     pub epoch: u32,
     /// The result's sequence number in that epoch.
     pub sequence: i32,

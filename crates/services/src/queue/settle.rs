@@ -66,7 +66,8 @@ impl QueueShard {
             });
         let done = done.collect();
         if !released.is_empty() {
-            // A message that is named twice must not be handed to two waiting workers.
+            // A request may list a message twice. Remove duplicates, so that it is not delivered to two waiting
+            // workers.
             let mut seen: HashSet<Xid> = returned.iter().copied().collect();
             released.retain(|id| seen.insert(*id));
             self.release(released, now, step);

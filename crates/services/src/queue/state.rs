@@ -196,7 +196,8 @@ impl ShardMessages {
                 self.failures.set(at, StoredFailure { attempts, ..failure });
             }
         } else if failure.at == 0 || (failure.text().is_empty() && message.has_attempts_left()) {
-            // Nothing is known about this failure, and the previous failure is no longer the latest.
+            // There are no details to store for this failure. Remove the previous one, so that it is not shown as the
+            // last.
             self.failures.remove(at);
         } else {
             self.failures.set(at, StoredFailure { attempts, ..failure });
@@ -242,7 +243,7 @@ impl ShardMessages {
     }
 
     /// Leases as many of a queue's next messages as fit into a response. Each lease expires a microsecond after the
-    /// previous one.
+    /// previous one, so that the messages keep their order if they are redelivered.
     pub fn lease(&mut self, queue: &str, limit: usize, now: i64, until: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
         let mut leased = Vec::new();

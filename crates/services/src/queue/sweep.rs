@@ -82,13 +82,13 @@ impl QueueShard {
             (QueueSweepKind::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
             (QueueSweepKind::Redrive, None) => {
                 return Err(QueueError::NotNow(format!(
-                    "{MESSAGE}{id} is no dead letter: it is in the queue {queue:?}"
+                    "{MESSAGE}{id} is not a dead letter: it is in the queue {queue:?}"
                 )));
             }
             (QueueSweepKind::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
                 return Err(QueueError::NotNow(format!(
-                    "a worker of {queue:?}{HAS_LEASED_MESSAGE}{id}: wait until the lease ends, or end it with \
-                     `duramen queue nack {id}`"
+                    "a worker of {queue:?}{HAS_LEASED_MESSAGE}{id}: wait until the lease expires, \
+                     or end it with `duramen queue nack {id}`"
                 )));
             }
             (QueueSweepKind::Redrive, Some(source)) => self.redrive(&[at], source, now, step),

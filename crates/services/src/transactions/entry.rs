@@ -18,7 +18,8 @@ use std::time::Duration;
 
 /// The highest transaction number that a marker can carry.
 const NUMBER_MAX: u32 = i32::MAX as u32;
-/// From this transaction number on, a new epoch also gets a new producer id, whose transactions are numbered from 1.
+/// Once the transaction number has reached this value, the next epoch bump also assigns a new producer id. That
+/// restarts the numbering at 1, well before `NUMBER_MAX`.
 const NUMBER_RENEWED_FROM: u32 = 1 << 30;
 /// The length at which a client id is truncated.
 const CLIENT_CHARS_MAX: usize = 255;

@@ -33,15 +33,15 @@ pub(super) fn check(beat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
         return Err(ConsumerError::UnknownAssignor);
     }
     let broken = match beat.epoch {
-        ..PAUSES => "an epoch is at least -2",
-        _ if beat.instance.as_deref() == Some("") => "an instance id is not empty",
-        PAUSES if beat.instance.is_none() => "only a member with an instance id uses epoch -2",
-        JOINS if beat.rebalance_timeout.is_none() => "a member joins with a rebalance timeout",
+        ..PAUSES => "an epoch must be at least -2",
+        _ if beat.instance.as_deref() == Some("") => "an instance id must not be empty",
+        PAUSES if beat.instance.is_none() => "only a member with an instance id may use epoch -2",
+        JOINS if beat.rebalance_timeout.is_none() => "a member must join with a rebalance timeout",
         JOINS if beat.names.is_none() && beat.pattern.is_none() => {
-            "a member joins with names of topics or with a pattern"
+            "a member must join with topic names or with a pattern"
         }
         JOINS if beat.owned.as_ref().is_some_and(|owned| !owned.is_empty()) => {
-            "a member joins without partitions"
+            "a member must join without partitions"
         }
         _ => return Ok(()),
     };
@@ -121,7 +121,7 @@ impl ConsumerGroupState {
         let Some(member) = member.filter(|member| is_same(member)) else {
             return match (self.member_of(beat.instance.as_deref()), beat.epoch) {
                 (_, JOINS) if member.is_some() => {
-                    Err(ConsumerError::Invalid("a member keeps its instance id"))
+                    Err(ConsumerError::Invalid("a member cannot change its instance id"))
                 }
                 (Some((id, holder)), JOINS) if holder.is_paused => Ok(Some(id.clone())),
                 (Some(_), JOINS) => Err(ConsumerError::UnreleasedInstance),

@@ -8,11 +8,12 @@ use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The maximum time to wait for a member to report a newly assigned partition before the partition can be revoked.
-/// Until then, a report that lacks the partition may mean that the member is about to start reading it.
+/// The maximum time to wait for a member to report that it owns a newly assigned partition. Nothing is revoked during
+/// that wait, because a heartbeat without the partition would be ambiguous: the member may have released it, or may be
+/// about to start reading it.
 pub(super) const CONFIRMATION_WAIT: Duration = Duration::from_secs(15);
 
-/// A member of a group. The fields up to `assigned_in` are stored.
+/// A member of a KIP-848 group. The fields up to `assigned_in` are persisted, and the others exist only in memory.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerMemberState {
     pub instance: Option<String>,

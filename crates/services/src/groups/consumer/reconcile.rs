@@ -9,8 +9,8 @@ use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of paused members that one heartbeat takes partitions from. Their records are stored in the same
-/// step.
+/// The maximum number of paused members (static members that have left temporarily) that one heartbeat takes
+/// partitions from. The limit bounds the size of the append that stores their records.
 const PAUSED_CHANGED_MAX: usize = 4;
 
 /// The effect of a heartbeat on its member, ordered from least to most significant.

@@ -40,8 +40,8 @@ impl TopicList {
         let topics = catalogue.topics.iter().map(|(name, topic)| ListedTopic {
             id: topic.id,
             name: name.clone(),
-            // Subscriptions discover topics in id order, so a topic that is hidden during its restore is listed from
-            // the start, without partitions.
+            // Subscriptions check only the topics with a higher id than they have seen, so they would miss a topic that
+            // appears late. A topic that is hidden during its restore is therefore listed already, without partitions.
             partitions: topic.settings.restoring().map_or(topic.partitions.len() as u32, |_| 0),
             is_namespace: topic.internal() == Some(queue::SERVICE),
         });

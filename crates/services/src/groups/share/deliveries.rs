@@ -1,5 +1,6 @@
-//! The delivery state of a share group in one partition. Only unsettled records are tracked, so a record that stays
-//! locked or is redelivered repeatedly neither blocks the others nor makes the state grow.
+//! The delivery state of a share group in one partition. A record is *settled* once it is accepted, rejected or
+//! dropped. Only unsettled records are tracked, so a record that stays locked or is redelivered repeatedly neither
+//! blocks the others nor makes the state grow.
 //!
 //! ```text
 //!                  lock              accept, reject
@@ -25,7 +26,7 @@ pub(super) struct PartitionDeliveryState {
     pub topic: TopicName,
     /// The first offset that was never delivered.
     pub next: u64,
-    /// The highest term of a leader that has offered records.
+    /// The highest Raft term in which a leader of the partition has reported its available offsets.
     pub term: u64,
     /// The unsettled records before `next`, in offset order.
     pub runs: Vec<InFlightRange>,

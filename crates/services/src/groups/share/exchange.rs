@@ -55,8 +55,8 @@ impl ShareGroupState {
         let mut left = wanted;
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for one in asked.partitions {
-            // Once the step has reached its size limit, only unsent records are still released. That is safe, because
-            // their locks fitted into one step.
+            // Once this step's changes have reached their size limit, skip the partition, unless it releases records
+            // that were locked but not sent. Those changes are bounded, because one earlier step stored all the locks.
             if turn.is_full() && one.unsent_from.is_none() {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
                 partitions.push(PartitionAcquireOutcome { acked, ..Default::default() });
@@ -151,8 +151,8 @@ impl ShareGroupState {
         self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(turn));
     }
 
-    /// Responds as soon as records are available, or when the wait times out. A session has at most one waiter, because
-    /// an earlier one has lost its caller.
+    /// Responds as soon as records are available, or when the wait times out. A new wait replaces the session's earlier
+    /// one, whose caller is no longer waiting.
     pub(super) fn wait(
         &mut self,
         ticket: RequestTicket,

@@ -36,13 +36,13 @@ pub(super) struct ShareMemberState {
 fn check(beat: &ShareHeartbeat) -> Result<(), ShareError> {
     let texts = [&beat.client, &beat.host].into_iter().chain(&beat.rack);
     if beat.member.is_empty() || beat.member.len() > MEMBER_ID_BYTES_MAX {
-        Err(ShareError::Invalid("a member's id has 1 to 64 bytes"))
+        Err(ShareError::Invalid("a member's id must have 1 to 64 bytes"))
     } else if { texts }.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
         Err(GroupError::InvalidMember.into())
     } else if beat.epoch < LEAVES {
-        Err(ShareError::Invalid("a member's epoch is at least -1"))
+        Err(ShareError::Invalid("a member's epoch must be at least -1"))
     } else if beat.epoch == JOINS && beat.names.as_ref().is_none_or(Vec::is_empty) {
-        Err(ShareError::Invalid("a member joins with the topics that it subscribes to"))
+        Err(ShareError::Invalid("a member must join with the topics that it subscribes to"))
     } else if beat.names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
         Err(ShareError::TooLarge)
     } else {

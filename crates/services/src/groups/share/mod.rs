@@ -3,10 +3,10 @@
 //!
 //! ```text
 //! members.rs     heartbeats and assignments
-//! exchange.rs    what partitions' leaders ask
+//! exchange.rs    acknowledgements and fetches, relayed by partition leaders
 //! deliveries.rs  the locks and counts of one partition
 //! admin.rs       descriptions, offsets, settings, deletion
-//! serve.rs       requests, and where these groups meet the others
+//! serve.rs       request dispatch, and name conflicts with consumer groups
 //! stored.rs      the records
 //! ```
 
@@ -281,7 +281,7 @@ pub(super) fn correct_restored_record<'k>(
     }
 }
 
-/// Returns the committed offset that is equivalent to a deliveries record.
+/// Converts a record with a partition's delivery state into a committed offset: the share group's start offset.
 pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGroupOffset> {
     use duramen_api::groups::{CommittedOffset, TopicPartition};
     let (group, ShareRecordKind::Deliveries(topic, partition)) = stored::read_key(key)? else {

@@ -310,7 +310,7 @@ fn a_record_that_always_fails_takes_no_other_with_it_and_is_named() {
     it.world.change_coordinator();
     let described = it.described().partitions.remove(0);
     assert_eq!((described.start(), described.dropped), (Some(64), 1));
-    let expected = "1 record of t/0 dropped at the limit of deliveries, the last at offset 7";
+    let expected = "1 record of t/0 dropped at the delivery limit, the last at offset 7";
     assert_eq!(it.findings()[1], (GroupDiagnosisKind::Dropped, expected.into()));
 }
 
@@ -406,7 +406,7 @@ fn a_failing_store_is_not_blamed_on_the_members() {
         unreadable_before: Some(Offset(before)),
         ..PartitionExtent::from_end_offset(Offset(9))
     };
-    let sentence = "its next records in t/0 are in the object store, which fails";
+    let sentence = "its next records in t/0 are in the object store, which is failing";
     assert_eq!(it.findings_in(failing(5)), [(GroupDiagnosisKind::StoreFailing, sentence.into())]);
     assert_eq!(
         it.findings_in(failing(0))[0].0,
@@ -422,7 +422,7 @@ fn records_behind_an_open_transaction_are_not_called_settled() {
         ..PartitionExtent::from_end_offset(Offset(0))
     };
     for (level, expected) in [
-        ("read_uncommitted", "its members work; 7 records to settle"),
+        ("read_uncommitted", "its members are working; 7 records to settle"),
         ("read_committed", "an open transaction in t/0; later ones wait for it to end"),
     ] {
         let mut it = ShareGroupFixture::new(0, &[("share.isolation.level", level)]);
