@@ -27,7 +27,7 @@ macro_rules! declare {
 declare! {
     /// A partition stores a batch after the marker of its transaction.
     StoreLateBatches = "store-late-batches",
-    /// A partition stores a marker that it has already.
+    /// A partition stores a duplicate of a transaction marker.
     StoreLateMarkers = "store-late-markers",
     /// A coordinator accepts an older client's `EndTxn` on any connection.
     AcceptLateEnds = "accept-late-ends",
@@ -43,15 +43,15 @@ declare! {
     CutTopicsFirst = "cut-topics-first",
     /// A follower acknowledges entries that it has not synced.
     FollowerNotSynced = "follower-not-synced",
-    /// The rename that replaces a vote is not synced.
+    /// The rename that replaces the file with a replica's Raft vote is not synced.
     VoteNotSynced = "vote-not-synced",
     /// The renames that replace the small files of a data directory are not synced.
     DirectoryNotSynced = "directory-not-synced",
     /// A learner that has never responded becomes a voter.
     PromoteSilentLearners = "promote-silent-learners",
-    /// A new member writes `CLUSTER` before `controller/` exists.
+    /// A joining node writes its `CLUSTER` file before it creates the directory `controller/`.
     ClusterBeforeController = "cluster-before-controller",
-    /// A new member writes `CLUSTER` before `members.json`.
+    /// A joining node writes its `CLUSTER` file before `members.json`.
     ClusterBeforeMembers = "cluster-before-members",
     /// A leader responds from memory, without confirming its leadership with a majority.
     LeaderNotConfirmed = "leader-not-confirmed",
@@ -81,7 +81,7 @@ declare! {
     ShowRestoringTopics = "show-restoring-topics",
 }
 
-/// Whether this is a build of duramen's own tests, which alone enable the feature.
+/// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.
 pub const IS_OWN_TEST_BUILD: bool = cfg!(feature = "injected-bugs");
 
 #[cfg(feature = "injected-bugs")]
@@ -93,7 +93,7 @@ static INJECTED: std::sync::OnceLock<InjectedBug> = std::sync::OnceLock::new();
 /// Panics if the process already has an injected bug.
 #[cfg(feature = "injected-bugs")]
 pub fn inject(bug: InjectedBug) {
-    assert!(INJECTED.set(bug).is_ok(), "a process has one injected bug");
+    assert!(INJECTED.set(bug).is_ok(), "a process can have only one injected bug");
 }
 
 /// Whether this process has the bug.

@@ -6,7 +6,7 @@
 //!
 //! [`injected`] is here because this is the lowest crate that tests inject bugs into.
 //!
-//! This crate is internal to duramen. Only the types that duramen's released modules name are stable.
+//! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 
 pub mod access;
 pub mod cluster;

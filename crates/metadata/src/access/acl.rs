@@ -2,7 +2,7 @@
 //! as the client sent them, and this module derives their effect.
 //!
 //! In a policy's text, a Kafka ACL is written as `p, alice, group:shop-*, Read, allow`. It is stored as a [`Rule`] for
-//! all actions with the object `Read group:shop-*`, because that type is released and cannot gain fields.
+//! all actions with the object `Read group:shop-*`, because that type is in the stable API and cannot gain fields.
 
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
@@ -203,18 +203,16 @@ impl<'r> KafkaAcl<'r> {
         let is_name = !pattern.is_empty() && name.len() <= NAME_BYTES_MAX && is_field(pattern);
         let fault = match self.resource {
             Resource::Topic if !is_object(pattern) => {
-                format!(
-                    "{:?} is neither a topic's name nor the beginning of one",
-                    sanitize_name(pattern)
-                )
+                format!("{:?} is neither a topic name nor a prefix of one", sanitize_name(pattern))
             }
             Resource::Topic if pattern == AUDIT_TOPIC => {
-                format!("rules do not apply to {AUDIT_TOPIC}: reading it needs observe on '*'")
+                format!("ACLs do not apply to {AUDIT_TOPIC}: reading it needs observe on '*'")
             }
             Resource::Cluster if pattern != ANYONE => format!("write the cluster as {CLUSTER}"),
             Resource::Named(_) if !is_name || name.ends_with(ANYONE) => format!(
-                "a rule cannot name the {kind} {:?}: give 1 to {NAME_BYTES_MAX} bytes without \
-                 commas, quotes, #, control characters, and blanks at the ends; or a prefix",
+                "an ACL cannot name the {kind} {:?}: give 1 to {NAME_BYTES_MAX} bytes without \
+                 commas, quotes, #, control characters, and leading or trailing spaces; or a \
+                 prefix",
                 sanitize_name(pattern)
             ),
             _ if self.own_actions().is_none() => {

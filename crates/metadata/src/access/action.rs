@@ -78,7 +78,7 @@ impl FromStr for Action {
     }
 }
 
-/// The actions that a rule covers.
+/// The actions that an ACL covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum Actions {
@@ -90,7 +90,7 @@ pub enum Actions {
 }
 
 impl Actions {
-    /// Whether the rule covers this action.
+    /// Returns whether these actions include `action`.
     pub fn cover(self, action: Action) -> bool {
         match self {
             Self::All => action != Action::Peer,

@@ -43,7 +43,7 @@ pub trait AuditSink: Send + Sync + std::fmt::Debug {
     fn counts(&self) -> AuditCounts;
 }
 
-/// A line of the audit log: a denied request or an administrative act.
+/// A line of the audit log: a denied request or an administrative operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditEntry {
@@ -80,10 +80,10 @@ struct HashedEntry {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditChainError {
     /// The text is not a line of an audit log, or is incomplete.
-    #[error("it is no whole line of an audit log")]
+    #[error("it is not a complete line of an audit log")]
     Unreadable,
     /// The hash does not match the content.
-    #[error("it was changed: its hash is not that of its content")]
+    #[error("it was changed: its hash does not match its content")]
     Changed,
     /// The log begins with this line, but its number shows that earlier lines are missing.
     #[error("lines are missing before it: it is number {number}, and the log begins with it")]
@@ -92,7 +92,7 @@ pub enum AuditChainError {
         number: u64,
     },
     /// The line does not follow the one before it.
-    #[error("a line is missing before it, or was put in: it does not follow the line before")]
+    #[error("a line is missing before it, or was inserted: it does not follow the line before")]
     Broken,
 }
 

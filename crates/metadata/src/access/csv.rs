@@ -34,8 +34,8 @@ pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError
         }
         let Some(mut fields) = fields(line) else {
             return Err(PolicyError(format!(
-                "line {}: a field is quoted in part, or holds a control character; with a comma or a \
-                 quote in it write \"Doe, Jane\" or \"the \"\"new\"\" one\"",
+                "line {}: a field is only partly quoted, or holds a control character; with a \
+                 comma or a quote in it write \"Doe, Jane\" or \"the \"\"new\"\" one\"",
                 at + 1
             )));
         };
@@ -110,7 +110,9 @@ impl FromStr for Policy {
                         [] | ["allow"] => Effect::Allow,
                         ["deny"] => Effect::Deny,
                         _ => {
-                            return Err(odd("the effect is allow or deny, and nothing follows it"));
+                            return Err(odd(
+                                "the effect must be allow or deny, and nothing may follow it",
+                            ));
                         }
                     };
                     let rule = Rule::read(subject, object, action, effect);

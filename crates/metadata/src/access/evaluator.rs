@@ -1,4 +1,4 @@
-//! Evaluates requests against one policy. The cluster's own rules are indexed, so that a decision takes microseconds. A
+//! Evaluates requests against one policy. The cluster's own ACLs are indexed, so that a decision takes microseconds. A
 //! cache would not be enough, because a client with a prefix ACL can request any number of names. An operator's own
 //! model and policy files, such as proglog's, are evaluated by casbin. A property test checks that the two evaluators
 //! agree.
@@ -46,7 +46,7 @@ pub enum Evaluator {
     Files(Files),
 }
 
-/// The cluster's rules by subject, and the roles of each subject.
+/// The cluster's ACLs by subject, and the roles of each subject.
 #[derive(Debug)]
 pub struct Index {
     rules: HashMap<String, Vec<(String, Actions, Effect)>>,
@@ -54,7 +54,7 @@ pub struct Index {
     named: Vec<NamedResourceAcl>,
 }
 
-/// A rule for groups or transactional ids.
+/// An ACL for groups or transactional ids.
 #[derive(Debug)]
 struct NamedResourceAcl {
     kind: Named,
@@ -92,8 +92,8 @@ fn poll_once<T>(
     match done {
         Ok(Some(Ok(done))) => Ok(done),
         Ok(Some(Err(error))) => Err(broken(what, error)),
-        Ok(None) => Err(broken(what, "it would have to be waited for")),
-        Err(_) => Err(broken(what, "it makes no sense to casbin")),
+        Ok(None) => Err(broken(what, "casbin did not load it synchronously")),
+        Err(_) => Err(broken(what, "casbin cannot parse it")),
     }
 }
 
@@ -158,24 +158,27 @@ impl Evaluator {
         };
         let wanted = definition("p")?.tokens.len();
         if definition("r")?.tokens.len() != 3 {
-            return Err(broken("the model", "a request is not of subject, object and action"));
+            return Err(broken(
+                "the model",
+                "a request must consist of subject, object and action",
+            ));
         }
         if !is_bounded(&definition("m")?.value) {
             let what = format!(
-                "its matcher is not one expression of at most {MATCHER_PARTS_MAX} words and signs, \
-                 {MATCHER_DEPTH_MAX} brackets deep, without braces and eval"
+                "its matcher is not one expression of at most {MATCHER_PARTS_MAX} words and \
+                 symbols, {MATCHER_DEPTH_MAX} brackets deep, without braces and eval"
             );
             return Err(broken("the model", what));
         }
         if !EFFECTS.contains(&definition("e")?.value.as_str()) {
-            return Err(broken("the model", "its effect is none of those that deny by default"));
+            return Err(broken("the model", "its effect is not one that denies by default"));
         }
         if let Some((line, _)) = rules.iter().find(|(_, fields)| fields.len() != wanted) {
-            let error = format!("line {line} does not have {wanted} fields behind p");
+            let error = format!("line {line} does not have {wanted} fields after p");
             return Err(broken("the policy", error));
         }
         if !roles.is_empty() && definition("g").is_err() {
-            return Err(broken("the policy", "it has roles, the model knows none"));
+            return Err(broken("the policy", "it has roles, but the model defines none"));
         }
         let is_empty = rules.is_empty();
         let rules = rules.into_iter().map(|(_, fields)| fields).collect();
@@ -223,7 +226,7 @@ impl Evaluator {
         allowing.any(|rule| rule.kind == named && matches(&rule.pattern, name))
     }
 
-    /// Returns some object on which the subject may perform `action`, if there is any. Only the objects of the rules
+    /// Returns some object on which the subject may perform `action`, if there is any. Only the objects of the ACLs
     /// that apply to the subject are considered.
     pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
         let Self::Own(index) = self else { return None };
@@ -238,7 +241,7 @@ impl Evaluator {
 }
 
 impl Index {
-    /// Returns the rules that apply to a subject: its own, those of its roles, and those for everybody.
+    /// Returns the ACLs that apply to a subject: its own, those of its roles, and those for everybody.
     fn rules_of<'i>(
         &'i self,
         subject: &str,
@@ -249,7 +252,7 @@ impl Index {
         own.into_iter().flatten().chain(of_roles).flatten()
     }
 
-    /// Returns whether at least one rule allows the request and none denies it.
+    /// Returns whether at least one ACL allows the request and none denies it.
     fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
         let mut is_given = false;
         for (rule, actions, effect) in self.rules_of(subject) {

@@ -41,7 +41,7 @@ pub struct Policies {
     pub cluster: PolicyState,
     /// The generation of the cluster's policy.
     pub generation: u64,
-    /// The policy in files of this node.
+    /// The policy from this node's local casbin files.
     pub files: PolicyState,
     /// Subjects to which the node's settings permit everything, even if a policy cannot be used.
     pub admins: BTreeSet<String>,
@@ -70,14 +70,14 @@ pub enum Denied {
     },
     /// The request is for clients, but the certificate identifies only a node.
     #[error(
-        "the certificate is a node's, and says nothing of a client; use a client's (duramen tls \
+        "the certificate is a node's, and does not identify a client; use a client's (duramen tls \
          client NAME), or one that is both (duramen tls node NAME --client)"
     )]
     OnlyNode,
     /// The request is for nodes, and the certificate is not a node's.
     #[error(
-        "only nodes may call this, and the certificate is that of {subject}, no node's: it has to say \
-         duramen://peer/NAME (duramen tls node NAME)"
+        "only nodes may call this, and the certificate is that of {subject}, not a node's: it must \
+         contain duramen://peer/NAME (duramen tls node NAME)"
     )]
     NotNode {
         /// The caller, escaped for display.
@@ -90,7 +90,7 @@ pub enum Denied {
         retry_after: std::time::Duration,
     },
     /// This node cannot decide yet.
-    #[error("this node does not know yet what {subject} may do: {reason}; ask again")]
+    #[error("this node does not know yet what {subject} may do: {reason}; try again")]
     NotKnownYet {
         /// The caller, escaped for display.
         subject: String,
@@ -255,17 +255,17 @@ impl Gate {
                 (PolicyState::Off, _) => "the policy in its own files decides".into(),
                 // If the generations differ, this node has simply not applied the newest policy yet.
                 (_, PolicyState::Off) if !on && policies.generation == generation => {
-                    "the policy decides all the same (access.enabled)".into()
+                    "the policy decides anyway (access.enabled)".into()
                 }
                 (_, PolicyState::Off) => "the policy decides".into(),
-                _ => "the policy and that in its own files must both permit".to_owned(),
+                _ => "both the policy and its own policy files must permit a request".to_owned(),
             },
         };
         let is_any = policies.admins.iter().any(|subject| is_subject(subject));
-        if is_any { format!("{decides}; to access.admins all is permitted") } else { decides }
+        if is_any { format!("{decides}; access.admins may do everything") } else { decides }
     }
 
-    /// Returns an explanation if something other than the rules of the cluster's policy decides the request, such as
+    /// Returns an explanation if something other than the ACLs of the cluster's policy decides the request, such as
     /// `access.admins` or this node's policy files.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> Option<String> {
         let state = self.0.state.load();
@@ -288,7 +288,7 @@ impl Gate {
                 Some("this node's own files do not permit it".into())
             }
             _ if judged != (action, object) => {
-                Some(format!("of {object} that is judged as {} of {}", judged.0, judged.1))
+                Some(format!("on {object} that is evaluated as {} on {}", judged.0, judged.1))
             }
             _ => None,
         }
@@ -307,8 +307,8 @@ impl Gate {
         let state = self.0.state.load();
         let judged = required_permission(action, object);
         if state.is_open {
-            // This request may be forwarded to a node that has access control on. Without a subject, that node would
-            // mistake the request for one of this node's audit entries.
+            // Deny writes to the audit topic even while access control is off. The request may be forwarded to a node
+            // that has it on, which would mistake a request without a subject for one of this node's audit entries.
             let is_note = judged.is_none() && action == Action::Produce;
             return if is_note { Err(denied_to_all(caller, action)) } else { Ok(()) };
         }

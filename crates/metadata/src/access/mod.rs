@@ -30,7 +30,7 @@ pub use token::{
     VerifiedToken, is_token, new_token,
 };
 
-// These aliases keep the names under which `duramen::node` released the types.
+// Aliases that keep the type names of earlier releases working. The types are reachable through `duramen::node`.
 #[doc(hidden)]
 pub use {Evaluator as Judge, Policies as Laws, PolicyState as Law};
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The maximum total number of rules and memberships in one policy.
+/// The maximum total number of ACLs and role assignments in one policy.
 pub const RULES_MAX: usize = 1_000;
 /// The prefix of all role names. No subject may begin with it, so that no certificate can carry a role's name.
 pub const ROLE_PREFIX: &str = "role:";
@@ -18,12 +18,12 @@ pub const ANYONE: &str = "*";
 pub(super) const SUBJECT_BYTES_MAX: usize = 255;
 pub(super) const TOPIC_BYTES_MAX: usize = 249;
 
-/// Whether a rule allows or denies.
+/// Whether an ACL allows or denies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
     Allow,
-    /// The rule denies the request, even if other rules allow it.
+    /// The ACL denies the request, even if other ACLs allow it.
     Deny,
 }
 
@@ -66,7 +66,7 @@ pub struct Membership {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
-    /// The rules. Their order is irrelevant, because a deny rule always wins.
+    /// The ACLs. Their order is irrelevant, because a deny ACL always wins.
     #[serde(default)]
     pub rules: BTreeSet<Rule>,
     /// The roles of subjects.
@@ -122,12 +122,13 @@ pub(super) fn check_object(text: &str) -> Result<(), PolicyError> {
         return Ok(());
     }
     Err(PolicyError(format!(
-        "{:?} is no object: give a topic, the beginning of topics' names and * (orders-*), or *",
+        "{:?} is not a valid object: give a topic, a topic prefix followed by * (orders-*), or *",
         sanitize_name(text)
     )))
 }
 
-/// Whether a rule's object covers that of a request. The object of a request that is not about a topic is `*`.
+/// Returns whether an ACL's object pattern matches a request's object, which is `*` if the request is not about a
+/// topic.
 pub(super) fn covers(rule: &str, asked: &str) -> bool {
     match rule.strip_suffix(ANYONE) {
         Some("") => true,
@@ -167,7 +168,7 @@ impl Rule {
     pub fn check_applies(&self) -> Result<(), PolicyError> {
         if self.object == AUDIT_TOPIC {
             return Err(PolicyError(format!(
-                "\"{self}\" would never count: {AUDIT_TOPIC} is read by subjects that may observe \
+                "\"{self}\" would never apply: {AUDIT_TOPIC} is read by subjects that may observe \
                  '*', and written by nodes only"
             )));
         }
@@ -176,8 +177,8 @@ impl Rule {
             _ => return Ok(()),
         };
         Err(PolicyError(format!(
-            "\"{self}\" would never count: {action} is about the node and the cluster, and no \
-             topic's; write '*' in place of {}",
+            "\"{self}\" would never apply: {action} is about the node and the cluster, not about a \
+             topic; write '*' in place of {}",
             self.object
         )))
     }
@@ -191,8 +192,8 @@ impl Membership {
     pub fn check(&self) -> Result<(), PolicyError> {
         if self.subject.starts_with(ROLE_PREFIX) || self.subject == ANYONE {
             return Err(PolicyError(format!(
-                "{:?} cannot be given a role: roles are played by names, not by other roles nor by \
-                 everybody; give it the rules instead",
+                "{:?} cannot be given a role: roles are assigned to names, not to other roles or \
+                 to everybody; give it the ACLs instead",
                 sanitize_name(&self.subject)
             )));
         }
@@ -201,7 +202,8 @@ impl Membership {
         }
         if !is_role(&self.role) {
             return Err(PolicyError(format!(
-                "{:?} is no role: write role:NAME; roles are played by names, not by other roles",
+                "{:?} is not a valid role: write role:NAME; roles are assigned to names, not to \
+                 other roles",
                 sanitize_name(&self.role)
             )));
         }
@@ -216,8 +218,8 @@ pub(super) fn sanitize_name(text: &str) -> String {
 
 fn invalid_subject_error(subject: &str) -> PolicyError {
     PolicyError(format!(
-        "{:?} is no subject: give a name of 1 to {SUBJECT_BYTES_MAX} bytes without commas, quotes, # \
-         and control characters, role:NAME, or * for everybody who has proved a name",
+        "{:?} is not a valid subject: give a name of 1 to {SUBJECT_BYTES_MAX} bytes without \
+         commas, quotes, # and control characters, role:NAME, or * for every authenticated client",
         sanitize_name(subject)
     ))
 }
@@ -236,7 +238,7 @@ impl Policy {
         let count = self.rules.len() + self.members.len();
         if count > RULES_MAX {
             return Err(PolicyError(format!(
-                "{count} rules and roles are too many, a policy has at most {RULES_MAX}: use roles \
+                "{count} ACLs and roles are too many, a policy has at most {RULES_MAX}: use roles \
                  and prefixes (orders-*)"
             )));
         }
@@ -252,7 +254,7 @@ impl Policy {
         self.rules.iter().try_for_each(Rule::check_applies)
     }
 
-    /// Whether a rule names this subject, one of its roles, or `*`.
+    /// Returns whether an ACL names this subject, one of its roles, or `*`.
     fn matches_subject(&self, rule: &Rule, subject: &str) -> bool {
         let plays = |role: &str| {
             let membership = Membership { subject: subject.to_owned(), role: role.to_owned() };
@@ -263,7 +265,7 @@ impl Policy {
             || rule.subject.starts_with(ROLE_PREFIX) && plays(&rule.subject)
     }
 
-    /// Returns the rules that apply to a request. If there are none, the request is denied.
+    /// Returns the ACLs that apply to a request. If there are none, the request is denied.
     pub fn speaking(&self, subject: &str, action: Action, object: &str) -> Vec<&Rule> {
         let speaks =
             |rule: &&Rule| rule.applies_to(action, object) && self.matches_subject(rule, subject);

@@ -13,16 +13,16 @@ pub struct Access {
     pub generation: u64,
     /// Whether the policy is in force. If so, everything that it does not permit is denied.
     pub is_on: bool,
-    /// The rules and roles.
+    /// The ACLs and role assignments.
     pub policy: Policy,
 }
 
 /// A change of access control.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {
-    /// Adds these rules and roles.
+    /// Adds these ACLs and role assignments.
     Add(Policy),
-    /// Removes these rules and roles.
+    /// Removes these ACLs and role assignments.
     Remove(Policy),
     /// Replaces the policy.
     Load(Policy),
@@ -127,7 +127,7 @@ impl Access {
             return Err(Rejection::new(
                 RejectionKind::NotNow,
                 "nobody could change the policy any more: give somebody admin first, as in \
-                 `duramen acl add NAME '*' admin`; a deny rule takes precedence",
+                 `duramen acl add NAME '*' admin`; a deny ACL takes precedence",
             ));
         }
         if next != *self {

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// The time for which an imbalance beyond the margin must persist before it is corrected.
+/// The time for which an imbalance must exceed the tolerated margin before it is corrected.
 pub const BALANCE_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The minimum margin: two nodes may always differ by this many leaders or replicas.
 const MARGIN_MIN: usize = 2;
@@ -254,8 +254,9 @@ impl PlacementPlanner<'_> {
         ways
     }
 
-    /// Returns the last step of the shortest chain of transfers from `start` to a node that leads too few partitions.
-    /// Taking that step does not lengthen the rest of the chain.
+    /// Finds the shortest chain of leadership transfers from `start` to a node that leads too few partitions, and
+    /// returns the chain's last transfer. That one is made first, because doing so does not lengthen the remaining
+    /// chain.
     fn find_leader_transfer(
         &self,
         start: NodeId,

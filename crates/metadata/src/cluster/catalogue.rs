@@ -1,4 +1,4 @@
-//! The catalogue: the state that the controller's group agrees on. Every node has a full copy.
+//! The catalogue: the cluster metadata that the controller's Raft group replicates. Every node has a full copy.
 
 use super::access::Access;
 use super::shards::Shards;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Catalogue {
-    /// The cluster id, generated when the cluster was founded. Empty before that.
+    /// The cluster id, generated when the cluster was bootstrapped. Empty before that.
     pub cluster_id: String,
     /// The version of the protocol that the nodes use with each other.
     pub protocol: u32,
@@ -94,8 +94,8 @@ pub struct Topic {
     pub resized: Option<Shards>,
 }
 
-/// The setting that marks a topic as internal. Its value names the service that keeps its state there. Users may own
-/// any name, so the name of a topic never says that it is internal.
+/// The setting that marks a topic as internal. Its value names the service that keeps its state there. No topic names
+/// are reserved, so a name alone does not show that a topic is internal.
 pub const INTERNAL: &str = "internal";
 /// The first protocol that accepts the `internal` setting.
 pub const INTERNAL_SINCE: u32 = 5;

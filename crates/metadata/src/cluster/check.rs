@@ -118,7 +118,7 @@ pub fn check_node_report(node: &NodeReport) -> Result<(), Rejection> {
         ));
     }
     if !is_name(&node.uuid) {
-        return Err(Rejection::invalid("the identity of the node's directory is not valid"));
+        return Err(Rejection::invalid("the UUID of the node's data directory is not valid"));
     }
     let addresses = [("RPC", &node.rpc_addr), ("gossip", &node.gossip_addr)];
     for (what, addr) in addresses {
@@ -215,8 +215,8 @@ pub fn check_topic_settings(
         };
         if protocol < since {
             return Err(Rejection::invalid(format!(
-                "the setting {key} needs protocol {since}, and the cluster speaks {protocol}: upgrade \
-                 all nodes, then type `duramen cluster finish-upgrade`"
+                "the setting {key} needs protocol {since}, and the cluster speaks {protocol}: \
+                 upgrade all nodes, then run `duramen cluster finish-upgrade`"
             )));
         }
         if value.is_empty() && may_remove {
@@ -236,10 +236,10 @@ fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
     let integer = if is_text(value) { value.parse::<i64>().ok() } else { None };
     let (is_sound, expected) = match kind {
         TopicSettingKind::Size => {
-            (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB")
+            (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, such as 64MiB")
         }
         TopicSettingKind::Age => {
-            (parse_quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h")
+            (parse_quantity(value, &AGE_UNITS).is_some(), "a duration, such as 7d or 12h")
         }
         TopicSettingKind::Durability => {
             let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
@@ -248,7 +248,7 @@ fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
         TopicSettingKind::Service => (is_name(value), "the name of a service"),
         TopicSettingKind::Plugins => {
             let are_names = value.split(',').all(|name| is_name(name.trim()));
-            (is_text(value) && are_names, "names of plugins, as schema,redact")
+            (is_text(value) && are_names, "names of plugins, such as schema,redact")
         }
         TopicSettingKind::OneOf(choices) => {
             return (!choices.contains(&value)).then(|| choices.join(" or "));
@@ -265,12 +265,12 @@ fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
             let is_ratio = value.parse::<f64>().is_ok_and(|ratio| (0.0..=1.0).contains(&ratio));
             (is_text(value) && is_ratio, "a number from 0 to 1")
         }
-        TopicSettingKind::Version => (is_name(value), "a version, as 3.0-IV1"),
+        TopicSettingKind::Version => (is_name(value), "a version, such as 3.0-IV1"),
         TopicSettingKind::Replicas => {
             let is_list =
                 value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b',' | b'*'));
             let fits = (1..=REPLICA_LIST_BYTES_MAX).contains(&value.len());
-            (is_list && fits, "*, or up to 4096 bytes of PARTITION:BROKER with commas between")
+            (is_list && fits, "*, or up to 4096 bytes of PARTITION:BROKER separated by commas")
         }
     };
     (!is_sound).then(|| expected.into())

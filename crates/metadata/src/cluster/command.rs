@@ -18,7 +18,7 @@ const NAMED_NODES_SINCE: u32 = 12;
 /// A change of the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Founds a cluster with a single node, whose id is 1, and the topic `log`. This is the first command.
+    /// Bootstraps a cluster with a single node, whose id is 1, and the topic `log`. This is the first command.
     Found {
         /// The cluster id.
         cluster_id: String,
@@ -83,12 +83,12 @@ pub enum Command {
         /// The number of shards that accept messages from now on.
         shards: u32,
     },
-    /// A leader's report that a draining shard is empty and sealed.
+    /// A leader's report that a draining queue shard is empty and rejects new messages, so it can be taken out of use.
     RetireShard {
         /// The namespace's topic.
         topic: TopicId,
         shard: u32,
-        /// The generation of the namespace's shards in which this shard was sealed.
+        /// The generation of the namespace's shard layout in which this shard began to reject messages.
         generation: u64,
     },
     /// Adds a replica of a partition on a node.

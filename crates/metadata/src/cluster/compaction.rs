@@ -1,4 +1,5 @@
-//! The topic settings that produce cold files: compaction by key, and fixed-length records.
+//! The topic settings under which closed segments are rewritten into immutable "cold files": compaction by key, and
+//! fixed-length records.
 //!
 //! `cleanup=compact` could be stored before it had an effect, and an upgrade must delete nothing. So when the protocol
 //! reaches [`COLD_FILES_SINCE`], `compact` becomes `keep` in all topics. Only a later command turns compaction on.
@@ -17,8 +18,8 @@ pub const RECORD_BYTES: &str = "record_bytes";
 pub(super) const RECORD_BYTES_MAX: u32 = 1 << 20;
 /// The word for compaction in the value of `cleanup`.
 pub const CLEANUP_COMPACT: &str = "compact";
-/// The setting that allows a replica to compact. It appears only in a replica's settings, because a replica starts
-/// before its node knows the cluster's protocol.
+/// The setting that allows a replica to compact. It is added to a replica's own settings once the cluster's protocol
+/// supports compaction, because a replica starts before its node knows the protocol version.
 pub const MAY_COMPACT: &str = "may_compact";
 
 const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
@@ -49,8 +50,8 @@ impl TopicSettings {
             && !self.0.contains_key(INTERNAL)
     }
 
-    /// Returns the `cleanup` value that enables compaction for a topic that only reports `compact`, without changing
-    /// its retention.
+    /// Returns the `cleanup` value that enables compaction without changing retention, for a topic that Kafka clients
+    /// see as `compact` although it is not compacted.
     pub fn compacting_cleanup(&self) -> &'static str {
         if self.0.contains_key(CLEANUP) && self.has_retention() {
             "compact,delete"

@@ -1,7 +1,7 @@
 //! Hidden topic settings, which the nodes keep for their own use. Clients can neither see nor set these keys.
 //!
-//! They are settings rather than new fields or commands, because the catalogue's types are part of the released
-//! library.
+//! They are settings rather than new fields or commands, because the catalogue's types are part of the stable public
+//! API and cannot be extended.
 
 use super::catalogue::{Catalogue, TopicSettings};
 use super::check::TopicSettingKind;
@@ -9,12 +9,13 @@ use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
 use duramen_model::{FIRST_TOPIC, TABLES_SINCE, TopicName};
 
-/// The first protocol in which the object store has a marker.
+/// The first protocol in which a marker object identifies the cluster's object store.
 pub const STORE_MARKER_SINCE: u32 = 12;
-/// The first protocol in which `retention_bytes` makes segments smaller.
+/// The first protocol in which segments roll at a fraction of the topic's `retention_bytes`.
 const EARLY_ROLL_SINCE: u32 = 12;
 
-/// The key for the id of the store's marker. It is set on the first topic, because that topic is never deleted.
+/// The key for the id of the marker object that identifies the cluster's object store. It is set on the topic `log`,
+/// because that topic is never deleted.
 pub(super) const STORE_MARKER: &str = "store_marker";
 /// The key that records that the topic's `retention_bytes` was set under protocol [`EARLY_ROLL_SINCE`] or later. With
 /// smaller segments, an older limit would remove records that it has kept so far, and an upgrade must not delete
@@ -45,7 +46,7 @@ impl TopicSettings {
 
     /// Updates the hidden keys in these settings, which are the result of applying `changes` to `before`.
     pub(super) fn update_hidden(&mut self, before: &Self, changes: &Self, protocol: u32) {
-        // Several nodes may mark the store concurrently. The first marker wins.
+        // Several nodes may write a marker object concurrently. The first id to be recorded wins.
         if let Some(id) = before.0.get(STORE_MARKER) {
             self.0.insert(STORE_MARKER.into(), id.clone());
         }

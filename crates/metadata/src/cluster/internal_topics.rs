@@ -17,11 +17,11 @@ pub const QUEUE_SERVICE: &str = "queue";
 /// The lowest replication factor of an internal topic.
 pub const INTERNAL_REPLICATION_MIN: u32 = 3;
 
-/// Whether the plan raises the replication factor of this topic.
+/// Returns whether all applications depend on this topic, so that the placement planner raises its replication factor.
 fn is_shared(name: &TopicName, topic: &Topic) -> bool {
     match topic.internal() {
         Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE].contains(&service),
-        // Nobody may alter the audit topic. An operator who created it with fewer replicas has chosen that.
+        // The audit topic cannot be altered, so a low replication factor was the operator's choice at its creation.
         None => {
             name.as_str() == AUDIT_TOPIC && topic.replication_factor >= INTERNAL_REPLICATION_MIN
         }

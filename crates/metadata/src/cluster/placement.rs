@@ -82,7 +82,7 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
         voters.iter().any(|voter| voter.node() == node) && left.count() < majority(voters.len())
     };
     let controller = is_lost(&catalogue.controller.voters).then_some(GroupId::CONTROLLER);
-    // Partitions that are being restored do not count, because they can be filled again.
+    // Partitions that are being restored do not count, because their records can be copied from the backup again.
     let visible = catalogue.partitions().filter(|(_, _, it, _)| it.settings.restoring().is_none());
     let partitions = visible.filter(|(.., placement)| is_lost(&voters(placement)));
     controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()

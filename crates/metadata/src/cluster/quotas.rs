@@ -1,5 +1,5 @@
 //! Quotas on the bytes per second that each user may write and read at one node. They are stored with the [`Users`],
-//! because the catalogue's types are part of the released library.
+//! because the catalogue's types are part of the stable public API and cannot gain fields.
 //!
 //! [`Users`]: super::Users
 
@@ -101,13 +101,13 @@ impl QuotaChange {
     pub fn check(&self) -> Result<(), Rejection> {
         if !self.user().is_none_or(is_subject) {
             return Err(Rejection::invalid(
-                "a user's name must be one that a rule can name: not empty, without commas and \
+                "a user's name must be one that an ACL can name: not empty, without commas and \
                  control characters, and neither * nor a role; the default quota is for all users",
             ));
         }
         match self {
             Self::Alter { write, read, .. } if [*write, *read].contains(&RateChange::Set(0)) => {
-                Err(Rejection::invalid("a rate is at least 1 byte per second"))
+                Err(Rejection::invalid("a rate must be at least 1 byte per second"))
             }
             _ => Ok(()),
         }
@@ -185,7 +185,8 @@ impl UserQuotas {
             }
             Some(_) if before.is_empty() && self.by_name.len() >= QUOTAS_MAX => {
                 let message = format!(
-                    "at most {QUOTAS_MAX} users have a quota: delete one first, or set the default"
+                    "at most {QUOTAS_MAX} users can have a quota: delete one first, or set the \
+                     default"
                 );
                 return Err(Rejection::new(RejectionKind::NotNow, message));
             }

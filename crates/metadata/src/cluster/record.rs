@@ -15,7 +15,7 @@ pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
 /// The first protocol in which commands name the client that requested them.
 const ON_BEHALF_SINCE: u32 = 3;
 
-/// The format version of the records that this program writes.
+/// The format version of the records that this release writes.
 const FORMAT: u32 = 1;
 /// The maximum size of a record. Larger records are not parsed.
 const BYTES_MAX: usize = 32 << 20;
@@ -27,7 +27,7 @@ const ABSENT_MAX: usize = 1_000;
 pub enum CatalogueRecord {
     Command {
         command: Command,
-        /// The nodes that the proposer considered absent. The command avoids placing new replicas on them.
+        /// The nodes that were unreachable when the command was proposed. New replicas avoid them.
         absent: Vec<NodeId>,
         /// The client that requested the command, or `None` if a node issued it.
         by: Option<OnBehalf>,
@@ -71,8 +71,8 @@ pub struct ForwardedCommandResponse {
 pub enum RecordError {
     /// A newer release wrote the record.
     #[error(
-        "this node reads form {FORMAT} of the catalogue, the cluster writes {theirs}: upgrade this \
-         node (it applies nothing until then)"
+        "this node reads format {FORMAT} of the catalogue, the cluster writes {theirs}: upgrade \
+         this node (it applies nothing until then)"
     )]
     Newer {
         /// The record's format version.
@@ -121,7 +121,7 @@ struct SerializedCatalogueRecord<C, S> {
 }
 
 fn json(value: &impl Serialize) -> Bytes {
-    serde_json::to_vec(value).expect("plain values whose keys are texts or numbers").into()
+    serde_json::to_vec(value).expect("plain values whose keys are strings or numbers").into()
 }
 
 fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
@@ -226,7 +226,7 @@ impl CatalogueRecord {
                 let users = users.unwrap_or_default();
                 match catalogue.fault() {
                     Some(fault) => Err(unknown(&fault)),
-                    None if !users.are_valid() => Err(unknown("the users are not possible")),
+                    None if !users.are_valid() => Err(unknown("the users are invalid")),
                     None => Ok(Self::Snapshot { catalogue, users, at }),
                 }
             }

@@ -1,4 +1,4 @@
-//! Builds the catalogue from the records of the controller's group, also when reading starts in the middle.
+//! Builds the catalogue by replaying the controller's log, either from its beginning or from a snapshot record.
 
 use super::catalogue::Catalogue;
 use super::command::{Outcome, Rejection};
@@ -19,7 +19,8 @@ pub struct CatalogueReplay {
     catalogue: Option<Catalogue>,
     users: Users,
     next: Offset,
-    /// The offset of the newest snapshot that landed at the offset it was made for.
+    /// The offset of the newest valid snapshot. A snapshot is invalid if another record was appended between its
+    /// creation and its own append.
     written_at: Option<Offset>,
     commands: u64,
     bytes: u64,
@@ -47,15 +48,15 @@ pub enum ReplayError {
     },
     /// Two nodes have built different catalogues from the same commands.
     #[error(
-        "the catalogue of this node differs at offset {offset} from the one that the cluster \
-         wrote down: report it, and restart this node with a program of the cluster's version"
+        "the catalogue of this node differs at offset {offset} from the cluster's snapshot: report \
+         it, and restart this node with a binary of the cluster's version"
     )]
     Diverged {
         /// The offset at which the divergence was detected.
         offset: Offset,
     },
     /// Records are missing.
-    #[error("the controller's log goes on at {found}, not at {expected}")]
+    #[error("the controller's log continues at {found}, not at {expected}")]
     Gap {
         /// The expected offset.
         expected: Offset,

@@ -19,13 +19,13 @@ use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicNa
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The setting that hides a topic. Its value says where the records come from. No other command can set it.
+/// The setting that hides a topic while it is being restored. Its value names the backup. Only a restore can set it.
 pub const RESTORING: &str = "restoring";
 const ORIGIN_BYTES_MAX: usize = 1024;
 /// The maximum initial term. Terms serve as Kafka's 32-bit leader epochs, so there must be room for later elections.
 const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
-/// The number of terms skipped when a partition is filled again, so that late reports from its old replicas are
-/// ignored.
+/// The number of Raft terms skipped when a partition is restored a second time after losing its replicas, so that late
+/// reports from the old replicas are ignored.
 const TERMS_SKIPPED: u64 = 1000;
 
 /// A step of a restore. Every step is safe to retry.
@@ -64,7 +64,7 @@ impl TopicSettings {
 }
 
 impl Placement {
-    /// Returns whether a node has the records of this partition of a hidden topic. A removed node does not count.
+    /// Returns whether the restore has copied this partition's records to a node. A removed node does not count.
     pub fn is_filled(&self) -> bool {
         self.staying().next().is_some()
     }
@@ -193,7 +193,7 @@ impl Catalogue {
         if !is_hidden || placement.is_filled() {
             return Ok(());
         }
-        let exhausted = || not_now("the cluster has given out all numbers that there are");
+        let exhausted = || not_now("the cluster has run out of ids");
         self.last_incarnation = self.last_incarnation.checked_add(1).ok_or_else(exhausted)?;
         let id = ReplicaId::new(node, self.last_incarnation);
         // The replica becomes a member through its own report, which proves that it has started from the files.
@@ -237,8 +237,8 @@ impl Catalogue {
 /// Returns the message that tells a user that a topic is hidden while it is being restored.
 pub fn restoring_message(name: &TopicName, origin: &str) -> String {
     format!(
-        "the topic {name} is being restored ({origin}), and is hidden until it is whole: if that \
-         command has ended, repeat it with these flags, or give it up with `duramen topic delete \
-         {name}`"
+        "the topic {name} is being restored ({origin}), and is hidden until it is complete: if \
+         that command has exited, repeat it with these flags, or abandon the restore with `duramen \
+         topic delete {name}`"
     )
 }

@@ -1,4 +1,4 @@
-//! Which partitions of a work queue's namespace are in use as its shards.
+//! Tracks which partitions of a work queue namespace are in use as its shards.
 //!
 //! ```text
 //!  0 ─────────── keyed ─────────── active ─────────── used ─────────── partitions

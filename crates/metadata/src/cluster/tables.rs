@@ -1,4 +1,4 @@
-//! The setting that makes a compacted topic a table, in which each key has one partition.
+//! The setting that makes a compacted topic a table: a topic that is indexed by key, with each key in one partition.
 
 use super::catalogue::TopicSettings;
 use super::command::Rejection;

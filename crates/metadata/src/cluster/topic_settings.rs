@@ -199,8 +199,8 @@ impl TopicSettings {
         }
     }
 
-    /// Returns these settings with `changes` applied, where an empty value removes a key. From [`CLEANUP_SINCE`] on, no
-    /// change makes a topic newly look compacted.
+    /// Returns these settings with `changes` applied, where an empty value removes a key. From [`CLEANUP_SINCE`] on,
+    /// making retention unlimited no longer causes Kafka clients to see the topic as `compact`; see `looks_compacted`.
     pub fn changed(&self, changes: &Self, protocol: u32) -> Self {
         let mut after = self.clone();
         after.0.extend(changes.0.clone());

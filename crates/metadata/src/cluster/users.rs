@@ -81,7 +81,7 @@ pub fn check_user_name(name: &str) -> Result<(), Rejection> {
         return Ok(());
     }
     Err(Rejection::invalid(
-        "a user's name must be one that a rule can name, without colons, commas and control \
+        "a user's name must be one that an ACL can name, without colons, commas and control \
          characters, and not *",
     ))
 }
@@ -101,7 +101,7 @@ impl Catalogue {
             return Ok(());
         }
         let message = format!(
-            "{what} cannot be stored before the upgrade is finished: upgrade all nodes, then type \
+            "{what} cannot be stored before the upgrade is finished: upgrade all nodes, then run \
              `duramen cluster finish-upgrade`"
         );
         Err(Rejection::new(RejectionKind::NotNow, message))
@@ -142,7 +142,7 @@ impl Users {
             }
             UserChange::Delete { .. } => Vec::new(),
             UserChange::Alter { seed, .. } if seed.0.len() != SEED_BYTES => {
-                return Err(Rejection::invalid(format!("a seed has {SEED_BYTES} bytes")));
+                return Err(Rejection::invalid(format!("a seed must have {SEED_BYTES} bytes")));
             }
             UserChange::Alter { remove, set, .. } => altered(before, remove, set)?,
         };

@@ -14,7 +14,7 @@ const MESSAGE_BYTES_MAX: usize = 4 << 10;
 pub enum ScramError {
     #[error("the SCRAM message cannot be read")]
     Unreadable,
-    #[error("this node has neither channel binding nor mandatory extensions of SCRAM")]
+    #[error("this node supports neither channel binding nor mandatory extensions of SCRAM")]
     Unsupported,
     #[error("the authorization id must be empty, or the user's name")]
     OtherIdentity,

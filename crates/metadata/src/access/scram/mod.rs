@@ -65,7 +65,7 @@ impl Scram {
         hmac::sign(&hmac::Key::new(self.algorithms().0, key), data).as_ref().into()
     }
 
-    /// Hashes a password. Takes milliseconds of processor time.
+    /// Hashes a password. Takes milliseconds of CPU time.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let mut salted = vec![0; self.hash_len()];
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
@@ -130,7 +130,7 @@ impl SaltedKeys {
         if salted.len() != mechanism.hash_len() {
             let name = mechanism.name();
             let bytes = mechanism.hash_len();
-            return Err(format!("a salted password of {name} has {bytes} bytes"));
+            return Err(format!("a salted password of {name} must have {bytes} bytes"));
         }
         let keys = Self::derive(mechanism, iterations, salt, salted);
         keys.check().map(|()| keys)
@@ -160,25 +160,30 @@ impl SaltedKeys {
         }
     }
 
-    /// Checks that keys to be stored are within the limits. The result must never change for stored commands.
+    /// Checks that keys to be stored are within the limits. The limits must never change, because stored commands are
+    /// validated again whenever the controller's log is replayed.
     ///
     /// # Errors
     /// Returns a message that names the exceeded limit.
     pub fn check(&self) -> Result<(), String> {
         if !ITERATIONS.contains(&self.iterations) {
-            return Err(format!("iterations are {} to {}", ITERATIONS.start(), ITERATIONS.end()));
+            return Err(format!(
+                "the iteration count must be {} to {}",
+                ITERATIONS.start(),
+                ITERATIONS.end()
+            ));
         }
         if !(1..=SALT_BYTES_MAX).contains(&self.salt.0.len()) {
-            return Err(format!("a salt has 1 to {SALT_BYTES_MAX} bytes"));
+            return Err(format!("a salt must have 1 to {SALT_BYTES_MAX} bytes"));
         }
         let bytes = self.mechanism.hash_len();
         if self.stored_key.0.len() != bytes || self.server_key.0.len() != bytes {
-            return Err(format!("a key of {} has {bytes} bytes", self.mechanism.name()));
+            return Err(format!("a key of {} must have {bytes} bytes", self.mechanism.name()));
         }
         Ok(())
     }
 
-    /// Whether these are the keys of this password. Takes milliseconds of processor time.
+    /// Returns whether these keys were derived from `password`. Takes milliseconds of CPU time.
     pub fn accept(&self, password: &str) -> bool {
         let Self { mechanism, iterations, salt, .. } = self;
         let salted = mechanism.salted_password(password.as_bytes(), &salt.0, *iterations);

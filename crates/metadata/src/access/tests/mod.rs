@@ -398,12 +398,12 @@ fn the_gate_explains_decisions_that_the_policy_alone_does_not() {
         generation: 3,
         ..Policies::default()
     });
-    assert_eq!(gate.basis(true, 3), "the policy decides; to access.admins all is permitted");
-    assert!(gate.basis(false, 3).contains("all the same (access.enabled)"));
+    assert_eq!(gate.basis(true, 3), "the policy decides; access.admins may do everything");
+    assert!(gate.basis(false, 3).contains("anyway (access.enabled)"));
     assert!(!gate.basis(false, 4).contains("access.enabled"), "it is about to be taken over");
     assert_eq!(ground("ops", "log").as_deref(), Some("access.admins has ops"));
     assert_eq!((ground("ada", "log"), ground("bob", "log")), (None, None), "rules show it");
-    assert!(ground("ada", AUDIT_TOPIC).unwrap().ends_with("judged as observe of *"));
+    assert!(ground("ada", AUDIT_TOPIC).unwrap().ends_with("evaluated as observe on *"));
 
     gate.set(Policies { files: files("p, bob, *, consume"), ..Policies::default() });
     assert_eq!(gate.basis(false, 0), "the policy in its own files decides");

@@ -95,7 +95,7 @@ impl Jwk {
                 let e = without_leading_zeros(&e);
                 if !MODULUS_BYTES.contains(&n.len()) || !(1..=EXPONENT_BYTES_MAX).contains(&e.len())
                 {
-                    return Err(odd("is no RSA key of 2048 to 8192 bits"));
+                    return Err(odd("is not an RSA key of 2048 to 8192 bits"));
                 }
                 Ok((
                     Algorithm::RS256,
@@ -165,13 +165,13 @@ pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
     // Report only the position, because serde's own message could quote a secret.
     let Set { keys } = serde_json::from_str(text).map_err(|error| {
         keys_error(format!(
-            "no set of JSON Web Keys (line {}, column {})",
+            "not a set of JSON Web Keys (line {}, column {})",
             error.line(),
             error.column()
         ))
     })?;
     if keys.is_empty() || keys.len() > KEYS_MAX {
-        return Err(keys_error(format!("a set has 1 to {KEYS_MAX} keys")));
+        return Err(keys_error(format!("a key set must have 1 to {KEYS_MAX} keys")));
     }
     let keys = keys.into_iter().map(|key| serde_json::from_value(key).ok());
     // A key whose fields have unexpected types is of an unsupported kind.

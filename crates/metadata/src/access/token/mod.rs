@@ -102,7 +102,7 @@ pub enum TokenError {
     #[error("{THE_TOKEN}'s signature does not match")]
     Signature,
     /// The token comes from another issuer, or is meant for another audience.
-    #[error("{THE_TOKEN} is of another issuer, or for another audience")]
+    #[error("{THE_TOKEN} is from another issuer, or for another audience")]
     Foreign,
     /// The token has expired.
     #[error("{THE_TOKEN} has expired: get a new one")]
@@ -111,13 +111,13 @@ pub enum TokenError {
     #[error("{THE_TOKEN} is not valid yet")]
     TooEarly,
     /// The subject is not a valid name.
-    #[error("{THE_TOKEN}'s subject cannot be anybody's name")]
+    #[error("{THE_TOKEN}'s subject is not a valid name")]
     Subject,
 }
 
 /// The reason why a key file cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the keys of tokens cannot be used: {0}")]
+#[error("the keys for tokens cannot be used: {0}")]
 pub struct TokenKeysError(String);
 
 /// The kind of a key.
@@ -234,9 +234,7 @@ impl TokenKeys {
         }
         if own.keys.is_empty() {
             let why = own.left_out.first().map_or("no key has a type (kty)", String::as_str);
-            return Err(keys_error(format!(
-                "none of them is one that tokens are checked with here: {why}"
-            )));
+            return Err(keys_error(format!("none of them can be used to verify tokens: {why}")));
         }
         Ok(own)
     }
@@ -342,12 +340,12 @@ impl SigningKeys {
         if !(1..=KID_CHARS_MAX).contains(&kid.chars().count()) || kid.chars().any(char::is_control)
         {
             return Err(keys_error(format!(
-                "a key's name (kid) has 1 to {KID_CHARS_MAX} characters"
+                "a key's name (kid) must have 1 to {KID_CHARS_MAX} characters"
             )));
         }
         let mut seed = [0; 32];
         let filled = SystemRandom::new().fill(&mut seed);
-        filled.map_err(|_| keys_error("the machine gives no random numbers"))?;
+        filled.map_err(|_| keys_error("the operating system provides no random numbers"))?;
         let kid = Some(kid.to_owned());
         let usage = None;
         let text = URL_SAFE_NO_PAD.encode(seed);
@@ -362,7 +360,7 @@ impl SigningKeys {
             },
             KeyKind::EdDsa => {
                 let pair = Ed25519KeyPair::from_seed_unchecked(&seed);
-                let pair = pair.map_err(|_| keys_error("the key cannot be made"))?;
+                let pair = pair.map_err(|_| keys_error("the key cannot be generated"))?;
                 let public = URL_SAFE_NO_PAD.encode(pair.public_key());
                 Jwk {
                     kid,
@@ -400,7 +398,7 @@ impl SigningKeys {
     pub fn merge_sets(sets: Vec<Self>) -> Result<Self, TokenKeysError> {
         let all: Vec<Jwk> = sets.into_iter().flat_map(|set| set.0).collect();
         if all.len() > KEYS_MAX {
-            return Err(keys_error(format!("a set has 1 to {KEYS_MAX} keys")));
+            return Err(keys_error(format!("a key set must have 1 to {KEYS_MAX} keys")));
         }
         let mut names = BTreeSet::new();
         match all.iter().find(|jwk| jwk.kid.is_some() && !names.insert(&jwk.kid)) {
@@ -435,7 +433,7 @@ pub fn new_token(
 ) -> Result<String, TokenKeysError> {
     provider::install();
     if !is_subject(subject) {
-        return Err(keys_error("the subject cannot be anybody's name"));
+        return Err(keys_error("the subject is not a valid name"));
     }
     let signs = |jwk: &&Jwk| matches!(jwk.algorithm(), Some(Algorithm::EdDSA | Algorithm::HS256));
     let jwk = secret.0.iter().rfind(signs);

@@ -31,7 +31,7 @@ fn exists(message: impl Into<String>) -> Rejection {
 }
 
 fn ids_exhausted() -> Rejection {
-    not_now("the cluster has given out all numbers that there are")
+    not_now("the cluster has run out of ids")
 }
 
 impl Catalogue {
@@ -52,7 +52,9 @@ impl Catalogue {
             return self.found_cluster(cluster_id, node);
         }
         if !self.is_founded() {
-            return Err(not_now("there is no cluster yet: its first node is still founding it"));
+            return Err(not_now(
+                "there is no cluster yet: its first node is still bootstrapping it",
+            ));
         }
         self.check_protocol(command)?;
         self.check_no_restoring_topic(command)?;
@@ -118,7 +120,7 @@ impl Catalogue {
             return Ok(());
         }
         Err(not_now(
-            "not possible before the upgrade is finished: upgrade all nodes, then type `duramen \
+            "not possible before the upgrade is finished: upgrade all nodes, then run `duramen \
              cluster finish-upgrade`",
         ))
     }
@@ -126,7 +128,7 @@ impl Catalogue {
     /// Returns a description of the first broken invariant in this catalogue, if there is one.
     pub fn fault(&self) -> Option<String> {
         if self.nodes.keys().any(|id| id.0 == 0) || self.nodes.len() > NODES_MAX {
-            return Some("the nodes' numbers are not possible".into());
+            return Some("the node ids are invalid".into());
         }
         if let Err(error) = self.access.policy.check() {
             return Some(error.to_string());
@@ -135,10 +137,10 @@ impl Catalogue {
         let mut replicas = BTreeSet::new();
         for topic in self.topics.values() {
             if topic.id.0 == 0 || topic.id.0 > self.last_topic || !topics.insert(topic.id) {
-                return Some(format!("the number {} of a topic is not possible", topic.id.0));
+                return Some(format!("the topic id {} is invalid", topic.id.0));
             }
             if topic.resized.is_some_and(|shards| !shards.fits(topic.partitions.len())) {
-                return Some(format!("the shards of topic {} are not possible", topic.id.0));
+                return Some(format!("the shards of topic {} are invalid", topic.id.0));
             }
             for placement in &topic.partitions {
                 let mut nodes = BTreeSet::new();
@@ -149,7 +151,7 @@ impl Catalogue {
                         && nodes.insert(id.node())
                         && replicas.insert(*id);
                     if !is_possible {
-                        return Some(format!("the replica {id} is not possible"));
+                        return Some(format!("the replica {id} is invalid"));
                     }
                 }
             }

@@ -87,7 +87,7 @@ impl Catalogue {
                 format!("a partition has {} replicas: give each {replicas}", list.len())
             } else if let Some(node) = list.iter().find(|node| !takes_replicas(node)) {
                 let node = self.node_name(*node);
-                format!("{node} takes no replicas: `duramen node list` shows the nodes")
+                format!("{node} accepts no replicas: `duramen node list` shows the nodes")
             } else if let Some(at) = (1..replicas).find(|at| list[..*at].contains(&list[*at])) {
                 format!(
                     "a partition names {} twice: give different nodes",

@@ -30,7 +30,7 @@ impl Catalogue {
         }
         check::check_node_report(node)?;
         if cluster_id.is_empty() || cluster_id.len() > 64 {
-            return Err(Rejection::invalid("a cluster's identity has 1 to 64 bytes"));
+            return Err(Rejection::invalid("a cluster id must have 1 to 64 bytes"));
         }
         check::check_node_protocol(node, PROTOCOL_MIN)?;
         self.cluster_id = cluster_id.to_owned();
@@ -58,8 +58,8 @@ impl Catalogue {
             && known.state == NodeState::Removed
         {
             return Err(foreign(format!(
-                "this directory (uuid {}) is that of {}, which was removed from the cluster and does \
-                 not come back: start it with an empty directory (--data-dir) to join as a new \
+                "this directory (uuid {}) is that of {}, which was removed from the cluster and \
+                 cannot rejoin: start it with an empty directory (--data-dir) to join as a new \
                  node",
                 node.uuid,
                 self.node_name(*id)
@@ -71,7 +71,7 @@ impl Catalogue {
             .filter(|(_, other)| other.state != NodeState::Removed && other.uuid != node.uuid);
         if let Some((id, other)) = others.into_iter().find(|(_, other)| other.name == node.name) {
             return Err(foreign(format!(
-                "the name {name} belongs to node {id}, whose directory is another one (uuid \
+                "the name {name} belongs to node {id}, which has a different data directory (uuid \
                  {uuid}): a wiped directory is a new node: start it under another --node-name, or \
                  `duramen node replace {name}`",
                 name = node.name,
@@ -83,7 +83,8 @@ impl Catalogue {
             Some((id, known)) => (*id, known.state),
             None if self.nodes.len() >= NODES_MAX => {
                 return Err(not_now(format!(
-                    "a cluster has at most {NODES_MAX} nodes in its life"
+                    "a cluster has at most {NODES_MAX} nodes over its lifetime, including removed \
+                     nodes"
                 )));
             }
             None => (self.next_node(), NodeState::Active),
@@ -139,8 +140,8 @@ impl Catalogue {
             let name = self.name_of(group);
             let node = self.node_name(node);
             return Err(not_now(format!(
-                "all that is known to be in partition {name} is on {node}: bring the node \
-                 back until `duramen cluster status` shows another member, or delete the topic"
+                "the only known copy of partition {name} is on {node}: bring the node back until \
+                 `duramen cluster status` shows another member, or delete the topic"
             )));
         }
         if let Some(known) = self.nodes.get_mut(&node) {

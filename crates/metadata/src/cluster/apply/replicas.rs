@@ -13,7 +13,7 @@ const REPORTS_MAX: usize = 1024;
 
 impl Catalogue {
     fn placement_mut(&mut self, raw: u64) -> Result<(GroupId, &mut Placement), Rejection> {
-        let unknown = || not_found(format!("there is no partition with the group number {raw}"));
+        let unknown = || not_found(format!("there is no partition with the group id {raw}"));
         let group = GroupId::from_raw(raw).ok_or_else(unknown)?;
         let (id, partition) = group.partition().ok_or_else(unknown)?;
         let topic = self.topics.values_mut().find(|topic| topic.id == id).ok_or_else(unknown)?;

@@ -72,7 +72,7 @@ impl Catalogue {
         let wanted = partitions.unwrap_or(has);
         if wanted < has {
             return Err(Rejection::invalid(format!(
-                "the topic {name} has {has} partitions, and partitions are never taken away: give \
+                "the topic {name} has {has} partitions, and partitions cannot be removed: give \
                  {has} or more"
             )));
         }
@@ -97,7 +97,7 @@ impl Catalogue {
     pub(super) fn delete_topic(&mut self, name: &TopicName) -> ApplyResult {
         if name.as_str() == FIRST_TOPIC {
             return Err(Rejection::invalid(format!(
-                "the topic {FIRST_TOPIC} is the one that log.v1 serves: it stays"
+                "the topic {FIRST_TOPIC} is the one that log.v1 serves: it cannot be deleted"
             )));
         }
         self.topics.remove(name).map(|_| Outcome::Done).ok_or_else(|| unknown_topic(name))
@@ -134,7 +134,7 @@ impl Catalogue {
     pub fn check_room(&self, more: u32) -> Result<(), Rejection> {
         let has: u32 = self.topics.values().map(|topic| topic.partitions.len() as u32).sum();
         if more == 0 {
-            return Err(Rejection::invalid("a topic has at least one partition"));
+            return Err(Rejection::invalid("a topic needs at least one partition"));
         }
         if more > PARTITIONS_MAX.saturating_sub(has) {
             return Err(Rejection::invalid(format!(

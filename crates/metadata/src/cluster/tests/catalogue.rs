@@ -127,7 +127,7 @@ fn a_topic_changes_as_requested_and_never_shrinks() {
     assert_eq!(orders.partitions.len(), 5);
     assert_eq!(orders.settings, settings(&[("retention_age", "7d")]));
     let (_, message) = rejected(&mut catalogue, &alter(Some(4), &[]));
-    assert!(message.contains("never taken away"), "{message}");
+    assert!(message.contains("partitions cannot be removed"), "{message}");
     catalogue.apply(&Command::DeleteTopic { name: topic("orders") }).unwrap();
     catalogue.apply(&create("orders", 1, 1)).unwrap();
     assert_eq!(catalogue.topics[&topic("orders")].id.0, 3, "another topic of the same name");
@@ -147,7 +147,7 @@ fn replicas_of_a_new_partition_begin_together_and_its_founders_never_change() {
     let first = orders(&catalogue).partitions[0].clone();
     assert!(first.replicas.iter().all(|replica| replica.state == ReplicaState::Member));
     assert_eq!((first.founders.len(), &first.founders), (3, &first.wanted()));
-    // One founder is removed before its node knows of it, and another replica joins.
+    // One initial voter is removed before its node knows of the partition, and another replica joins.
     let gone = first.founders[2];
     let group = group.raw();
     let free = (1..=4).map(NodeId).find(|node| first.on(*node).is_none()).unwrap();
@@ -218,7 +218,9 @@ fn what_a_newer_program_wrote_stops_the_reader_and_is_never_skipped() {
     let newer = CatalogueRecord::decode(br#"{"v":2,"command":{"Paint":"red"}}"#).unwrap_err();
     assert_eq!(newer, RecordError::Newer { theirs: 2 });
     assert!(
-        newer.to_string().contains("reads form 1 of the catalogue, the cluster writes 2: upgrade")
+        newer
+            .to_string()
+            .contains("reads format 1 of the catalogue, the cluster writes 2: upgrade")
     );
     let secret: [&[u8]; 4] = [
         br#"{"v":1,"command":{"Paint":"a secret"}}"#,
