@@ -1,10 +1,10 @@
-//! The cases of an error that programs treat differently, although they share a status code.
+//! Machine-readable error causes, which let clients distinguish errors that share a status code.
 
 /// Declares [`DetailedReason`] with the code of each variant.
 macro_rules! detailed_reasons {
     ($($(#[$doc:meta])* $variant:ident = $code:literal,)+) => {
         /// The specific cause of an error. gRPC sends its code in the metadata of `google.rpc.ErrorInfo`, alongside the
-        /// released and often coarser `reason`.
+        /// `reason` field, whose values are often coarser but cannot change.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum DetailedReason {

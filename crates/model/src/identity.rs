@@ -60,7 +60,7 @@ pub enum NodeNotFound {
     Unknown,
     /// The text is the name of one node and the id of another.
     #[error(
-        "{asked} can be two nodes: number {asked} is called {numbered}, and number {named} is called \
+        "{asked} can be two nodes: node {asked} is called {numbered}, and node {named} is called \
          {asked}; name the one that is meant by its uuid, which `duramen node list --json` shows"
     )]
     Ambiguous {
@@ -126,7 +126,7 @@ impl TryFrom<u64> for ReplicaId {
     type Error = &'static str;
 
     fn try_from(raw: u64) -> Result<Self, Self::Error> {
-        Self::from_raw(raw).ok_or("no replica has this number")
+        Self::from_raw(raw).ok_or("invalid replica id")
     }
 }
 
@@ -294,7 +294,7 @@ mod tests {
         }
         let message = find("6").unwrap_err().to_string();
         assert!(
-            message.starts_with("6 can be two nodes: number 6 is called f, and number 5"),
+            message.starts_with("6 can be two nodes: node 6 is called f, and node 5"),
             "{message}"
         );
     }

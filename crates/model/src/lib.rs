@@ -46,10 +46,11 @@ use std::fmt;
 #[doc(hidden)]
 pub use LogThrottle as Seldom;
 
-/// The newest cluster protocol version that this program supports. The version covers the catalogue's records and the
+/// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
 pub const PROTOCOL: u32 = 15;
-/// The first cluster protocol version with cold files, which compacted and fixed-length topics need.
+/// The first cluster protocol version with cold files: the immutable files into which compacted and fixed-length
+/// topics rewrite their closed segments.
 pub const COLD_FILES_SINCE: u32 = 8;
 /// The first cluster protocol version with users, ACLs for groups and transactional ids, and Kafka's new group
 /// protocol.
@@ -65,13 +66,13 @@ pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
 pub const SCHEMAS_SINCE: u32 = 13;
 /// The first cluster protocol version with share groups.
 pub const SHARE_GROUPS_SINCE: u32 = 13;
-/// The first cluster protocol version with tables.
+/// The first cluster protocol version with tables, which are compacted topics with an index by key.
 pub const TABLES_SINCE: u32 = 14;
 /// The first cluster protocol version with quotas for users.
 pub const QUOTAS_SINCE: u32 = 14;
 /// The first cluster protocol version in which topics can be restored into the running cluster.
 pub const RESTORES_SINCE: u32 = 15;
-/// The oldest cluster protocol version that this program still supports.
+/// The oldest cluster protocol version that this release still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 
 macro_rules! counter {
@@ -149,14 +150,14 @@ impl fmt::Display for Durability {
 }
 
 /// The way in which an error must be handled. Front ends map it to a status, and actors use it to decide whether to
-/// continue, crash or leave service.
+/// continue, crash or be quarantined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposition {
     /// The request was invalid or came at a bad time. The caller gets the error, and nothing else changes.
     TellCaller,
     /// The actor's state can no longer be trusted: it is rebuilt from disk.
     RebuildActor,
-    /// A restart would not help, or would hide damage. The component is taken out of service with a reason.
+    /// A restart would not help, or would hide damage. The component is quarantined (taken out of service).
     Quarantine,
 }
 

@@ -66,7 +66,7 @@ impl BatchBuilder {
     /// Panics if an argument is negative, because negative values mean "no producer".
     #[must_use]
     pub fn with_producer(self, id: i64, epoch: i16, first_sequence: i32) -> Self {
-        assert!(id >= 0 && epoch >= 0 && first_sequence >= 0, "negative is nobody");
+        assert!(id >= 0 && epoch >= 0 && first_sequence >= 0, "negative producer field");
         Self { producer: Some(BatchProducerState { id, epoch, sequence: first_sequence }), ..self }
     }
 
@@ -77,7 +77,7 @@ impl BatchBuilder {
     #[doc(hidden)]
     #[must_use]
     pub fn transactional(self) -> Self {
-        assert!(self.producer.is_some(), "a transaction has a producer");
+        assert!(self.producer.is_some(), "a transaction needs a producer");
         Self { is_transactional: true, ..self }
     }
 
@@ -152,7 +152,7 @@ impl BatchBuilder {
             put_nullable(&mut self.buffer, Some(key.as_bytes()));
             put_nullable(&mut self.buffer, value);
         }
-        assert_eq!(self.buffer.len(), body_start + body_bytes, "measured as written");
+        assert_eq!(self.buffer.len(), body_start + body_bytes, "wrong record size");
         assert!(start >= HEADER_BYTES);
 
         self.max_timestamp =

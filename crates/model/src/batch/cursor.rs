@@ -93,7 +93,7 @@ impl RecordCursor {
 
     /// Parses and fully validates the next record of `records`.
     pub(super) fn next(&mut self, records: &[u8]) -> Result<RecordSpan, BatchError> {
-        assert!(!self.is_done(), "the caller asks only while records are left");
+        assert!(!self.is_done(), "next() was called after the last record");
         let malformed = |problem| BatchError::MalformedRecord { record: self.record, problem };
         if records.len() - self.position < RECORD_BYTES_MIN {
             return Err(BatchError::CountMismatch {
@@ -154,7 +154,7 @@ impl RecordCursor {
             std::str::from_utf8(&bytes[key]).map_err(|_| "header key is not UTF-8")?;
         }
         if at != bytes.len() {
-            return Err("its parts do not fill it");
+            return Err("its fields are shorter than its length");
         }
         let timestamp = Timestamp(timestamp);
         Ok(RecordSpan { offset_delta, timestamp, key, value, headers_at, header_count })

@@ -72,8 +72,8 @@ pub struct BatchLimits {
 }
 
 impl BatchLimits {
-    /// The limits for batches that a node has already stored. The node checked their sizes against its own limits,
-    /// which are lower.
+    /// Generous limits for reading batches that a node has already stored. Their sizes were checked against the node's
+    /// lower, configured limits when they were appended.
     pub const STORED: Self = Self {
         batch_bytes_max: 1 << 30,
         record_bytes_max: 1 << 30,

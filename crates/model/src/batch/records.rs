@@ -90,7 +90,7 @@ impl OpenBatch {
     }
 
     fn headers(&self, span: &RecordSpan) -> Result<Vec<Header>, &'static str> {
-        let mut headers = Vec::with_capacity(span.header_count); // The count is verified.
+        let mut headers = Vec::with_capacity(span.header_count); // The parser validated the count.
         let mut at = span.headers_at;
         for _ in 0..span.header_count {
             let (key, value) = header(&self.records, &mut at)?;

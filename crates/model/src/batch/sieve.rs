@@ -57,7 +57,7 @@ impl Unpacked {
     pub fn each(&self, take: &mut dyn FnMut(&RawRecord<'_>)) -> Result<(), BatchError> {
         let mut at = 0;
         for record in 0..self.header.record_count {
-            let problem = "its parts do not fit the batch";
+            let problem = "its fields do not fit the batch";
             let found = self.parse(at).ok_or(BatchError::MalformedRecord { record, problem })?;
             at += found.bytes.len();
             take(&found);
