@@ -1,7 +1,7 @@
 //! Crash reports: plain data, made by the supervisor tree and written elsewhere.
 //!
-//! Making a report only copies rings and counters. The slow work (function names of the
-//! backtrace, paths, text) is done during serialization, on the thread that writes the report.
+//! Creating a report only copies the flight recorders' ring buffers and counters. The slow work of resolving backtrace
+//! symbols and formatting text happens during serialization, on the thread that writes the report.
 
 use super::{Entry, PathId, Recorder, Wait};
 use duramen_model::Timestamp;
@@ -40,7 +40,7 @@ pub trait CrashSink: Send + Sync + fmt::Debug + 'static {
 pub enum CrashEvent {
     /// An actor exited unexpectedly.
     Exit,
-    /// A fault domain was taken out of service.
+    /// A fault domain (a set of actors that restart together) was quarantined.
     Quarantine,
 }
 
@@ -142,7 +142,7 @@ pub struct RecorderDump {
     pub wait: Option<(Wait, Duration)>,
     /// The recorded messages, oldest first.
     pub entries: Vec<Entry>,
-    /// The wall clock (milliseconds) at monotonic zero.
+    /// The wall-clock time at which the monotonic clock was zero, for converting the entries' times.
     pub origin: Timestamp,
 }
 

@@ -37,7 +37,7 @@ pub struct InvalidRequests {
 #[derive(Debug)]
 struct ClientEntry {
     invalid: InvalidRequests,
-    /// When the log last mentioned this client.
+    /// Limits the rate of log lines about this client.
     last_logged: LogThrottle,
     unlogged: u64,
 }
@@ -45,7 +45,7 @@ struct ClientEntry {
 #[derive(Debug, Default)]
 struct InvalidRequestClients {
     known: HashMap<IpAddr, ClientEntry>,
-    /// When the log last mentioned any client.
+    /// Limits the rate of log lines about all clients together.
     last_logged: LogThrottle,
     /// The number of invalid requests of all clients since the last log line.
     unlogged: u64,
@@ -69,7 +69,7 @@ impl InvalidRequestLog {
         let now = self.clock.monotonic();
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
         let reason = one_line(&reason).into_owned();
-        debug!(self.logger, "a request makes no sense"; "peer" => %peer, "reason" => &reason);
+        debug!(self.logger, "invalid request"; "peer" => %peer, "reason" => &reason);
         let mut clients = self.clients.lock();
         let InvalidRequestClients { known, last_logged, unlogged } = &mut *clients;
         let client = peer.ip().to_canonical();
@@ -96,7 +96,7 @@ impl InvalidRequestLog {
         entry.unlogged += 1;
         *unlogged += 1;
         if entry.last_logged.is_due(now, LOG_AGAIN) && last_logged.take(now, LOG_INTERVAL) {
-            warn!(self.logger, "a client sends requests that make no sense"; "peer" => %peer,
+            warn!(self.logger, "a client sends invalid requests"; "peer" => %peer,
                 "requests" => entry.unlogged, "reason" => &reason,
                 "untold_of_others" => unlogged.saturating_sub(entry.unlogged));
             entry.last_logged.tell(now);

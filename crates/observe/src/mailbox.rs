@@ -1,7 +1,7 @@
 //! Counts the messages that wait in the mailbox of an actor or a worker.
 //!
-//! Each incarnation has its own count. An abandoned thread keeps its mailbox forever, and the messages in it must not
-//! count towards the next incarnation.
+//! Each restart of an actor begins a new count. A hung thread that the supervisor has abandoned keeps its mailbox
+//! forever, and the messages in it must not count towards the restarted actor.
 
 use super::Recorder;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Interns the paths of actors and other senders as small ids, so that a stamp can be `Copy`.
+//! Interns the paths of actors and other senders as small ids, so that a message's `Stamp` can be `Copy`.
 
 use parking_lot::RwLock;
 use std::collections::HashMap;

@@ -338,7 +338,7 @@ impl Recorder {
     }
 
     /// Like [`Recorder::answered`], for work that completes outside any handler. The responses are recorded in a
-    /// synthetic `Answer` message caused by `cause`, so that a diagram can trace them back.
+    /// synthetic `Answer` message caused by `cause`, so that a sequence diagram can show what triggered them.
     pub fn answer_after(
         &self,
         cause: Receipt,
@@ -424,7 +424,8 @@ impl Recorder {
         let ActiveHandler { slot, kind, id, taken_ns, interest, shown } = at;
         let handled_ns = now_ns.saturating_sub(taken_ns);
         let mut state = self.state.lock();
-        // An abandoned thread may get here long after the actor was restarted.
+        // A hung thread may get here long after the actor was restarted, so clear the current message only if it is
+        // ours.
         state.handling = state.handling.filter(|(_, handled, _)| *handled != id);
         state.handled += 1;
         state.window.count(now_ns);

@@ -13,7 +13,7 @@ const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 #[derive(Debug)]
 pub(super) struct MessageKind {
     pub stats: KindStats,
-    /// The cached interest of taps and the log in these messages, which is valid for `epoch`.
+    /// Caches which taps, and whether the log, want these messages. It is valid while the hub's epoch equals `epoch`.
     pub interest: TapInterest,
     pub epoch: u64,
 }

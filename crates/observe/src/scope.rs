@@ -1,5 +1,5 @@
-//! The thread-local context of the current work. Stamps take their sender, cause and request from it, and log lines
-//! take some of their fields.
+//! The thread-local context of the current work: the actor, the message and the client request. Outgoing messages and
+//! log lines are annotated with it.
 
 use super::{Call, MessageId, PathId};
 use std::cell::Cell;

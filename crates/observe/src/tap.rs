@@ -1,4 +1,5 @@
-//! The recorders of a node, and the outputs for handled messages: taps, and the log at level trace.
+//! The registry of a node's flight recorders, and the two outputs for the messages that actors handle: the log at level
+//! trace, and taps, which stream matching messages to `duramen tap`.
 //!
 //! A tap never slows the node down: messages that do not fit its queue are dropped and counted.
 
@@ -147,7 +148,7 @@ const ENTRIES_IN_ALL: usize = 16 << 10;
 /// The minimum number of messages per recorder, which takes precedence over `ENTRIES_IN_ALL`.
 const ENTRIES_EACH_MIN: usize = 8;
 
-/// The limits of a hub.
+/// Limits on how many actor messages are recorded and logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HubLimits {
     /// The maximum number of messages per recorder. The limit is lowered when there are very many recorders.
@@ -397,7 +398,8 @@ impl Hub {
         let took = Duration::from_nanos(seen.entry.took_ns());
         let seen = Arc::new(seen);
         for tap in self.taps.lock().iter().filter(|tap| tap.bit & interest.taps != 0) {
-            // Another tap may have taken the bit of one that was closed meanwhile.
+            // Check the filter again, because the tap may have been closed and its bit in `interest` given to a new
+            // tap.
             if !tap.filter.wants(&seen.path, seen.entry.message) || took < tap.filter.slower_than {
                 continue;
             }

@@ -11,7 +11,7 @@ pub enum Wait {
     /// The worker is idle.
     #[default]
     Work,
-    /// An abandoned thread of an earlier incarnation must stop using the disk.
+    /// The worker is waiting for a hung thread from before the partition's restart to stop using the disk.
     Fence,
     /// The log is being recovered after a start.
     Recovery,
@@ -30,7 +30,7 @@ pub enum Wait {
     Prepare,
     /// Old segments are being removed and a checkpoint is being written.
     Tend,
-    /// The current flush must complete before the next entry is made.
+    /// The current flush must complete before the next Raft entry is created.
     Flush,
     /// The worker waits up to a millisecond for other producers' records for the same entry.
     Gather,

@@ -6,7 +6,7 @@ use crate::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, escape};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of culprits per alert kind that get their own series.
+/// The maximum number of nodes, topics, groups or queues per alert kind that get their own metric series.
 const NAMED_MAX: usize = 100;
 /// The label value that aggregates the culprits beyond `NAMED_MAX`.
 const OTHERS: &str = "(other)";

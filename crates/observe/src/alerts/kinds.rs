@@ -40,8 +40,8 @@ impl Kind {
         ALL.iter().copied().find(|kind| kind.name == name)
     }
 
-    /// Returns whether `duramen_alerts` counts this kind. Users page on that metric, so it only has the four warnings
-    /// that predate severities.
+    /// Returns whether the metric `duramen_alerts` counts this kind. Operators page on that metric, so it excludes
+    /// warnings, except for the four that it already counted before alerts had severities.
     pub(super) fn is_in_alerts_metric(&self) -> bool {
         self.severity == Severity::Page
             || [&LAGGING_FOLLOWER, &FLOOD, &RESTARTS, &DEAD_LETTERS].contains(&self)
@@ -90,7 +90,7 @@ kinds! {
     DISK_FULL = "disk_full", Page, "a-disk-is-full", 10;
     /// A disk will be full within a day.
     DISK_FILLING = "disk_filling", Page, "a-disk-is-full", 300;
-    /// The store of tiered topics fails, or lacks an object.
+    /// The object store of tiered topics is failing, or lacks an object.
     STORE_AWAY = "store_away", Page, "the-store-is-away", 300;
     /// A certificate expires within a day, or has expired.
     CERTIFICATE_EXPIRING = "certificate_expiring", Page, "a-certificate-ends", 10;

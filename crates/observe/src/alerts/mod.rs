@@ -75,14 +75,14 @@ pub struct Finding {
     pub departure: Departure,
 }
 
-/// An alert, which groups all findings with the same cause and is active while there are any.
+/// An alert, which groups all deviations from a baseline that have the same cause. It is active while there are any.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Alert {
-    /// The finding that is farthest beyond its threshold.
+    /// The deviation that is farthest beyond its threshold.
     pub worst: Finding,
-    /// The number of partitions with a finding.
+    /// The number of affected partitions.
     pub partitions: usize,
-    /// When the alert was raised.
+    /// The time at which the alert was raised.
     pub since: Timestamp,
     /// The time at which the alert was resolved.
     pub ended: Option<Timestamp>,

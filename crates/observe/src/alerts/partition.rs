@@ -68,7 +68,7 @@ impl PartitionBaselines {
         }
     }
 
-    /// Records the sample of a round, and returns the current findings.
+    /// Records a new sample of the replica's counters, and returns the current deviations from its baselines.
     pub fn observe(&mut self, sample: ReplicaCounterSample, now: Duration) -> Vec<Finding> {
         self.track_log_end(&sample, now);
         let (then, last) = &self.last;

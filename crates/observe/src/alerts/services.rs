@@ -24,7 +24,7 @@ pub struct Condition {
     pub sentence: String,
     /// The recommended action.
     pub advice: String,
-    /// The culprits that metrics report. If the list is empty, metrics name this node.
+    /// The nodes, topics, groups or queues that metrics name for this alert. If the list is empty, they name this node.
     pub culprits: Vec<Culprit>,
 }
 
@@ -33,7 +33,7 @@ pub struct Condition {
 pub struct ServiceAlert {
     /// The condition as it was last observed.
     pub condition: Condition,
-    /// When the alert was raised.
+    /// The time at which the alert was raised.
     pub since: Timestamp,
     /// The time at which the alert was resolved.
     pub ended: Option<Timestamp>,

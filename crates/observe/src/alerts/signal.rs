@@ -9,7 +9,8 @@ const HISTORY_LEN: usize = 128;
 const LEARNING_LEN: usize = 8;
 /// The number of consecutive measurements near the baseline after which a deviation is considered over.
 const CALM_ROUNDS: u32 = 15;
-/// The number of rounds after which a departure becomes the new baseline, for quantities that allow that.
+/// The number of measurements after which a lasting deviation becomes the new baseline. It applies only to quantities
+/// that can be healthy at any steady level.
 const NEW_NORMAL_ROUNDS: u32 = 900;
 /// The minimum distance from the median to the threshold, in median absolute deviations. It equals six standard
 /// deviations of a normal distribution.
@@ -30,17 +31,17 @@ pub enum Quantity {
     Bytes,
     /// Rejected or failed requests per second.
     Errors,
-    /// Restarts per round.
+    /// The number of restarts since the previous measurement.
     Restarts,
 }
 
-/// The criteria by which the values of a quantity count as a departure.
+/// The criteria by which the values of a quantity count as a deviation from its baseline.
 struct DeviationCriteria {
     /// The minimum ratio of a value to the median.
     factor: f32,
     /// The minimum absolute distance above the median, because a large multiple of almost zero is still harmless.
     margin: f32,
-    /// The number of the last eight rounds in which the value must exceed the threshold.
+    /// The number of the last eight measurements in which the value must exceed the threshold.
     rounds: u32,
 }
 
@@ -70,7 +71,7 @@ pub struct Departure {
     pub quantity: Quantity,
     /// The latest value above the threshold.
     pub value: f32,
-    /// Whether `value` was measured in this round.
+    /// Whether `value` comes from the latest measurement.
     pub is_current: bool,
     /// The median of the baseline.
     pub usual: f32,
@@ -98,7 +99,7 @@ impl RollingBaseline {
         Self { latest, history: VecDeque::new(), learned: 0, unusual: 0, rounds: None }
     }
 
-    /// Records the value of a round, if there is one. Returns the current departure, if any.
+    /// Records one measurement, which may have no value. Returns the current deviation from the baseline, if any.
     pub fn observe(&mut self, value: Option<f32>) -> Option<Departure> {
         let Departure { quantity, usual, threshold, .. } = self.latest;
         let unusual = value.filter(|value| *value > threshold);

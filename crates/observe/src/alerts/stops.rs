@@ -11,7 +11,7 @@ const RESTART_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub struct PlannedStops {
     stopped: BTreeSet<NodeId>,
-    /// When each of the recent stops was first seen.
+    /// The time at which each of the recent stops was first seen.
     recent: BTreeMap<NodeId, Duration>,
 }
 

@@ -56,12 +56,12 @@ impl Alert {
     /// Returns the recommended action.
     pub fn advice(&self) -> String {
         match &self.worst.cause {
-            Cause::SlowDisk => "look at the disk of this node: iostat -x 1".into(),
+            Cause::SlowDisk => "check the disk of this node: iostat -x 1".into(),
             Cause::LaggingFollower(_) => {
                 format!("duramen node list; at {}: duramen explain node", self.follower())
             }
             Cause::Flood(_) => {
-                "look at the client, or limit it with `duramen quota set` or quota.bytes_per_second"
+                "check the client, or limit it with `duramen quota set` or quota.bytes_per_second"
                     .into()
             }
             Cause::Restarts(_) => "duramen crash list".into(),

@@ -61,7 +61,7 @@ macro_rules! catalogue {
 
 catalogue! {
     BUILD_INFO = "duramen_build_info" Gauge "1" ["version", "commit"]
-        "Always 1; the labels are the version and the commit of the program.";
+        "Always 1; the labels are the version and the commit of the binary.";
     START_TIME = "process_start_time_seconds" Gauge "s" []
         "When the node started, in seconds since 1970 UTC.";
     RESIDENT_MEMORY = "process_resident_memory_bytes" Gauge "By" []
@@ -80,7 +80,7 @@ catalogue! {
     JOURNAL_SYNCS = "duramen_journal_syncs_total" Counter "{sync}" []
         "Syncs of the journal.";
     JOURNAL_APPENDS = "duramen_journal_appends_total" Counter "{append}" []
-        "Appends that these syncs made durable.";
+        "Appends that syncs of the journal made durable.";
     JOURNAL_WRITTEN = "duramen_journal_written_bytes_total" Counter "By" []
         "Bytes written to the journal.";
     JOURNAL_REUSED = "duramen_journal_reused_files_total" Counter "{file}" []
@@ -100,13 +100,14 @@ catalogue! {
         "One past the newest committed record.";
     LOG_STABLE_OFFSET = "duramen_log_stable_offset" Gauge "{record}"
         ["topic", "partition"]
-        "Where readers of committed records end: at the oldest open transaction, else at the log's end.";
+        "The last stable offset, where read_committed readers stop: the start of the oldest open \
+         transaction, or else the log's end.";
     LOG_TRANSACTIONS_OPEN = "duramen_log_transactions_open" Gauge "{transaction}"
         ["topic", "partition"]
         "Transactions that have records in the partition and no marker yet.";
     LOG_TRANSACTION_AGE = "duramen_log_transaction_age_seconds" Gauge "s"
         ["topic", "partition"]
-        "For how long the oldest of these has been open; 0 if there is none.";
+        "Age of the oldest open transaction in the partition; 0 if there is none.";
     LOG_TRANSACTIONS_ABORTED = "duramen_log_transactions_aborted" Gauge "{transaction}"
         ["topic", "partition"]
         "Aborted transactions whose records are still in the log.";
@@ -134,16 +135,16 @@ catalogue! {
         "Bytes in cold files, which compaction writes; only for topics that have or make them.";
     COMPACTION_DIRTY_BYTES = "duramen_compaction_dirty_bytes" Gauge "By"
         ["topic", "partition"]
-        "Bytes in closed segments that no pass of compaction has read.";
+        "Bytes in closed segments that no compaction run has read.";
     COMPACTION_RECLAIMED_BYTES = "duramen_compaction_reclaimed_bytes_total" Counter "By"
         ["topic", "partition"]
-        "Bytes removed by compaction, also before the node started.";
+        "Bytes removed by compaction, including before the node started.";
     COMPACTION_REMOVED_RECORDS = "duramen_compaction_removed_records_total" Counter "{record}"
         ["topic", "partition"]
-        "Records removed by compaction, also before the node started.";
+        "Records removed by compaction, including before the node started.";
     COMPACTION_PASSES = "duramen_compaction_passes_total" Counter "{pass}"
         ["topic", "partition"]
-        "Finished passes of compaction.";
+        "Completed compaction runs.";
     COMPACTION_FAILING = "duramen_compaction_failing" Gauge "1"
         ["topic", "partition"]
         "1 while compaction is stopped by a full disk, a damaged file or another error.";
@@ -152,7 +153,8 @@ catalogue! {
         "Keys in the index of a table's replica.";
     TABLE_INDEX_BYTES = "duramen_table_index_bytes" Gauge "By"
         ["topic", "partition"]
-        "Memory of that index, which counts for tables.index_bytes_max.";
+        "Memory used by the index of a table's replica, which counts towards \
+         tables.index_bytes_max.";
     TABLE_INDEX_FAILING = "duramen_table_index_failing" Gauge "1"
         ["topic", "partition"]
         "1 while a table's replica has no index, because memory is lacking or a read has failed.";
@@ -165,17 +167,17 @@ catalogue! {
         "When the background check last finished reading all files, in seconds since 1970; 0 if \
          it never has.";
     TIERING_STORED_BYTES = "duramen_tiering_stored_bytes" Gauge "By" ["topic", "partition"]
-        "Size of the partition's objects in the store, as this replica last listed them.";
+        "Size of the partition's objects in the object store, as this replica last listed them.";
     TIERING_PENDING_BYTES = "duramen_tiering_pending_bytes" Gauge "By" ["topic", "partition"]
-        "Local bytes that the store is not known to have, with those of the open segment.";
+        "Local bytes that the object store is not known to have, including the open segment.";
     TIERING_UPLOADED_BYTES = "duramen_tiering_uploaded_bytes_total" Counter "By"
         ["topic", "partition"]
-        "Bytes that this replica has sent to the store.";
+        "Bytes that this replica has uploaded to the object store.";
     TIERING_DOWNLOADED_BYTES = "duramen_tiering_downloaded_bytes_total" Counter "By"
         ["topic", "partition"]
-        "Bytes that this replica has fetched from the store for readers.";
+        "Bytes that this replica has fetched from the object store for readers.";
     TIERING_FAILING = "duramen_tiering_failing" Gauge "1" ["topic", "partition"]
-        "1 while the store is not configured or fails, or an object is missing or damaged.";
+        "1 while the object store is not configured or fails, or an object is missing or damaged.";
     PRODUCER_DUPLICATES = "duramen_producer_duplicates_total" Counter "{batch}"
         ["topic", "partition"]
         "Batches that idempotent producers sent again although they were already stored.";
@@ -212,16 +214,16 @@ catalogue! {
     EXITS = "duramen_actor_exits_total" Counter "{exit}" ["actor", "reason"]
         "Exits of actors of this kind, normal and abnormal.";
     QUARANTINED = "duramen_actors_quarantined" Gauge "{actor}" ["actor"]
-        "Actors of this kind that are out of service until an operator releases them.";
+        "Actors of this kind that are quarantined until an operator releases them.";
     CRASH_REPORTS = "duramen_crash_reports_total" Counter "{crash}" ["outcome"]
         "Crashes, by the outcome of their reports; suppressed means that the same actor had \
          crashed just before.";
 
     REQUESTS = "duramen_requests_total" Counter "{request}" ["protocol", "method", "outcome"]
-        "Finished requests of clients. A reading stream counts once, when its first answer is \
+        "Finished requests of clients. A reading stream counts once, when its first response is \
          ready; on a produce stream each request counts.";
     REQUEST_DURATION = "duramen_request_duration_seconds" Histogram "s" ["protocol", "method"]
-        "Duration of requests; of a reading stream, the time until its first answer is ready.";
+        "Duration of requests; for a reading stream, the time until its first response is ready.";
     REFUSALS = "duramen_refused_requests_total" Counter "{request}" ["reason"]
         "Appends that a partition rejected, by the limit that was reached or the state of the \
          partition.";
@@ -263,8 +265,9 @@ catalogue! {
     QUOTA_REJECTED = "duramen_quota_rejected_total" Counter "{request}" ["protocol", "quota"]
         "Requests rejected because their client was over its quota of requests or bytes per second.";
     QUOTA_THROTTLED = "duramen_quota_throttled_total" Counter "{request}" ["client", "quota"]
-        "Requests rejected or delayed by a quota, by the client's user or address. A series ends \
-         ten minutes after the last one; beyond 100 series, clients are summed as `(other)`.";
+        "Requests rejected or delayed by a quota, by the client's user or address. A series \
+         expires ten minutes after the last such request; beyond 100 series, clients are summed as \
+         `(other)`.";
     RECEIVED = "duramen_network_received_bytes_total" Counter "By" ["protocol"]
         "Bytes received from clients.";
     SENT = "duramen_network_sent_bytes_total" Counter "By" ["protocol"]
@@ -293,25 +296,26 @@ catalogue! {
          many were waiting.";
 
     GOSSIP_REFUSED = "duramen_gossip_refused_total" Counter "{message}" ["reason"]
-        "Gossip packets, connections and nodes that were rejected, and answers that were not \
+        "Gossip packets, connections and nodes that were rejected, and responses that were not \
          sent.";
 
     NODE_INFO = "duramen_node_info" Gauge "1" ["node", "name"]
-        "Always 1, for each member of the cluster. The label `node` of all metrics is a number: \
+        "Always 1, for each member of the cluster. The label `node` of all metrics is the node id: \
          `n2` is node 2, whose `name` may be n3.";
     NODE_REACHABLE = "duramen_node_reachable" Gauge "1" ["node", "name"]
         "For each member of the cluster: 1 if this node reaches it, else 0.";
     LEADERLESS = "duramen_cluster_leaderless_partitions" Gauge "{partition}" []
         "Partitions of the whole cluster without a leader that has a majority, as this node sees them.";
     UNDER_REPLICATED = "duramen_cluster_under_replicated_partitions" Gauge "{partition}" []
-        "Partitions of the whole cluster with fewer working replicas than they should have, as this \
-         node sees them. A replica does not work while it is unreachable, being copied or damaged, \
-         or cannot store.";
+        "Partitions of the whole cluster with fewer working replicas than they should have, as \
+         this node sees them. A replica does not work while it is unreachable, being copied or \
+         damaged, or cannot store records.";
     TOPIC_LEADERLESS = "duramen_topic_leaderless_partitions" Gauge "{partition}" ["topic"]
         "The leaderless partitions by topic. Only topics that have some are listed: the 100 with the \
          most, and the rest summed as `(other)`.";
     TOPIC_UNDER_REPLICATED = "duramen_topic_under_replicated_partitions" Gauge "{partition}" ["topic"]
-        "The under-replicated partitions by topic, with the same limit.";
+        "Under-replicated partitions by topic: the 100 topics with the most, and the rest summed \
+         as `(other)`.";
     PEER_FRAMES = "duramen_peer_frames_total" Counter "{frame}" ["node"]
         "Frames sent to another node.";
     PEER_MESSAGES = "duramen_peer_messages_total" Counter "{message}" ["node"]
@@ -343,9 +347,9 @@ catalogue! {
     FETCH_EVICTIONS = "duramen_kafka_fetch_evictions_total" Counter "{eviction}" []
         "Idle connections that lost their cached partitions to make room for others.";
     FETCH_UNCACHED = "duramen_kafka_fetch_uncached_total" Counter "{request}" []
-        "Fetches that were answered without a session or caching because there was no room.";
+        "Fetches that were served without a session or caching because there was no room.";
     FETCH_READS = "duramen_kafka_fetch_partition_reads_total" Counter "{read}" []
-        "Times that a fetch looked at a partition.";
+        "Times that a fetch checked a partition.";
     GROUPS = "duramen_groups" Gauge "{group}" ["state"]
         "Consumer groups that this node coordinates.";
     GROUP_MEMBERS = "duramen_group_members" Gauge "{member}" []
@@ -355,24 +359,27 @@ catalogue! {
     GROUP_LAG = "duramen_group_lag_records" Gauge "{record}" ["group", "topic"]
         "Records that a group has yet to read, from the node that coordinates it. A node shows at most 1000 series: first of stuck groups, then of groups with members, then of those that committed last.";
     GROUP_UNREAD = "duramen_group_unread_records" Gauge "{record}" ["group", "topic"]
-        "As duramen_group_lag_records, but partitions without a position count with all their records, and records that retention has removed do not.";
+        "As duramen_group_lag_records, but partitions without a committed offset count with all \
+         their records, and records that retention has removed do not.";
     GROUP_OLDEST_UNREAD = "duramen_group_oldest_unread_seconds" Gauge "s" ["group", "topic"]
         "Age of the oldest record that a group has yet to read, by its timestamp; 0 if it has read all.";
     GROUPS_OMITTED = "duramen_groups_omitted" Gauge "{group}" []
-        "Groups that this node coordinates, and that lack series because of that limit.";
+        "Groups that this node coordinates, and that have no lag series because of the limit of \
+         1000 series.";
     SHARE_IN_FLIGHT = "duramen_share_group_in_flight_records" Gauge "{record}" ["group", "topic"]
         "Records that members of a share group have locked.";
     SHARE_REDELIVERED = "duramen_share_group_redeliveries_total" Counter "{record}" ["group", "topic"]
         "Deliveries of a share group that were not a record's first. The count moves with the group's coordinator.";
     SHARE_DROPPED = "duramen_share_group_dropped_records_total" Counter "{record}" ["group", "topic"]
-        "Records that a share group has given up at its limit of deliveries. The count moves with the group's coordinator.";
+        "Records that a share group has dropped at its delivery limit. The count moves with the \
+         group's coordinator.";
 
     TRANSACTIONS = "duramen_transactions_total" Counter "{transaction}" ["outcome"]
         "Transactions that this node has decided as their coordinator: committed, aborted, timed_out, or fenced by a new producer.";
     TRANSACTIONS_UNFINISHED = "duramen_transactions_unfinished" Gauge "{transaction}" []
         "Transactions that this node coordinates, and that are open or wait for markers.";
     TRANSACTION_OLDEST = "duramen_transaction_oldest_seconds" Gauge "s" []
-        "The age of the oldest of them.";
+        "Age of the oldest unfinished transaction that this node coordinates.";
     TRANSACTIONAL_IDS = "duramen_transactional_ids" Gauge "{id}" []
         "Transactional ids that this node coordinates.";
 
@@ -388,7 +395,8 @@ catalogue! {
         "Queues with messages that this node does not name in its metrics.";
 
     BACKUP_AGE = "duramen_backup_age_seconds" Gauge "s" []
-        "Time since the cut of the last complete backup that this node took part in; missing before the first.";
+        "Time since the point in time captured by the last complete backup that this node took \
+         part in; missing before the first.";
     BACKUP_HOLDS = "duramen_backup_holds" Gauge "{backup}" []
         "Running backups. While there is one, the node removes and compacts no records.";
 
@@ -403,7 +411,7 @@ catalogue! {
          `name` are those of the member that is lost or behind, and otherwise of this node. Each kind \
          has at most 100 series, and one more with `(other)` for the rest.";
     DISK_FREE = "duramen_disk_free_bytes" Gauge "By" []
-        "Free space on the disk of the data directory, with the reserve.";
+        "Free space on the disk of the data directory, including the reserve.";
     TAPS = "duramen_taps_open" Gauge "{tap}" []
         "Open taps.";
     TAPS_DROPPED = "duramen_tap_dropped_messages_total" Counter "{message}" []

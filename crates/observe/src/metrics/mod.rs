@@ -28,7 +28,7 @@ pub enum RefusedFor {
     Mailbox,
     /// The partition is restarting.
     Restarting,
-    /// The partition is out of service.
+    /// The partition is quarantined.
     Quarantined,
     /// The partition has stopped.
     Stopped,
@@ -67,7 +67,7 @@ pub enum GossipRefused {
     Size,
     /// The message is damaged, not encrypted with the key, or from another program.
     Unreadable,
-    /// The message is readable, but no node sends such a message.
+    /// The message can be decoded, but is not one that a duramen node would send.
     Message,
     /// The connection was refused, or closed in favour of a newer connection, because too many are open.
     Crowded,
@@ -75,7 +75,8 @@ pub enum GossipRefused {
     Late,
     /// Too many nodes are known.
     Nodes,
-    /// The response to an unknown sender would have been much longer than its request.
+    /// The response to an unknown sender would have been much longer than its request, which would allow traffic
+    /// amplification.
     Answer,
 }
 

@@ -36,7 +36,7 @@ pub struct Snapshot {
 impl Snapshot {
     /// Adds a series of a counter or a gauge with the given value.
     pub fn number(&mut self, family: &'static Family, labels: &[&str], value: f64) {
-        assert_ne!(family.kind, Kind::Histogram, "{} is no number", family.name);
+        assert_ne!(family.kind, Kind::Histogram, "{} is a histogram", family.name);
         self.add(family, labels, Value::Number(value));
     }
 
@@ -52,7 +52,7 @@ impl Snapshot {
 
     /// Adds the content of a histogram, or the sum of several.
     pub fn distribution(&mut self, family: &'static Family, labels: &[&str], held: Distribution) {
-        assert_eq!(family.kind, Kind::Histogram, "{} is a number", family.name);
+        assert_eq!(family.kind, Kind::Histogram, "{} is not a histogram", family.name);
         self.add(family, labels, Value::Distribution(held));
     }
 
