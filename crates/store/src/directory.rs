@@ -4,7 +4,7 @@
 //! the next upload or deletion recognises its files and removes them. The directory backend of `object_store` would
 //! hide such files forever.
 //!
-//! Only the owner may read the files, because a backup holds all records and the users.
+//! Only the owner may read the files, because a backup holds all records and the users' credentials.
 #![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
 
 use crate::backend::{Backend, Writer};
@@ -56,7 +56,7 @@ impl DirectoryBackend {
             Ok(Ok(result)) => result,
             _ => Err(BackendError::new(
                 StoreErrorKind::Unavailable,
-                "the file system does not answer",
+                "the file system does not respond",
             )),
         }
     }
@@ -93,8 +93,8 @@ impl Backend for DirectoryBackend {
             let mut objects = Vec::new();
             while let Some(folder) = folders.pop() {
                 let below = match read_folder(root, &folder, &mut objects) {
-                    // Skip a folder that probably belongs to another user. If it is ours, a request for one of its
-                    // objects reports the error.
+                    // Skip an unreadable subfolder, which probably belongs to another user. If it does hold our
+                    // objects, a request for one of them reports the error.
                     Err(error)
                         if error.kind() == ErrorKind::PermissionDenied && folder != prefix =>
                     {

@@ -179,7 +179,7 @@ impl From<object_store::Error> for BackendError {
     /// was malformed.
     fn from(error: object_store::Error) -> Self {
         Self::from_wrapped(&error)
-            .unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))
+            .unwrap_or_else(|| Self::invalid(format!("unexpected response: {error}")))
     }
 }
 

@@ -48,10 +48,8 @@ impl BucketHttpService {
                 _ => return Err(rejection(&answer)),
             }
         }
-        let cause = BackendError::new(
-            StoreErrorKind::Misconfigured,
-            "the server redirects again and again",
-        );
+        let cause =
+            BackendError::new(StoreErrorKind::Misconfigured, "the server redirects too many times");
         Err(cause.with_advice("check the bucket's region and the endpoint"))
     }
 

@@ -58,7 +58,7 @@ pub(crate) fn credential_provider(
             this machine or pod with --store-cloud-role (for a node: store.cloud_role = true)",
         )),
         (Some(_), None) => Err(BackendError::invalid("no secret key; set AWS_SECRET_ACCESS_KEY")),
-        (None, Some(_)) => Err(BackendError::invalid("no id of the key; set AWS_ACCESS_KEY_ID")),
+        (None, Some(_)) => Err(BackendError::invalid("no access key id; set AWS_ACCESS_KEY_ID")),
     }
 }
 
@@ -75,7 +75,7 @@ fn choose_role_source(
 ) -> Result<(AmazonS3Builder, &'static str, Option<ContainerAuthToken>), BackendError> {
     let url = |name: &str, base: &str| match variables(name) {
         Some(text) if !is_url(&format!("{base}{text}")) => {
-            Err(BackendError::invalid(format!("{name} is no valid address")))
+            Err(BackendError::invalid(format!("{name} is not a valid address")))
         }
         text => Ok(text),
     };
@@ -108,8 +108,8 @@ fn choose_role_source(
         ));
     }
     if let Some(url) = url(FULL_URI, "")? {
-        // Without a token file, `object_store` would query the metadata address instead. `CredentialHttpService` adds the real
-        // token.
+        // Without a token file, `object_store` would query the metadata address instead. `CredentialHttpService` adds
+        // the real token.
         let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));
     }
@@ -207,7 +207,7 @@ impl CredentialProvider for RoleCredentialProvider {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let unusable =
-            || BackendError::new(StoreErrorKind::Misconfigured, "its answer has no usable keys");
+            || BackendError::new(StoreErrorKind::Misconfigured, "its response has no usable keys");
         let cause = match self.keys.get_credential().await {
             Ok(keys) if can_sign(&keys) => return Ok(keys),
             Ok(_) => unusable(),

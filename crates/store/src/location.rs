@@ -90,8 +90,10 @@ fn parse_bucket(text: &str) -> Result<LocationKind, &'static str> {
     let is_name = bucket.starts_with(|c: char| c.is_ascii_alphanumeric())
         && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !is_name || bucket.len() > BUCKET_BYTES_MAX {
-        return Err("a bucket's name has letters, digits, dots and hyphens; \
-            a server's address is given as the endpoint");
+        return Err(
+            "a bucket's name may contain only letters, digits, dots and hyphens; a server's \
+             address is given as the endpoint",
+        );
     }
     let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
     if !prefix.is_empty() {
@@ -106,8 +108,8 @@ pub(crate) fn check_key(key: &str) -> Result<(), &'static str> {
     if key.len() > KEY_BYTES_MAX {
         Err("an object's name has at most 1024 bytes")
     } else if key.contains(char::is_control) || key.split('/').any(is_reserved) {
-        Err("an object's name cannot have control characters, or a part that is empty, \
-            `.`, `..` or `.uploads`")
+        Err("an object's name cannot have control characters, or a path segment that is empty, \
+             `.`, `..` or `.uploads`")
     } else {
         Ok(())
     }

@@ -111,7 +111,7 @@ impl MemoryBackend {
             let _ = self.is_holding.subscribe().wait_for(|is_holding| !is_holding).await;
         }
         if self.state.lock().is_away {
-            return Err(BackendError::new(StoreErrorKind::Unavailable, "the store is away"));
+            return Err(BackendError::new(StoreErrorKind::Unavailable, "the store is unavailable"));
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 /// The idle timeout of the first attempt. It is doubled after an attempt has timed out.
 const SILENCE: Duration = Duration::from_secs(30);
 /// The time for which a node retries a failed request. It is short because a node has its own retry schedule on top of
-/// this. `COMMAND_SPAN` is the time for a command.
+/// this. `COMMAND_SPAN` is the equivalent for command-line tools.
 const NODE_SPAN: Duration = Duration::from_secs(3);
 const COMMAND_SPAN: Duration = Duration::from_secs(5 * 60);
 /// The maximum total time of all attempts while a user waits for a first result. `PROMPT_SILENCE` is the idle timeout
@@ -30,12 +30,12 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(15);
 tokio::task_local! {
     /// The idle timeout of the current attempt. It is task-local because `object_store` sits between the retry loop and
     /// the transport.
-    static SILENCE_MAX: Duration;
+    static CURRENT_IDLE_TIMEOUT: Duration;
 }
 
 /// Returns the idle timeout of the current attempt.
 pub(crate) fn current_idle_timeout() -> Duration {
-    SILENCE_MAX.try_with(|silence| *silence).unwrap_or(SILENCE)
+    CURRENT_IDLE_TIMEOUT.try_with(|silence| *silence).unwrap_or(SILENCE)
 }
 
 type RetryCallback = Arc<dyn Fn(&str) + Send + Sync>;
@@ -107,7 +107,7 @@ impl BucketRetryState {
     {
         let mut schedule = RetrySchedule::new(self.patience.lock().clone(), &self.has_answered);
         loop {
-            let cause = match SILENCE_MAX.scope(schedule.idle_timeout(), attempt()).await {
+            let cause = match CURRENT_IDLE_TIMEOUT.scope(schedule.idle_timeout(), attempt()).await {
                 Err(cause) if cause.kind == StoreErrorKind::Unavailable => cause,
                 outcome => {
                     self.has_answered.store(true, Relaxed);

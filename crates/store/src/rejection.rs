@@ -21,12 +21,12 @@ const PASSING: [&str; 8] = [
     "BadDigest",
 ];
 
-const ENDPOINT: &str = "check the store's endpoint, and any proxy before it";
+const ENDPOINT: &str = "check the store's endpoint, and any proxy in front of it";
 const PERMISSIONS: &str = "check the keys' permissions, and the bucket's policy";
 const CLOCK: &str = "set this machine's clock, or the server's: they differ too much";
 const ARCHIVED: &str = "a lifecycle rule has archived the object; have the store bring it back \
     (aws s3api restore-object), and exempt this prefix from the rule";
-const LOCKED: &str = "the bucket locks the object; repeat this once its retention has ended";
+const LOCKED: &str = "the bucket locks the object; try again once its retention period has expired";
 const ROOM: &str = "make room in the store, or raise the bucket's quota";
 const ENCRYPTION: &str =
     "check that the bucket's KMS key is enabled, and that its policy allows this";
@@ -36,7 +36,7 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
     let status = answer.status();
     let code = element(&document, "Code");
     let message = element(&document, "Message");
-    let mut said = format!("the server answered {status}");
+    let mut said = format!("the server returned {status}");
     for text in [code, message].into_iter().filter(|text| !text.is_empty()) {
         said.push_str(": ");
         said.extend(text.trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX));
@@ -107,7 +107,7 @@ pub(crate) fn unexpected_response(answer: &Response<Bytes>, wanted: &str) -> Bac
         return rejection(answer);
     }
     let reason =
-        format!("the server answered {} with a page that is not {wanted}", answer.status());
+        format!("the server returned {} with a page that is not {wanted}", answer.status());
     BackendError::new(StoreErrorKind::Unavailable, reason).with_advice(ENDPOINT)
 }
 

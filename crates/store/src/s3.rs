@@ -45,7 +45,7 @@ impl BucketBackend {
         let region = options.region.as_deref().unwrap_or("us-east-1");
         if !is_region(region) {
             return Err(BackendError::invalid(
-                "a region has letters, digits and hyphens, as in eu-west-1",
+                "a region may contain only letters, digits and hyphens, as in eu-west-1",
             ));
         }
         let amazon = format!("https://s3.{region}.amazonaws.com");

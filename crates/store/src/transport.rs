@@ -147,7 +147,7 @@ async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, BackendError
 }
 
 fn timeout_error(server: &str) -> BackendError {
-    BackendError::new(StoreErrorKind::Unavailable, format!("{server} did not answer in time"))
+    BackendError::new(StoreErrorKind::Unavailable, format!("{server} did not respond in time"))
 }
 
 fn connection_error(server: &str, error: &(dyn Error + 'static)) -> BackendError {
@@ -156,7 +156,7 @@ fn connection_error(server: &str, error: &(dyn Error + 'static)) -> BackendError
             let deepest = sources(error).last().unwrap_or(error);
             BackendError::new(
                 StoreErrorKind::Unavailable,
-                format!("no answer from {server}: {deepest}"),
+                format!("no response from {server}: {deepest}"),
             )
         },
     )

@@ -224,7 +224,7 @@ async fn a_container_gets_its_own_keys_and_never_those_of_the_machine() {
         ([(URI, refusing.url.as_str()), (TOKEN, "x")], "no keys from the container's"),
         ([(URI, &garbled.url), (TOKEN, "x")], "no usable keys"),
         ([(URI, &refusing.url), (TOKEN, "two\nlines")], "several lines"),
-        ([(URI, "no address"), (TOKEN, "x")], "no valid address"),
+        ([(URI, "no address"), (TOKEN, "x")], "not a valid address"),
         ([("AWS_WEB_IDENTITY_TOKEN_FILE", in_file.1), ("", "")], "set AWS_ROLE_ARN"),
         ([("AWS_EC2_METADATA_DISABLED", "true"), ("", "")], "forbids the machine's role"),
     ] {
