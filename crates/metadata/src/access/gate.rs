@@ -258,7 +258,7 @@ impl Gate {
                     "the policy decides anyway (access.enabled)".into()
                 }
                 (_, PolicyState::Off) => "the policy decides".into(),
-                _ => "both the policy and its own policy files must permit a request".to_owned(),
+                _ => "the policy and its own policy files must both permit".to_owned(),
             },
         };
         let is_any = policies.admins.iter().any(|subject| is_subject(subject));
