@@ -71,11 +71,11 @@ pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::T
         taps: u32::try_from(report.taps).unwrap_or(u32::MAX),
         tap_dropped: report.tap_dropped,
         log_dropped: report.log_dropped,
-        shards: (0..).zip(&shards.each).map(shard).collect(),
+        shards: (0..).zip(&shards.each).map(|(shard, report)| shard_to_pb(shard, report)).collect(),
     }
 }
 
-fn shard((shard, report): (u32, &ShardReport)) -> pb::ShardThread {
+fn shard_to_pb(shard: u32, report: &ShardReport) -> pb::ShardThread {
     let is_used = report.busy.is_some() || report.connections + report.partitions > 0;
     let state = match report.silent_for {
         Some(_) => "silent",

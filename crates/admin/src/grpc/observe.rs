@@ -3,7 +3,7 @@
 //! A *tap* streams copies of actor messages to a client, through a bounded queue that drops messages when it is full. A
 //! client that does not read blocks nothing: its stream is simply not polled.
 
-use crate::observe as words;
+use crate::observe as convert;
 use duramen_api::observe::{Action, ObserveApi};
 use duramen_api::plugins::{PluginError, PluginRequest};
 use duramen_api::readiness::NodeInfo;
@@ -14,7 +14,7 @@ use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::{AuthContext, StreamPass};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::refusal::Refusal;
-use duramen_metadata::access::{ANYONE, Action as Deed};
+use duramen_metadata::access::{ANYONE, Action as AclAction};
 use duramen_model::{Clock, Proof};
 use duramen_observe::{Pattern, Tap, TapFilter};
 use futures_util::FutureExt;
@@ -125,7 +125,7 @@ impl pb::observe_server::Observe for ObserveService {
         let wanted = request.into_inner().pattern;
         let pattern = if wanted.is_empty() { None } else { Some(pattern(wanted)?) };
         let report = self.observer.tree(pattern.as_ref()).map_err(Refusal::from)?;
-        Ok(Response::new(words::tree(report, &self.observer.shards(), &self.node)))
+        Ok(Response::new(convert::tree(report, &self.observer.shards(), &self.node)))
     }
 
     type TapStream = GrpcResponseStream<pb::TapResponse>;
@@ -133,7 +133,7 @@ impl pb::observe_server::Observe for ObserveService {
     async fn tap(&self, request: Request<pb::TapRequest>) -> GrpcResult<Self::TapStream> {
         let mut pass = AuthContext::of(request.extensions()).pass(false);
         // Check the permission after subscribing to policy changes, so that no change is missed.
-        pass.check(Deed::Observe, ANYONE).map_err(Refusal::from)?;
+        pass.check(AclAction::Observe, ANYONE).map_err(Refusal::from)?;
         let opened = self.observer.tap(filter(request.into_inner())?).map_err(Refusal::from)?;
         let clock = Arc::clone(&self.clock);
         let tapping = TapResponses {
@@ -148,9 +148,9 @@ impl pb::observe_server::Observe for ObserveService {
     }
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> GrpcResult<pb::Explanation> {
-        let subject = words::subject(request.into_inner().subject);
+        let subject = convert::subject(request.into_inner().subject);
         let explained = self.observer.explain(subject).map_err(Refusal::from)?;
-        Ok(Response::new(words::explanation(explained)))
+        Ok(Response::new(convert::explanation(explained)))
     }
 
     async fn command(
@@ -176,7 +176,7 @@ impl pb::observe_server::Observe for ObserveService {
             self.observer.act(action, path, reason).map(|acted| acted.map_err(Refusal::from));
         let acted = deadline::within(time, acting, Refusal::action_deadline).await;
         auth.acted(what, acted.as_ref().map_or_else(|no| no.message().into(), |_| "done".into()));
-        Ok(Response::new(words::action_result_to_pb(acted?)))
+        Ok(Response::new(convert::action_result_to_pb(acted?)))
     }
 
     async fn get_log_levels(
@@ -184,7 +184,7 @@ impl pb::observe_server::Observe for ObserveService {
         _: Request<pb::GetLogLevelsRequest>,
     ) -> GrpcResult<pb::LogLevels> {
         let levels = self.observer.log_levels().map_err(Refusal::from)?;
-        Ok(Response::new(words::log_levels(levels)))
+        Ok(Response::new(convert::log_levels(levels)))
     }
 
     async fn set_log_levels(
@@ -196,11 +196,11 @@ impl pb::observe_server::Observe for ObserveService {
         let spec = check_text_length(request.into_inner().spec, "specification")?;
         auth.acted(format!("log levels {spec}"), "asked for".into());
         let levels = self.observer.set_log_levels(&spec).map_err(Refusal::from)?;
-        Ok(Response::new(words::log_levels(levels)))
+        Ok(Response::new(convert::log_levels(levels)))
     }
 
     async fn alerts(&self, _: Request<pb::AlertsRequest>) -> GrpcResult<pb::AlertsResponse> {
-        Ok(Response::new(words::alerts(&*self.observer)))
+        Ok(Response::new(convert::alerts(&*self.observer)))
     }
 
     async fn usage(&self, _: Request<pb::UsageRequest>) -> GrpcResult<pb::UsageResponse> {
@@ -217,7 +217,7 @@ impl pb::observe_server::Observe for ObserveService {
         &self,
         _: Request<pb::ListPluginsRequest>,
     ) -> GrpcResult<pb::ListPluginsResponse> {
-        let plugins = self.observer.plugins().list().into_iter().map(words::plugin).collect();
+        let plugins = self.observer.plugins().list().into_iter().map(convert::plugin).collect();
         Ok(Response::new(pb::ListPluginsResponse { plugins }))
     }
 
@@ -248,17 +248,17 @@ impl pb::observe_server::Observe for ObserveService {
         &self,
         _: Request<pb::ListDnsFaultsRequest>,
     ) -> GrpcResult<pb::DnsFaults> {
-        Ok(Response::new(words::dns_faults(self.dns_faults()?)))
+        Ok(Response::new(convert::dns_faults(self.dns_faults()?)))
     }
 
     async fn add_dns_fault(&self, request: Request<pb::DnsFault>) -> GrpcResult<pb::DnsFaults> {
         check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
-        let fault = words::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
+        let fault = convert::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
         let faults = self.dns_faults()?;
         faults.add(&fault).map_err(|error| Refusal::not_now(error.to_string()))?;
         auth.acted(format!("DNS fault for {}", fault.name), "done".into());
-        Ok(Response::new(words::dns_faults(faults)))
+        Ok(Response::new(convert::dns_faults(faults)))
     }
 
     async fn clear_dns_faults(
@@ -269,7 +269,7 @@ impl pb::observe_server::Observe for ObserveService {
         let faults = self.dns_faults()?;
         faults.clear();
         AuthContext::of(request.extensions()).acted("no DNS faults".into(), "done".into());
-        Ok(Response::new(words::dns_faults(faults)))
+        Ok(Response::new(convert::dns_faults(faults)))
     }
 
     async fn list_kafka_faults(
@@ -324,7 +324,7 @@ impl TapResponses {
                 biased;
                 () = self.drain.clone().begun() => return Err(Refusal::draining()),
                 () = self.pass.news() => {
-                    self.pass.check(Deed::Observe, ANYONE)?;
+                    self.pass.check(AclAction::Observe, ANYONE)?;
                     continue;
                 }
                 seen = self.tap.next() => seen,
@@ -336,10 +336,10 @@ impl TapResponses {
                 }
             };
             let Some(seen) = seen else { return Ok(None) };
-            envelopes.push(words::envelope(&seen, &*self.clock));
+            envelopes.push(convert::envelope(&seen, &*self.clock));
             while envelopes.len() < TAP_RESPONSE_MAX {
                 let Some(Some(seen)) = self.tap.next().now_or_never() else { break };
-                envelopes.push(words::envelope(&seen, &*self.clock));
+                envelopes.push(convert::envelope(&seen, &*self.clock));
             }
             break;
         }

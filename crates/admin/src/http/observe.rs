@@ -2,7 +2,7 @@
 //! thread serves this port, so it responds even while a shard hangs.
 
 use super::AdminHttpState;
-use crate::observe as words;
+use crate::observe as convert;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -39,7 +39,7 @@ pub(super) async fn tree(
         .map(|text| Pattern::new(&text).ok_or_else(|| HttpError::invalid("the pattern is empty")));
     let pattern = pattern.transpose()?;
     let report = observer(&app)?.tree(pattern.as_ref())?;
-    Ok(Json(words::tree(report, &observer(&app)?.shards(), &app.backend.node)))
+    Ok(Json(convert::tree(report, &observer(&app)?.shards(), &app.backend.node)))
 }
 
 /// Serves `/observe/explain[?partition=NAME|actor=PATH]`.
@@ -56,14 +56,14 @@ pub(super) async fn explain(
             return Err(HttpError::invalid("give either a partition or an actor"));
         }
     };
-    Ok(Json(words::explanation(observer(&app)?.explain(subject)?)))
+    Ok(Json(convert::explanation(observer(&app)?.explain(subject)?)))
 }
 
 /// Serves `/observe/alerts`.
 pub(super) async fn alerts(
     State(app): State<Arc<AdminHttpState>>,
 ) -> Result<Json<pb::AlertsResponse>, HttpError> {
-    Ok(Json(words::alerts(observer(&app)?)))
+    Ok(Json(convert::alerts(observer(&app)?)))
 }
 
 fn observer(app: &AdminHttpState) -> Result<&dyn ObserveApi, HttpError> {

@@ -20,7 +20,7 @@ use kafka_protocol::messages::create_topics_response::{
 };
 use kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
-    CreateTopicsResponse, TopicName as Named,
+    CreateTopicsResponse, TopicName as KafkaTopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
@@ -259,7 +259,11 @@ fn describe_new(
 }
 
 /// Waits briefly for new partitions to elect leaders, leaving time for the response to reach the client.
-async fn until_all_usable(session: &KafkaSession, topics: Vec<&Named>, deadline: Deadline) {
+async fn until_all_usable(
+    session: &KafkaSession,
+    topics: Vec<&KafkaTopicName>,
+    deadline: Deadline,
+) {
     let usable = async {
         for topic in topics {
             if !session.until_usable(topic).await {
@@ -271,8 +275,8 @@ async fn until_all_usable(session: &KafkaSession, topics: Vec<&Named>, deadline:
 }
 
 /// Returns the first entry for each topic, and whether it is the only one. Clients expect one result for each name.
-fn distinct<E>(entries: &[E], name: fn(&E) -> &Named) -> Vec<(&E, bool)> {
-    let mut counts = BTreeMap::<&Named, usize>::new();
+fn distinct<E>(entries: &[E], name: fn(&E) -> &KafkaTopicName) -> Vec<(&E, bool)> {
+    let mut counts = BTreeMap::<&KafkaTopicName, usize>::new();
     entries.iter().for_each(|entry| *counts.entry(name(entry)).or_default() += 1);
     entries.iter().filter_map(|entry| Some((entry, counts.remove(name(entry))? == 1))).collect()
 }

@@ -6,7 +6,7 @@ use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettings,
 };
 use duramen_frontends::kafka::admin::{
-    Code, GroupRequestContext, KafkaError, KafkaSession, share_refusal, unexpected,
+    Code, GroupRequestContext, KafkaError, KafkaSession, share_rejection, unexpected,
 };
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
@@ -72,7 +72,7 @@ pub async fn alter_group(
         .into_iter()
         .try_for_each(|it| session.check_group(it, group))?;
     if let Some(by) = session.asker() {
-        let denied = |error: _| share_refusal(&Into::into(error));
+        let denied = |error: _| share_rejection(&Into::into(error));
         by.check_consume(None).map_err(denied)?;
         let (_, topics) = group_settings(session, group).await?;
         topics.iter().try_for_each(|topic| by.check_consume(Some(topic))).map_err(denied)?;

@@ -165,7 +165,7 @@ impl From<Refusal> for HttpError {
 }
 
 /// Implements the conversion to `HttpError` for each error type, with the given `ErrorLogText` variant.
-macro_rules! refused {
+macro_rules! impl_from_errors {
     ($($error:ty: $noted:ident,)*) => {$(
         impl From<$error> for HttpError {
             fn from(error: $error) -> Self {
@@ -175,7 +175,7 @@ macro_rules! refused {
     )*};
 }
 
-refused! {
+impl_from_errors! {
     TopicError: Message,
     ProduceError: Message,
     ReadError: Message,

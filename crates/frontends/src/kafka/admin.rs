@@ -14,7 +14,7 @@ pub use super::groups::GroupRequestContext;
 pub use super::metadata::epoch;
 pub use super::sasl::mechanisms;
 pub use super::session::KafkaSession;
-pub use super::share::{share_rejection as share_refusal, unexpected};
+pub use super::share::{share_rejection, unexpected};
 pub use super::table::{KafkaApiSpec, KafkaResponseFuture};
 pub use super::topic_partitions::PARTITIONS_MAX;
 

@@ -263,12 +263,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             Err(error) => return Ok(finish(call, Err(error)).map(drop)?),
         };
         match &api.serve {
-            ServeMode::AtOnce(begin) => {
+            ServeMode::Pipelined(begin) => {
                 let answer = self.begin(*begin, request, api, &call).await?;
                 let _held = (on_connection, reservation);
                 self.waiting.push_back(PendingKafkaResponse { answer, call, _held });
             }
-            ServeMode::InTurn(answer) => {
+            ServeMode::Sequential(answer) => {
                 self.write_pending_responses().await?;
                 let stops = wait_for_shutdown(self.session.app.drain.clone());
                 let is_gone = (request.key == ApiKey::ShareFetch as i16)

@@ -19,7 +19,7 @@ use std::future::ready;
 use std::pin::Pin;
 
 use Needed::{Known, Nothing, Topic};
-use ServeMode::{AtOnce, InTurn};
+use ServeMode::{Pipelined, Sequential};
 
 /// The future of a response. It yields `None` if the client expects no response.
 pub type KafkaResponseFuture<'s> =
@@ -44,11 +44,11 @@ pub struct KafkaApiSpec {
 /// The way in which a request is served.
 pub enum ServeMode {
     /// The request starts immediately, without waiting for the responses to earlier requests.
-    AtOnce(
+    Pipelined(
         for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>,
     ),
     /// The request starts once all earlier requests have their responses.
-    InTurn(
+    Sequential(
         for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>,
     ),
 }
@@ -62,7 +62,7 @@ pub enum ServeMode {
 /// - `faults`: while a test has armed a fault, the call passes through [`faults::wrap`].
 macro_rules! typed {
     (@ $session:ident, $decoded:ident, $response:expr) => {
-        InTurn(|$session, request, api| {
+        Sequential(|$session, request, api| {
             Box::pin(async move {
                 let $decoded = api.decode(&request)?;
                 $session.client = request.client_id()?;
@@ -119,22 +119,22 @@ macro_rules! apis {
 apis! {
     // As in Kafka 4, versions 0 to 2 are rejected but still advertised, because older clients take them as a sign that
     // compression works.
-    Produce "produce" (0, 13), 9, Topic(Action::Produce) => AtOnce(produce::propose);
+    Produce "produce" (0, 13), 9, Topic(Action::Produce) => Pipelined(produce::propose);
     Fetch "fetch" (4, 18), 12, Topic(Action::Consume)
-        => InTurn(|session, request, api| Box::pin(fetch::handle_fetch(session, request, api)));
+        => Sequential(|session, request, api| Box::pin(fetch::handle_fetch(session, request, api)));
     ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume) => typed!(offsets::handle_list_offsets);
     OffsetForLeaderEpoch "offset_for_leader_epoch" (2, 4), 4, Topic(Action::Consume)
         => typed!(offsets::handle_offset_for_leader_epoch);
     Metadata "metadata" (0, 13), 9, Known => typed!(try, metadata::handle_metadata);
     ApiVersions "api_versions" (0, 4), 3, Nothing
-        => InTurn(|session, request, _| Box::pin(ready(versions::handle_api_versions(session, &request))));
+        => Sequential(|session, request, _| Box::pin(ready(versions::handle_api_versions(session, &request))));
     // `SaslHandshake` has no flexible version, so its first flexible version is set beyond its newest one.
     SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!(sasl::handshake);
     SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try, sasl::authenticate);
     DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     AlterUserScramCredentials "alter_user_scram_credentials" (0, 0), 0, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::handle_init_producer_id);
     FindCoordinator "find_coordinator" (0, 4), 3, Known => typed!(transactions::find_coordinator);
     // Versions of `AddPartitionsToTxn` above 3 are only sent by brokers.
@@ -165,54 +165,54 @@ apis! {
     DeleteGroups "delete_groups" (0, 2), 2, Known => typed!(groups::delete_groups);
     OffsetDelete "offset_delete" (0, 0), 1, Known => typed!(groups::delete_committed_offsets);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     DescribeConfigs "describe_configs" (1, 4), 4, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     DescribeProducers "describe_producers" (0, 0), 0, Topic(Action::Consume)
         => typed!(super::producers::describe);
     DescribeCluster "describe_cluster" (0, 2), 0, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Known
         => typed!(try, topic_partitions::describe_topic_partitions);
     // These handlers check `describe` or `admin` on the cluster themselves, so that a denial is reported with an error
     // code.
-    DescribeAcls "describe_acls" (1, 3), 2, Known => InTurn(admin::dispatch_admin);
-    CreateAcls "create_acls" (1, 3), 2, Known => InTurn(admin::dispatch_admin);
-    DeleteAcls "delete_acls" (1, 3), 2, Known => InTurn(admin::dispatch_admin);
+    DescribeAcls "describe_acls" (1, 3), 2, Known => Sequential(admin::dispatch_admin);
+    CreateAcls "create_acls" (1, 3), 2, Known => Sequential(admin::dispatch_admin);
+    DeleteAcls "delete_acls" (1, 3), 2, Known => Sequential(admin::dispatch_admin);
     DescribeLogDirs "describe_log_dirs" (1, 4), 2, Known
-        => InTurn(admin::dispatch_admin);
-    ElectLeaders "elect_leaders" (0, 2), 2, Known => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
+    ElectLeaders "elect_leaders" (0, 2), 2, Known => Sequential(admin::dispatch_admin);
     ListPartitionReassignments "list_partition_reassignments" (0, 0), 0, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     AlterPartitionReassignments "alter_partition_reassignments" (0, 1), 0, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     DescribeQuorum "describe_quorum" (0, 2), 0, Known
-        => InTurn(admin::dispatch_admin);
-    UpdateFeatures "update_features" (0, 2), 0, Known => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
+    UpdateFeatures "update_features" (0, 2), 0, Known => Sequential(admin::dispatch_admin);
     DescribeClientQuotas "describe_client_quotas" (0, 1), 1, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     AlterClientQuotas "alter_client_quotas" (0, 1), 1, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     ListConfigResources "list_config_resources" (0, 1), 0, Known
-        => InTurn(admin::dispatch_admin);
+        => Sequential(admin::dispatch_admin);
     ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known => typed!(share::heartbeat);
     ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!(share::describe);
     ShareFetch "share_fetch" (1, 2), 0, Known
-        => InTurn(|session, request, _| Box::pin(share::handle_share_request(session, request)));
+        => Sequential(|session, request, _| Box::pin(share::handle_share_request(session, request)));
     ShareAcknowledge "share_acknowledge" (1, 2), 0, Known
-        => InTurn(|session, request, _| Box::pin(share::handle_share_request(session, request)));
+        => Sequential(|session, request, _| Box::pin(share::handle_share_request(session, request)));
     DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Known
-        => InTurn(|session, request, _| Box::pin(share::describe_offsets(session, request)));
+        => Sequential(|session, request, _| Box::pin(share::describe_offsets(session, request)));
     AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Known
         => typed!(share::alter_offsets);
     DeleteShareGroupOffsets "delete_share_group_offsets" (0, 0), 0, Known

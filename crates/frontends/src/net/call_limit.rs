@@ -3,7 +3,7 @@
 
 use duramen_observe::metrics::Counter;
 use duramen_observe::metrics::Snapshot;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -76,8 +76,8 @@ impl CallLimit {
 
     /// Adds the limit's metrics to a snapshot.
     pub fn collect_metrics(&self, snapshot: &mut Snapshot) {
-        snapshot.number(&of::CALLS_OPEN, &[], self.0.taken.load(Ordering::Relaxed) as f64);
-        snapshot.counter(&of::CALLS_REFUSED, &[], &self.0.refused);
+        snapshot.number(&metric::CALLS_OPEN, &[], self.0.taken.load(Ordering::Relaxed) as f64);
+        snapshot.counter(&metric::CALLS_REFUSED, &[], &self.0.refused);
     }
 }
 

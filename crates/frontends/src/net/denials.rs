@@ -1,7 +1,7 @@
 //! Counts rejected requests, by protocol and reason, and by the permission that was missing.
 
 use duramen_metadata::access::{Action, Denied};
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{Counter, LabeledCounters, Protocol, Snapshot};
 
 const REASONS: [&str; 6] =
@@ -28,22 +28,22 @@ fn reason(denied: &Denied) -> &'static str {
 impl Denials {
     /// Counts a rejected request.
     pub fn denied(&self, protocol: &Protocol, denied: &Denied) {
-        self.rejected.increment(&of::DENIED, protocol, reason(denied));
+        self.rejected.increment(&metric::DENIED, protocol, reason(denied));
         if let Denied::Forbidden { action, .. } = denied {
-            self.rejected.increment(&of::FORBIDDEN, protocol, action.name());
+            self.rejected.increment(&metric::FORBIDDEN, protocol, action.name());
         }
     }
 
     /// Counts an invalid token or a wrong password.
     pub fn failed_token(&self, protocol: &Protocol) {
-        self.rejected.increment(&of::FAILED_TOKENS, protocol, "");
+        self.rejected.increment(&metric::FAILED_TOKENS, protocol, "");
     }
 
     /// Adds these counters to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
-        self.rejected.read(snapshot, &of::DENIED, protocols, &REASONS);
-        self.rejected.read(snapshot, &of::FORBIDDEN, protocols, &Action::ALL.map(Action::name));
-        self.rejected.read(snapshot, &of::FAILED_TOKENS, protocols, &[""]);
-        snapshot.counter(&of::UNUSABLE_FILES, &[], &self.unusable_files);
+        self.rejected.read(snapshot, &metric::DENIED, protocols, &REASONS);
+        self.rejected.read(snapshot, &metric::FORBIDDEN, protocols, &Action::ALL.map(Action::name));
+        self.rejected.read(snapshot, &metric::FAILED_TOKENS, protocols, &[""]);
+        snapshot.counter(&metric::UNUSABLE_FILES, &[], &self.unusable_files);
     }
 }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::describe_client_quotas_response::{EntityData, Entr
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, alter_client_quotas_request as alter,
-    alter_client_quotas_response as altered,
+    alter_client_quotas_response as alter_response,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
@@ -140,11 +140,11 @@ pub async fn alter_quotas(
             }
         };
         let entity = entry.entity.into_iter().map(|part| {
-            let named = altered::EntityData::default().with_entity_name(part.entity_name);
+            let named = alter_response::EntityData::default().with_entity_name(part.entity_name);
             named.with_entity_type(part.entity_type)
         });
         let (code, message) = code_and_text(&outcome);
-        let result = altered::EntryData::default().with_entity(entity.collect());
+        let result = alter_response::EntryData::default().with_entity(entity.collect());
         results.push(result.with_error_code(code).with_error_message(message));
     }
     AlterClientQuotasResponse::default().with_entries(results)

@@ -12,8 +12,10 @@ use duramen_model::{TopicId, TopicName};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, TopicName as Name, consumer_group_describe_response as shown,
-    consumer_group_heartbeat_request as asked, consumer_group_heartbeat_response as told,
+    ConsumerGroupHeartbeatResponse, TopicName as Name,
+    consumer_group_describe_response as describe_response,
+    consumer_group_heartbeat_request as heartbeat_request,
+    consumer_group_heartbeat_response as heartbeat_response,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
@@ -70,7 +72,7 @@ pub async fn consumer_heartbeat(
 /// Returns the partitions that a member reports owning, without topics that this node does not know.
 fn owned_partitions(
     app: &KafkaPortState,
-    topics: &[asked::TopicPartitions],
+    topics: &[heartbeat_request::TopicPartitions],
 ) -> TopicIdPartitionSet {
     let mut owned = TopicIdPartitionSet::new();
     for topic in topics {
@@ -81,14 +83,17 @@ fn owned_partitions(
     owned
 }
 
-fn assignment(app: &KafkaPortState, partitions: &TopicIdPartitionSet) -> told::Assignment {
+fn assignment(
+    app: &KafkaPortState,
+    partitions: &TopicIdPartitionSet,
+) -> heartbeat_response::Assignment {
     let all: Vec<_> = partitions.iter().collect();
     let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
-        told::TopicPartitions::default()
+        heartbeat_response::TopicPartitions::default()
             .with_topic_id(Uuid::from_bytes(app.id_of(same[0].0.0)))
             .with_partitions(same.iter().map(|at| at.1 as i32).collect())
     });
-    told::Assignment::default().with_topic_partitions(topics.collect())
+    heartbeat_response::Assignment::default().with_topic_partitions(topics.collect())
 }
 
 /// Describes KIP-848 consumer groups. For other groups, clients fall back to `DescribeGroups`.
@@ -99,7 +104,7 @@ pub async fn consumer_describe(
     let mut groups = Vec::with_capacity(asked.group_ids.len());
     for id in asked.group_ids {
         let failed = |code: Code, why: String| {
-            let group = shown::DescribedGroup::default().with_error_code(code.code());
+            let group = describe_response::DescribedGroup::default().with_error_code(code.code());
             group.with_error_message(Some(why.into()))
         };
         let mut group = match crate::groups::describe(from.groups(), &id, from.asker()).await {
@@ -120,12 +125,12 @@ fn describe_group(
     from: &KafkaSession,
     group: DescribedGroup,
     details: ConsumerGroup,
-) -> Result<shown::DescribedGroup, Code> {
+) -> Result<describe_response::DescribedGroup, Code> {
     let mut members = Vec::with_capacity(group.members.len());
     for (member, details) in group.members.into_iter().zip(details.members) {
         members.push(describe_member(from, member, details)?);
     }
-    Ok(shown::DescribedGroup::default()
+    Ok(describe_response::DescribedGroup::default()
         .with_error_code(OK)
         .with_group_state(GroupType::Consumer.state_name(details.state).into())
         .with_group_epoch(group.generation)
@@ -139,7 +144,7 @@ fn describe_member(
     from: &KafkaSession,
     member: DescribedMember,
     details: ConsumerMember,
-) -> Result<shown::Member, Code> {
+) -> Result<describe_response::Member, Code> {
     let name = |topic: TopicName| Name(String::from(topic).into());
     let mut names = Vec::new();
     for topic in details.names {
@@ -151,20 +156,20 @@ fn describe_member(
         let mut all = Vec::new();
         for (TopicId(number), topic, partitions) in topics {
             if from.may_consume(Some(topic.as_str()))? {
-                let one = shown::TopicPartitions::default()
+                let one = describe_response::TopicPartitions::default()
                     .with_topic_id(Uuid::from_bytes(from.app.id_of(number)))
                     .with_partitions(partitions.into_iter().map(|at| at as i32).collect());
                 all.push(one.with_topic_name(name(topic)));
             }
         }
-        Ok::<_, Code>(shown::Assignment::default().with_topic_partitions(all))
+        Ok::<_, Code>(describe_response::Assignment::default().with_topic_partitions(all))
     };
     let assigned = visible(details.assigned)?;
     let target = visible(details.target)?;
     // A pattern can reveal topic names, so it is only shown if it matched a topic that the client may see.
     let is_shown = from.asker().is_none() || !target.topic_partitions.is_empty();
     let pattern = Some(details.pattern).filter(|pattern| is_shown || pattern.is_empty());
-    Ok(shown::Member::default()
+    Ok(describe_response::Member::default()
         .with_member_id(member.member.into())
         .with_instance_id(member.instance.map(StrBytes::from))
         .with_rack_id(details.rack.map(StrBytes::from))

@@ -119,7 +119,7 @@ type TopicCommittedOffsets = (Name, Vec<(i32, i16, CommittedOffset)>);
 
 /// Builds the topics of a response. It is a macro because `kafka-protocol` has distinct types for the two response
 /// layouts.
-macro_rules! answered {
+macro_rules! response_topics {
     ($topics:expr, $Topic:ident, $Partition:ident) => {{
         let topics = $topics.into_iter().map(|(name, partitions)| {
             let partitions = partitions.into_iter().map(|(index, code, position)| {
@@ -148,7 +148,8 @@ pub async fn fetch<C: GroupRequestContext>(
         });
         let (code, topics) =
             fetch_stable(from, &asked.group_id, topics, asked.require_stable).await;
-        let topics = answered!(topics, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
+        let topics =
+            response_topics!(topics, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
         return response.with_error_code(code).with_topics(topics);
     }
     let mut groups = Vec::with_capacity(asked.groups.len());
@@ -166,7 +167,8 @@ pub async fn fetch<C: GroupRequestContext>(
         });
         let (code, topics) =
             fetch_stable(from, &group.group_id, topics, asked.require_stable).await;
-        let topics = answered!(topics, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
+        let topics =
+            response_topics!(topics, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
         let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
         groups.push(answer.with_error_code(code).with_topics(topics));
     }

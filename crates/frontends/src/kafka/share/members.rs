@@ -12,8 +12,9 @@ use duramen_api::groups::share::{
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
-    ShareGroupHeartbeatResponse, TopicName as Name, share_group_describe_response as shown,
-    share_group_heartbeat_response as told,
+    ShareGroupHeartbeatResponse, TopicName as Name,
+    share_group_describe_response as describe_response,
+    share_group_heartbeat_response as heartbeat_response,
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -67,7 +68,7 @@ pub async fn describe(
                 group.with_authorized_operations(from.group_operations(&id))
             }
             Ok(group) => group,
-            Err((code, why)) => shown::DescribedGroup::default()
+            Err((code, why)) => describe_response::DescribedGroup::default()
                 .with_error_code(code.code())
                 .with_error_message(Some(why.into())),
         };
@@ -90,21 +91,24 @@ impl KafkaSession {
         self.may_consume(Some(topic.as_str())).map_err(|code| (code, code.to_string()))
     }
 
-    fn share_assignment(&self, partitions: &TopicIdPartitionSet) -> told::Assignment {
+    fn share_assignment(&self, partitions: &TopicIdPartitionSet) -> heartbeat_response::Assignment {
         let all: Vec<_> = partitions.iter().collect();
         let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
-            told::TopicPartitions::default()
+            heartbeat_response::TopicPartitions::default()
                 .with_topic_id(Uuid::from_bytes(self.app.id_of(same[0].0.0)))
                 .with_partitions(same.iter().map(|at| at.1 as i32).collect())
         });
-        told::Assignment::default().with_topic_partitions(topics.collect())
+        heartbeat_response::Assignment::default().with_topic_partitions(topics.collect())
     }
 
-    fn describe_share_group(&self, share: ShareGroup) -> Result<shown::DescribedGroup, KafkaError> {
+    fn describe_share_group(
+        &self,
+        share: ShareGroup,
+    ) -> Result<describe_response::DescribedGroup, KafkaError> {
         let ShareGroup { group, members, .. } = share;
         let members = group.members.into_iter().zip(members);
         let members = members.map(|(member, details)| self.describe_share_member(member, details));
-        Ok(shown::DescribedGroup::default()
+        Ok(describe_response::DescribedGroup::default()
             .with_group_state(group.state.name().into())
             .with_group_epoch(group.generation)
             .with_assignment_epoch(group.generation)
@@ -117,7 +121,7 @@ impl KafkaSession {
         &self,
         member: DescribedMember,
         details: ShareMember,
-    ) -> Result<shown::Member, KafkaError> {
+    ) -> Result<describe_response::Member, KafkaError> {
         let name = |topic: TopicName| Name(String::from(topic).into());
         let mut names = Vec::new();
         let mut assigned = Vec::new();
@@ -128,19 +132,21 @@ impl KafkaSession {
         }
         for (TopicId(number), topic, partitions) in details.assigned {
             if self.may_reveal_topic(&topic)? {
-                let one = shown::TopicPartitions::default()
+                let one = describe_response::TopicPartitions::default()
                     .with_topic_id(Uuid::from_bytes(self.app.id_of(number)))
                     .with_partitions(partitions.into_iter().map(|at| at as i32).collect());
                 assigned.push(one.with_topic_name(name(topic)));
             }
         }
-        Ok(shown::Member::default()
+        Ok(describe_response::Member::default()
             .with_member_id(member.member.into())
             .with_rack_id(details.rack.map(StrBytes::from))
             .with_member_epoch(details.epoch)
             .with_client_id(member.client.into())
             .with_client_host(client_host(&member.host))
             .with_subscribed_topic_names(names)
-            .with_assignment(shown::Assignment::default().with_topic_partitions(assigned)))
+            .with_assignment(
+                describe_response::Assignment::default().with_topic_partitions(assigned),
+            ))
     }
 }

@@ -11,8 +11,8 @@ use duramen_api::groups::share::{ShareGroup, ShareGroupResponse, SharePartition,
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, alter_share_group_offsets_response as altered,
-    delete_share_group_offsets_response as deleted,
+    DeleteShareGroupOffsetsResponse, alter_share_group_offsets_response as alter_response,
+    delete_share_group_offsets_response as delete_response,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,13 +206,13 @@ pub async fn alter_offsets(
                 found.and_then(|at| Ok((at, one.start_offset.try_into().map_err(negative)?)));
             let (code, why) = code_and_text(&found);
             starts.extend(found);
-            altered::AlterShareGroupOffsetsResponsePartition::default()
+            alter_response::AlterShareGroupOffsetsResponsePartition::default()
                 .with_partition_index(one.partition_index)
                 .with_error_code(code)
                 .with_error_message(why)
         });
         let is_shown = session.may_consume(Some(&topic.topic_name)) == Ok(true);
-        let answer = altered::AlterShareGroupOffsetsResponseTopic::default()
+        let answer = alter_response::AlterShareGroupOffsetsResponseTopic::default()
             .with_partitions(partitions.collect())
             .with_topic_id(session.uuid_of(&topic.topic_name, is_shown));
         topics.push(answer.with_topic_name(topic.topic_name));
@@ -252,7 +252,7 @@ pub async fn delete_offsets(
                 ))
             }
         }));
-        deleted::DeleteShareGroupOffsetsResponseTopic::default()
+        delete_response::DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_id(session.uuid_of(&topic.topic_name, code == 0))
             .with_topic_name(topic.topic_name)
             .with_error_code(code)

@@ -28,7 +28,7 @@ use duramen_metadata::access::{
 use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::released_texts::THE_TOKEN;
 use duramen_model::{Caller, Clock, Proof, Timestamp};
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{Protocol, Snapshot};
 use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
@@ -257,12 +257,12 @@ impl Authenticator {
         let AuditCounts { written, lost } =
             self.audit.as_ref().map(|audit| audit.counts()).unwrap_or_default();
         for (family, labels, value) in [
-            (&of::FAILING_SOURCES, &[][..], remembered as f64),
-            (&of::FORGOTTEN_SOURCES, &[], forgotten as f64),
-            (&of::POLICY_GENERATION, &[], self.gate.in_force() as f64),
-            (&of::ENFORCED, &[], f64::from(!self.gate.is_open())),
-            (&of::AUDIT_LINES, &["written"], written as f64),
-            (&of::AUDIT_LINES, &["lost"], lost as f64),
+            (&metric::FAILING_SOURCES, &[][..], remembered as f64),
+            (&metric::FORGOTTEN_SOURCES, &[], forgotten as f64),
+            (&metric::POLICY_GENERATION, &[], self.gate.in_force() as f64),
+            (&metric::ENFORCED, &[], f64::from(!self.gate.is_open())),
+            (&metric::AUDIT_LINES, &["written"], written as f64),
+            (&metric::AUDIT_LINES, &["lost"], lost as f64),
         ] {
             snapshot.number(family, labels, value);
         }

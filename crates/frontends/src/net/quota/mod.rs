@@ -13,7 +13,7 @@ use super::floods::Floods;
 use arc_swap::ArcSwap;
 use duramen_metadata::cluster::{Flow, UserQuotas};
 use duramen_model::{Clock, SystemClock};
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
 use parking_lot::Mutex;
 use slowed::ThrottledClients;
@@ -175,7 +175,7 @@ impl Quotas {
     /// Adds the quotas' metrics to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
         let quotas = Quota::ALL.map(Quota::name);
-        self.0.rejected.read(snapshot, &of::QUOTA_REJECTED, protocols, &quotas);
+        self.0.rejected.read(snapshot, &metric::QUOTA_REJECTED, protocols, &quotas);
         self.0.slowed.lock().collect_metrics(snapshot, self.0.clock.monotonic());
     }
 
@@ -200,7 +200,7 @@ impl Quotas {
         let now = self.0.clock.monotonic();
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
         admitted.inspect_err(|over| {
-            self.0.rejected.increment(&of::QUOTA_REJECTED, protocol, over.quota.name());
+            self.0.rejected.increment(&metric::QUOTA_REJECTED, protocol, over.quota.name());
             self.0.slowed.lock().record(client, *over, now);
         })
     }

@@ -4,7 +4,7 @@
 use super::usage::{OverQuota, Quota, QuotaClient};
 use duramen_metadata::cluster::UserQuotas;
 use duramen_observe::metrics::Snapshot;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -103,7 +103,7 @@ impl ThrottledClients {
             *series.entry((OTHERS.into(), quota)).or_default() += requests;
         }
         for ((client, quota), requests) in series {
-            snapshot.number(&of::QUOTA_THROTTLED, &[&client, quota.name()], requests as f64);
+            snapshot.number(&metric::QUOTA_THROTTLED, &[&client, quota.name()], requests as f64);
         }
     }
 }

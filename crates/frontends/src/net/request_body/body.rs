@@ -4,7 +4,7 @@ use super::framing::GrpcFrameTracker;
 use super::{BodyError, LATE, RequestBudget};
 use bytes::Bytes;
 use duramen_observe::metrics::Protocol;
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use http_body::{Body, Frame, SizeHint};
 use std::error::Error;
 use std::pin::Pin;
@@ -137,7 +137,7 @@ impl<B> RequestBody<B> {
         let time = self.time;
         let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
-        self.budget.0.rejected.increment(&of::INCOMING_REFUSED, self.protocol, LATE);
+        self.budget.0.rejected.increment(&metric::INCOMING_REFUSED, self.protocol, LATE);
         Poll::Ready(BodyError::Late(time))
     }
 }

@@ -7,7 +7,7 @@ mod framing;
 
 pub use body::{MessageSizeLimit, RequestBody};
 
-use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -104,9 +104,9 @@ impl RequestBudget {
     /// Adds the budget's metrics to a snapshot.
     pub fn collect_metrics(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
         let bytes = self.incomplete().bytes;
-        snapshot.number(&of::INCOMING_BYTES, &[], bytes as f64);
+        snapshot.number(&metric::INCOMING_BYTES, &[], bytes as f64);
         let reasons = [OVER_BUDGET, LATE];
-        self.0.rejected.read(snapshot, &of::INCOMING_REFUSED, protocols, &reasons);
+        self.0.rejected.read(snapshot, &metric::INCOMING_REFUSED, protocols, &reasons);
     }
 
     fn incomplete(&self) -> MutexGuard<'_, IncompleteRequests> {
@@ -167,7 +167,7 @@ impl RequestBudget {
     }
 
     fn exceeded(&self, protocol: &Protocol) -> BodyError {
-        self.0.rejected.increment(&of::INCOMING_REFUSED, protocol, OVER_BUDGET);
+        self.0.rejected.increment(&metric::INCOMING_REFUSED, protocol, OVER_BUDGET);
         BodyError::OverBudget { bytes_max: self.0.bytes_max }
     }
 }
@@ -195,7 +195,7 @@ impl IncomingRequestLimiter {
         let time = self.time;
         let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
-        self.budget.0.rejected.increment(&of::INCOMING_REFUSED, self.protocol, LATE);
+        self.budget.0.rejected.increment(&metric::INCOMING_REFUSED, self.protocol, LATE);
         Poll::Ready(BodyError::Late(time))
     }
 

@@ -13,7 +13,7 @@ const AMPLE_BYTES: usize = 1 << 20;
 static MAIL: Protocol = Protocol { name: "mail", methods: &[] };
 
 fn rejected(budget: &RequestBudget, reason: &'static str) -> u64 {
-    budget.0.rejected.get(&of::INCOMING_REFUSED, &MAIL, reason)
+    budget.0.rejected.get(&metric::INCOMING_REFUSED, &MAIL, reason)
 }
 
 fn message(bytes: usize) -> Vec<u8> {
