@@ -60,7 +60,7 @@ pub fn is_heard(group: SocketAddr, log: &Path) -> bool {
     let nobody = b"duramen/1 127.0.0.1:9 nobody";
     let heard = eventually(HEARD_WITHIN, || {
         speaking(Ipv4Addr::LOCALHOST).and_then(|socket| socket.send_to(nobody, group)).ok()?;
-        std::fs::read_to_string(log).ok()?.contains("a node looks for others").then_some(())
+        std::fs::read_to_string(log).ok()?.contains("discovered a node").then_some(())
     });
     heard.is_some()
 }

@@ -356,7 +356,7 @@ fn a_node_of_another_cluster_does_not_join() {
             no.message
         };
         let other = refused(NodeJoinRequest { cluster_id: "other".into(), ..asked(told(2)) }).await;
-        assert!(other.contains("of another cluster (other)"), "{other}");
+        assert!(other.contains("belongs to another cluster (other)"), "{other}");
         let wiped = refused(asked(NodeReport { uuid: "fresh".into(), ..told(1) })).await;
         assert!(wiped.contains("duramen node replace name-1"), "{wiped}");
         let newer =
@@ -438,7 +438,7 @@ fn a_record_of_a_newer_program_stops_the_catalogue_and_says_so() {
         let refused = member.change(create("orders", 1)).await.unwrap_err();
         let text = refused.to_string();
         assert!(
-            text.contains("reads form 1 of the catalogue, the cluster writes 9: upgrade"),
+            text.contains("reads format 1 of the catalogue, the cluster writes 9: upgrade"),
             "{text}"
         );
         assert!(member.control.catalogue().is_founded(), "what was known stays known");

@@ -213,7 +213,7 @@ fn a_leader_that_cannot_read_for_a_follower_hands_over_and_a_repair_survives_a_c
     cluster.until("the repair is refused", |cluster| {
         let (code, text) = duramen(cluster.node(good), "partition repair t/0");
         assert_ne!(code, 0, "{text}");
-        text.contains("not a living majority")
+        text.contains("not a live majority")
     });
     cluster.restart(behind);
 

@@ -282,7 +282,7 @@ fn a_full_mailbox_is_named_with_its_limit() {
         assert!(matches!(refused, ProduceError::Overloaded { .. }), "{refused:?}");
         let explained = scenario.until_explained(Reason::Overloaded).await;
         assert!(explained.sentence.contains("4 of the 4"), "{}", explained.sentence);
-        scenario.until_line(&["requests are refused for load", "in_flight=4"]).await;
+        scenario.until_line(&["overloaded; rejecting requests", "in_flight=4"]).await;
         for pending in pending {
             pending.await.unwrap();
         }
@@ -317,7 +317,7 @@ fn a_consumer_that_does_not_read_is_named_with_its_address() {
             let explained = scenario.until_explained(Reason::ConsumerStuck).await;
             assert!(explained.sentence.contains("127.0.0.1:"), "{}", explained.sentence);
             scenario
-                .until_line(&["a consumer reads nothing", "peer=127.0.0.1:", "next_offset="])
+                .until_line(&["a consumer is not reading", "peer=127.0.0.1:", "next_offset="])
                 .await;
             // The client reads on, and the complaint ends.
             let mut next = 0;
@@ -344,12 +344,12 @@ fn a_client_that_sends_nonsense_is_named_with_its_last_mistake() {
         bad.produce_once(nonsense.clone()).await.unwrap_err();
         let explained = scenario.until_explained(Reason::BadClient).await;
         assert!(
-            explained.sentence.contains("1 request that made no sense"),
+            explained.sentence.contains("1 request that the node rejected as invalid"),
             "{}",
             explained.sentence
         );
         scenario
-            .until_line(&["a client sends requests that make no sense", "peer=127.0.0.1:"])
+            .until_line(&["a client sends invalid requests", "peer=127.0.0.1:"])
             .await;
         // Within a stream a refusal is a response, and the call itself succeeds.
         let stream = tokio_stream::iter(vec![nonsense, one_record("good")]);

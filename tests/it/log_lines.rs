@@ -58,7 +58,7 @@ fn levels_hold_for_actors_messages_and_libraries_and_change_with_sighup() {
         assert!(status == 400 && told.contains(CANARY), "the client is told all: {told}");
     }
     wait_for(&log, "the mistake", |line| {
-        line["reason"].as_str().is_some_and(|reason| reason.contains("no such request (line 1"))
+        line["reason"].as_str().is_some_and(|reason| reason.contains("not a valid request (line 1"))
     });
     let mut stream = TcpStream::connect(&node.http).unwrap();
     stream.write_all(format!("{CANARY}\r\n\r\n").as_bytes()).unwrap();

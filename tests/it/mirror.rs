@@ -290,7 +290,7 @@ fn a_mirror_refuses_a_recreated_topic_and_another_cluster() {
         admin.delete_topic(DeleteTopicRequest { name: "orders".into() }).await.unwrap();
         admin.create_topic(asked).await.unwrap();
         let told = stopped(&node, "orders").await;
-        assert!(told.contains("was deleted at the source and made anew"), "{told}");
+        assert!(told.contains("was deleted at the source and recreated"), "{told}");
         node.shutdown(GRACE).await;
     });
 }

@@ -182,7 +182,7 @@ fn nothing_overtakes_a_request_whose_plugin_hangs_and_explain_names_the_plugin()
         assert!(error.is_definite() && error.retry_after().is_some(), "{error:?}");
     }
     let (_, explained) = typed(node.rpc_addr(), "explain partition log/0");
-    assert!(explained.contains("the plugin a failed: it did not answer within 2s"), "{explained}");
+    assert!(explained.contains("the plugin a failed: it did not respond within 2s"), "{explained}");
     node.until("the plugin is called again", |node| node.append("later").is_ok());
     assert_eq!(stored(&node), ["later+a"]);
     assert!(!typed(node.rpc_addr(), "explain node").1.contains("plugin"));

@@ -271,7 +271,7 @@ fn a_client_with_grpcs_default_limit_gets_past_a_larger_record() {
         let mut responses = client.consume_stream(request).await.unwrap().into_inner();
         let told = responses.message().await.unwrap_err();
         assert_eq!(told.code(), Code::ResourceExhausted, "{told:?}");
-        assert!(told.message().contains("go on at offset 2"), "{told:?}");
+        assert!(told.message().contains("continue at offset 2"), "{told:?}");
         let past =
             client.consume(proglog::ConsumeRequest { offset: 2 }).await.unwrap().into_inner();
         assert_eq!(past.record.unwrap().value, "last");

@@ -176,7 +176,7 @@ fn a_hung_shard_stops_only_its_own_partitions_and_connections_until_it_is_replac
     let _during: Vec<_> = (2..8).map(|producer| append(producer, &[1, 2])).collect();
     assert_eq!(of_shards(&node, "connections")[1], 1, "no new one went to it");
     node.until("explain names the shard", |node| {
-        get(node, "/observe/explain").contains("the thread of shard 1 does not answer")
+        get(node, "/observe/explain").contains("the thread of shard 1 does not respond")
     });
 
     // An actor that does not stop has its thread replaced.

@@ -217,7 +217,7 @@ fn a_start_that_fails_says_why_and_leaves_nothing() {
         (&["--topic=a:99999"], 64, "cannot create the topic a"),
         (&["--durability=never"], 78, "log.durability"),
         (&["--nodes=3", "--durability=never"], 1, "log.durability"),
-        (&["--nodes=3", "--kafka-addr=127.0.0.1:9092"], 78, "--kafka-addr does not go with"),
+        (&["--nodes=3", "--kafka-addr=127.0.0.1:9092"], 78, "--kafka-addr cannot be used with"),
     ] {
         let (found, said) = failure(flags);
         assert!(found == Some(code) && said.contains(reason), "{flags:?}: {found:?}, {said}");

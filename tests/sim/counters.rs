@@ -18,9 +18,9 @@ const METRICS: [(&str, &str); 7] = [
 /// Each with the message of a log line.
 const LINES: [(&str, &str); 4] = [
     ("snapshots installed", "the log is reset to where the leader's log begins"),
-    ("logs truncated", "entries that were never committed are replaced"),
-    ("passes of compaction", "a pass ended"),
-    ("hung threads replaced", "a hung thread is given up and replaced"),
+    ("logs truncated", "replacing uncommitted entries"),
+    ("passes of compaction", "compaction finished"),
+    ("hung threads replaced", "abandoned and replaced a hung thread"),
 ];
 
 pub fn names() -> impl Iterator<Item = &'static str> {

@@ -367,7 +367,7 @@ async fn full_disk_at_a_start(cluster: &Cluster) {
     machine.cut_power(PowerCut::Lost);
     machine.set_disk_fault(Some(SimulatedDiskFault::Full));
     restart(cluster, 1);
-    story::until_logged("the log is recovered when the disk has room").await;
+    story::until_logged("log recovery is waiting for disk space").await;
     sleep(Duration::from_secs(2)).await;
     machine.set_disk_fault(None);
     for (partition, end) in (0..).zip(ends) {
@@ -506,7 +506,7 @@ async fn hung_leader_wakes(cluster: &Cluster) {
     cluster.process(1).unwrap().state().fault =
         Some((duramen::supervision::Fault::Hang(HANG), "log/0/raft", 0));
     sleep(HANG + Duration::from_secs(2)).await;
-    assert!(story::is_logged("a hung thread is given up and replaced"));
+    assert!(story::is_logged("abandoned and replaced a hung thread"));
 }
 
 /// "Not found" ends most clients, so a node says it only after a majority has confirmed its catalogue.

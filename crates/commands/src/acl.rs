@@ -309,7 +309,7 @@ mod tests {
         let denied = line(&["bob", "role:staff", "--deny"]).unwrap_err();
         assert!(denied.contains("not denied"), "{denied}");
         let nested = line(&["role:a", "role:b"]).unwrap_err();
-        assert!(nested.contains("roles are played by names, not by other roles"), "{nested}");
+        assert!(nested.contains("roles are assigned to names, not to other roles"), "{nested}");
         assert!(line(&["bob", "orders"]).is_err());
         assert!(line(&["bob", "orders", "fly"]).unwrap_err().contains("produce, consume"));
         assert!(line(&["a,b", "orders", "produce"]).is_err());
@@ -354,7 +354,7 @@ mod tests {
         for (text, expected) in [
             (&b"p, ada, *, \xff"[..], "cannot read the policy"),
             (b"p, ada", "line 1"),
-            (b"p, ada, orders, admin", "would never count"),
+            (b"p, ada, orders, admin", "would never apply"),
         ] {
             let failure = loaded(Some(text));
             assert_eq!(failure.class, FailureClass::BadInput, "{failure}");

@@ -84,7 +84,7 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Observe", "AddDnsFault" | "ClearDnsFaults") => of("admin", "*"),
         ("duramen.v1.Observe", method) if method.contains("KafkaFault") => of("admin", "*"),
         ("duramen.v1.Observe", _) => of("observe", "*"),
-        _ => "only nodes may call this, and the certificate is that of canary, no node's: it has to say \
+        _ => "only nodes may call this, and the certificate is that of canary, not a node's: it must contain \
               duramen://peer/NAME (duramen tls node NAME)"
             .into(),
     }

@@ -289,7 +289,7 @@ fn access_control_is_looked_after_from_the_command_line() {
     assert!(told.contains("give somebody admin first") && !told.contains("try:"), "{told}");
     let (status, told) = acl(&["remove", "alice", "log", "produce"]);
     assert_eq!(status, 64, "there is no such rule");
-    assert!(told.contains("try:   `duramen acl list` shows what it holds"), "{told}");
+    assert!(told.contains("try:   `duramen acl list` shows the current policy"), "{told}");
     std::fs::write(directory.path().join("p.csv"), "p, root, *, *\np, a\n").unwrap();
     let (status, told) = acl(&["load", &directory.path().join("p.csv").display().to_string()]);
     assert_eq!(status, 64);

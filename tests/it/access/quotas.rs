@@ -94,14 +94,14 @@ fn a_quota_set_at_a_follower_limits_one_direction_of_one_user_at_every_node() {
     let series = r#"duramen_quota_throttled_total{client="ada",quota="write_bytes"} 2"#;
     assert!(metrics.contains(series) && !metrics.contains(r#"client="bob""#), "{metrics}");
     let explained = || http(&issuer, node, "root", "GET /observe/explain", "").1;
-    assert!(explained().contains("the user ada is slowed down"), "{}", explained());
+    assert!(explained().contains("the user ada is throttled"), "{}", explained());
     let audit = || std::fs::read_to_string(node.data_dir().join("audit/current.jsonl"));
     until("it is audited", || audit().is_ok_and(|log| log.contains("write 1 bytes per second")));
 
     let delete = pb::DeleteQuotaRequest { user: "ada".into(), is_default: false };
     block_on(admin.delete_quota(delete.clone())).unwrap();
     assert_eq!([0; 2].map(|_| writes(&issuer, node, "ada")), [200; 2]);
-    assert!(!explained().contains("slowed down"));
+    assert!(!explained().contains("throttled"));
     assert_eq!(code(&block_on(admin.delete_quota(delete))), Some(Code::NotFound));
     let nameless = pb::SetQuotaRequest { is_default: false, ..rates("", Some(1), None) };
     assert_eq!(code(&block_on(admin.set_quota(nameless))), Some(Code::InvalidArgument));

@@ -145,7 +145,7 @@ fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
             meter.take_warnings().pop().map_or(Poll::Pending, Poll::Ready)
         }));
         // A pause that runs out names neither.
-        assert!(note.contains("no leader answers for down/0"), "{note}");
+        assert!(note.contains("no leader responds for down/0"), "{note}");
         assert!(
             note.contains("transaction stuck is stuck") && note.contains("partition down/0"),
             "{note}"

@@ -50,7 +50,7 @@ fn a_bucket_with_object_lock_versions_and_an_archive_gets_whole_backups() {
     for line in ["backup verify s3://b/p --quick", "backup verify s3://b/p", &restore] {
         ends(&bucket, line, 74, "a lifecycle rule has archived the object");
     }
-    ends(&bucket, &create, 0, "is stored anew");
+    ends(&bucket, &create, 0, "is copied again in full");
     ends(&bucket, &restore, 0, "holds the first node");
 
     for (fault, code, words) in

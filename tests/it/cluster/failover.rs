@@ -185,8 +185,8 @@ fn a_node_is_not_removed_where_that_would_leave_no_majority() {
         let refused = block_on(cluster.admin(1).remove_node(asked(false))).unwrap_err().to_string();
         assert!(
             refused.contains(
-                "without n2 (node 2) these are left without a majority: controller, log/0; bring \
-             other members back first, or `duramen node leave n2`; --force removes it all the same"
+                "without n2 (node 2) these Raft groups are left without a majority: controller, log/0; bring \
+             other members back first, or `duramen node leave n2`; --force removes it anyway"
             ),
             "{refused}"
         );

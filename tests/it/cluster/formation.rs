@@ -150,7 +150,7 @@ fn a_node_that_cannot_join_explains_why() {
         let waits = || told(Subject::Node).reason == Reason::Joining;
         until_async("it says that it waits to join", async || waits()).await;
         let whole = told(Subject::Node);
-        assert!(whole.sentence.contains("it knows no node that it could ask"), "{whole:?}");
+        assert!(whole.sentence.contains("it knows no node that it could contact"), "{whole:?}");
         assert!(whole.since.is_some() && whole.advice.contains("--join"), "{whole:?}");
         let part = told(Subject::Actor("formation".into()));
         assert_eq!((part.reason, part.subject), (Reason::Joining, whole.subject));

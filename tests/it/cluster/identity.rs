@@ -44,7 +44,7 @@ fn a_replica_whose_files_are_gone_does_not_vote_again() {
         assert_eq!(told.state, "quarantined");
         let wanted = format!(
             "its files are gone ({}): a replica without its vote must not vote; put the files back, or \
-         type `duramen partition repair log/0`",
+         run `duramen partition repair log/0`",
             files.display()
         );
         assert_eq!(told.reason, wanted);
@@ -71,7 +71,7 @@ fn a_node_whose_controller_is_gone_does_not_start() {
             refused,
             format!(
                 "the data directory {} belongs to node 3 of cluster {id}, but controller is gone: a \
-             node that lost what it voted must not vote again",
+             node that has lost its Raft state must not vote again",
                 directory.display()
             )
         );
@@ -94,7 +94,7 @@ fn a_wiped_directory_does_not_come_back_under_the_name_it_had() {
             })
             .start();
         let wanted = format!(
-            "the name n3 belongs to node 3, whose directory is another one (uuid {uuid}): a wiped \
+            "the name n3 belongs to node 3, which has a different data directory (uuid {uuid}): a wiped \
          directory is a new node: start it under another --node-name, or `duramen node replace n3`"
         );
         until_logged(&node, &lines, &wanted);
@@ -139,7 +139,7 @@ fn a_node_of_another_cluster_does_not_join() {
         actix_rt::System::new().block_on(async {
             let node = duramen::node::Node::start(&settings, logger).unwrap();
             let wanted =
-                format!("is a node of another cluster ({theirs}), this one is of {own}: start");
+                format!("is a node of another cluster ({theirs}), this node is in {own}: start");
             until_async("the log tells why", async || lines.text().contains(&wanted)).await;
             let known = || node.cluster().control.catalogue().nodes.len();
             until_async("it reads its own catalogue", async || known() > 0).await;
@@ -182,7 +182,7 @@ fn a_node_does_not_start_with_the_files_of_anothers_replica() {
         let wanted = format!(
             "{} holds the files of another replica (if the file system ignores case, and another \
              topic's name differs only in case, delete this topic and choose another name): a \
-             replica without its vote must not vote; put the files back, or type `duramen \
+             replica without its vote must not vote; put the files back, or run `duramen \
              partition repair log/0`",
             own.display()
         );

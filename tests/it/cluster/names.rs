@@ -41,7 +41,7 @@ fn commands_and_metrics_give_the_name_with_or_in_place_of_the_number() {
         ("node list --table", "\nn3 2 active"),
         ("cluster status --table", "as n1 (node 1) sees it"),
         ("partition check log --node n3 --table", "\nlog/0 n3 "),
-        ("node replace n3 --yes", "n3 (node 2) is there: `duramen node leave n3`"),
+        ("node replace n3 --yes", "n3 (node 2) is still running: `duramen node leave n3`"),
         ("node remove n9 --yes", "there are: n1 (node 1), n3 (node 2), n2 (node 3)"),
         ("ps --table", "node n1 (duramen "),
     ] {
@@ -64,7 +64,7 @@ fn a_dead_node_is_reported_by_its_name() {
     until_printed(&cluster, "cluster health --table", &format!("n3 (node 2, {second})"));
     until_printed(&cluster, "partition check log --table", "log/0 on n3 (node 2) was not checked");
     until_printed(&cluster, "partition repair log/0 --node n3", "`duramen node replace n3`");
-    until_printed(&cluster, "node remove n2 --yes", "without n2 (node 3) these are left");
+    until_printed(&cluster, "node remove n2 --yes", "without n2 (node 3) these Raft groups are left");
     cluster.crash(3);
     until_printed(&cluster, "explain partition log/0 --table", &format!("n2 (node 3, {third})"));
 }

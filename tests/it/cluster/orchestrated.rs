@@ -98,5 +98,5 @@ fn explain_passes_over_an_address_that_never_answers() {
     let both = format!("{},{}", silent.local_addr().unwrap(), node.rpc_addr());
     let output = run(&["explain", "node", "--addr", &both], b"");
     let note = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && note.contains("does not answer"), "{note}");
+    assert!(output.status.success() && note.contains("does not respond"), "{note}");
 }

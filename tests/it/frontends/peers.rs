@@ -211,7 +211,7 @@ fn unknown_peers_are_rejected_with_the_reason() {
             (
                 |i| i.cluster_id = "oak".into(),
                 Denial::Foreign,
-                "node 1 is of another cluster (oak)",
+                "node 1 belongs to another cluster (oak)",
             ),
             (|i| i.uuid = "wiped".into(), Denial::Foreign, "a wiped directory must not vote"),
             (

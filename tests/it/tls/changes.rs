@@ -134,7 +134,7 @@ fn an_unusable_certificate_is_logged_and_changes_nothing() {
     block_on(async {
         let mut client = Client::connect(&address, options(&ada)).await.unwrap();
         replace(&dir.join("node.pem"), "half a fi");
-        told.until_logged("those before stay in force", 0).await;
+        told.until_logged("the previous ones stay in force", 0).await;
         client.describe("log").await.expect("old connections go on");
         let mut another = Client::connect(&address, options(&ada)).await.unwrap();
         another.describe("log").await.expect("new ones too");

@@ -117,9 +117,9 @@ fn a_hangup_reads_the_files_again_also_where_none_has_changed() {
 
     // A file that cannot be read is reported at each attempt, and changes nothing.
     super::replace(&dir.join("node.pem"), "half a fi");
-    told("those before stay in force", 1);
+    told("the previous ones stay in force", 1);
     signal_to(node.pid(), "HUP");
-    told("those before stay in force", 2);
+    told("the previous ones stay in force", 2);
     duramen(&["produce", "log", "--rpc-addr", &node.rpc, "--tls-dir", at], b"hello\n");
     told("certificates are in force", 2);
 }
@@ -184,10 +184,10 @@ fn a_check_and_a_start_report_certificates_that_clients_would_reject() {
     let [peer, its_key] = [&peer, &its_key].map(|file| file.to_str().unwrap());
     let of_a_peer = [&check[..], &["--peer-tls-cert-file", peer, "--peer-tls-key-file", its_key]];
     let told = refused(&of_a_peer.concat(), 78);
-    assert!(told.contains("no other node would let it in") && told.contains(peer), "{told}");
+    assert!(told.contains("no other node would accept it") && told.contains(peer), "{told}");
     // A client's certificate, and one of another CA: both can be read, but no node would accept them.
     for (from, who, expected) in
-        [(&dir, "client", "names no host"), (&other, "node", "a CA that is not in the CA's file")]
+        [(&dir, "client", "names no host"), (&other, "node", "a CA that is not in the CA file")]
     {
         for (file, of) in [("node.pem", ".pem"), ("node-key.pem", "-key.pem")] {
             std::fs::copy(from.join(format!("{who}{of}")), dir.join(file)).unwrap();

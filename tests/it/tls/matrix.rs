@@ -64,10 +64,10 @@ fn an_untrusted_client_is_refused_on_every_port_and_logged() {
     let named = || Odd { common: Some("ada"), ..Odd::default() };
     let server_only = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let cases = [
-        (None, "it shows no certificate"),
-        (Some(stranger), "of a CA that is not trusted here"),
+        (None, "it presented no certificate"),
+        (Some(stranger), "from a CA that is not trusted here"),
         (Some(impostor), "was not signed by the CA that it names"),
-        (Some(odd(Odd { self_signed: true, ..named() })), "of a CA that is not trusted here"),
+        (Some(odd(Odd { self_signed: true, ..named() })), "from a CA that is not trusted here"),
         (Some(odd(Odd { valid: Some((-3, -1)), ..named() })), "its certificate has expired"),
         (Some(odd(Odd { valid: Some((1, 3)), ..named() })), "its certificate is not valid yet"),
         (Some(odd(Odd { usages: Some(server_only), ..named() })), "not for this side"),
@@ -101,13 +101,13 @@ fn an_untrusted_client_is_refused_on_every_port_and_logged() {
                 assert!(answer.contains(answered), "{answer}");
                 told.until_logged(plain, before).await;
             }
-            let before = told.count("what it says is not TLS");
+            let before = told.count("it sent data that is not TLS");
             say(address, b"\x16nonsense that is no record of TLS").await;
-            told.until_logged("what it says is not TLS", before).await;
-            let before = told.count("another protocol");
+            told.until_logged("it sent data that is not TLS", before).await;
+            let before = told.count("a protocol that this port does not serve");
             let config = pki.config(Some(&good), b"smtp");
             assert!(knock(port, address, config).await.is_err());
-            told.until_logged("another protocol", before).await;
+            told.until_logged("a protocol that this port does not serve", before).await;
             // The control: a valid client is accepted.
             knock(port, address, pki.config(Some(&good), port.protocol())).await.unwrap();
         }

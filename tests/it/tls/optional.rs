@@ -160,7 +160,7 @@ fn the_command_line_needs_only_the_ca_and_a_password() {
     let expect = |(code, text): (i32, String), expected: (i32, &str)| {
         assert!(code == expected.0 && text.contains(expected.1), "{code}: {text}");
     };
-    expect(run("user add ada --tls-dir .", &[], "\n"), (64, "holds no password"));
+    expect(run("user add ada --tls-dir .", &[], "\n"), (64, "contains no password"));
     expect(run("user add ada --tls-dir .", &[], "open sesame\r\n"), (0, "ada"));
     expect(
         run("user list --tls-dir .", &[], ""),
@@ -174,7 +174,7 @@ fn the_command_line_needs_only_the_ca_and_a_password() {
     let ada = [("DURAMEN_USER", "ada"), ("DURAMEN_PASSWORD", "open sesame")];
     expect(run("consume log --ca ca.pem", &ada, ""), (0, "hello"));
     let nameless = run("consume log --ca ca.pem", &[], "");
-    expect(nameless.clone(), (77, "has shown no certificate, password or token"));
+    expect(nameless.clone(), (77, "presented no certificate, password or token"));
     expect(nameless, (77, "authenticate with --user"));
     expect(run("user delete ada --tls-dir .", &[], ""), (0, "ada"));
     expect(run("user delete ada --tls-dir .", &[], ""), (64, "`duramen user list`"));

@@ -32,9 +32,9 @@ fn a_command_that_every_node_rejects_ends_with_the_reason_and_advice() {
     let gone = ["--tls-dir", gone.to_str().unwrap()];
     let stranger = ["--tls-dir", stranger.to_str().unwrap()];
     for (at, shown, why, advice) in [
-        (&node, &[][..], "speaks TLS only", "duramen tls client NAME"),
-        (&node, &gone, "the certificate shown to it is revoked", "duramen tls verify"),
-        (&node, &stranger, "of a CA that is not trusted here", "where the node runs"),
+        (&node, &[][..], "the port requires TLS", "duramen tls client NAME"),
+        (&node, &gone, "the certificate presented to it is revoked", "duramen tls verify"),
+        (&node, &stranger, "from a CA that is not trusted here", "where the node runs"),
         (&plain, &gone, "does not speak TLS", "remove --tls-dir"),
     ] {
         for command in [&["produce", "log"][..], &["consume", "log", "--follow"], &["ps"]] {
@@ -71,7 +71,7 @@ fn a_reader_that_waits_ends_when_its_certificate_is_revoked() {
     let ended = reader.output();
     let told = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(69), "{told}");
-    assert!(told.contains("the certificate shown to it is revoked"), "{told}");
+    assert!(told.contains("the certificate presented to it is revoked"), "{told}");
 }
 
 #[test]

@@ -100,7 +100,7 @@ mod tests {
     fn only_permanent_tls_failures_are_rejections() {
         let revoked = rustls::Error::AlertReceived(Alert::CertificateRevoked);
         let found = TlsRejection::found_in(&within_io(revoked)).unwrap();
-        assert!(found.to_string().contains("shown to it is revoked"), "{found}");
+        assert!(found.to_string().contains("presented to it is revoked"), "{found}");
         let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
         assert!(TlsRejection::found_in(&within_io(untrusted)).is_some());
         let plain = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);

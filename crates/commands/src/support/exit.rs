@@ -420,9 +420,9 @@ mod tests {
                 .advice
                 .unwrap()
         };
-        let stranger = advice("its certificate is of a CA that is not trusted here");
+        let stranger = advice("its certificate is from a CA that is not trusted here");
         assert!(stranger.contains("where the node runs"), "{stranger}");
-        let revoked = advice("it refuses the connection: the certificate shown to it is revoked");
+        let revoked = advice("it refuses the connection: the certificate presented to it is revoked");
         assert!(revoked.contains("this client's certificate"), "{revoked}");
     }
 

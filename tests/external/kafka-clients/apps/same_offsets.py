@@ -208,7 +208,7 @@ def copy_through_kill(page: Page, brokers: dict[str, Process]) -> None:
     victim.wait()
     copy.send_signal(signal.SIGCONT)
     assert copy.wait(PATIENCE_S) == 0, page.log.read_text()
-    assert f"the backup waits: the broker at {address}" in page.log.read_text(), "the copy did not meet the kill"
+    assert f"the backup is waiting: the broker at {address}" in page.log.read_text(), "the copy did not meet the kill"
 
 
 def newest(checkpoints: Path) -> tuple[int, Path]:
