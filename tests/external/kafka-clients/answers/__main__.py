@@ -21,7 +21,7 @@ from apps.broker import start_broker
 from apps.java import Java
 from nodes import Cluster, free_port, wait
 
-MANUAL = Path(__file__).parents[4] / "docs/kafka.md"
+MANUAL = Path(__file__).parents[4] / "docs/kafka-differences.md"
 MODULES = (records, topics, groups, transactions, security, cluster, shares)
 SCENARIOS = [one for module in MODULES for one in module.SCENARIOS]
 SCRAM = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;"
@@ -73,8 +73,7 @@ def run(kafka: Broker, duramen: Broker) -> tuple[list[tuple[str, int, str]], lis
 
 
 def faults(duramen: Broker, cases: list[tuple[str, int, str]], found: list[Difference]) -> Iterator[str]:
-    table = MANUAL.read_text().partition("\n## Differences from Kafka\n")[2].partition("\n## ")[0]
-    rows = re.findall(r"(?m)^\| (.+?) \|", table)
+    rows = re.findall(r"(?m)^\| (.+?) \|", MANUAL.read_text())
     asked = {(request, version) for request, version, _ in cases}
     for request, versions in duramen.versions.items():
         yield from (f"no case: {request} {version}" for version in set(versions) if (request, version) not in asked)
@@ -98,7 +97,7 @@ def main(program: str, installed: str) -> None:
         wait("Apache Kafka's start", 3 * PATIENCE_S, lambda: listens(kafka.address))
         cases, found = run(kafka, duramen)
     if wrong := list(faults(duramen, cases, found)):
-        advice = "mend each difference, or add it to the table in docs/kafka.md and to answers/permitted.py"
+        advice = "fix each difference, or add it to docs/kafka-differences.md and to answers/permitted.py"
         sys.exit("\n".join([*wrong, f"kafka-answers: {len(wrong)} faults; {advice}"]))
     shutil.rmtree(directory)
     print(f"kafka-answers: {len(cases)} answers to {len(duramen.versions)} requests differ only as the manual says")

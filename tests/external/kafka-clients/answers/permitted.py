@@ -1,4 +1,4 @@
-"""The differences that are permitted, each with its row in the table of docs/kafka.md.
+"""The differences that are permitted, each with its row in docs/kafka-differences.md.
 
 A place is written `request: case: field`. In it `*` stands for any text, and `(a|b)` for one of several. If values
 follow, only those of Kafka and of duramen are permitted there.
@@ -41,13 +41,13 @@ BROKER_LIMITS = "(default.replication.factor|max.connections|group.*.size|group.
 
 IN_ANY_REQUEST = [
     *row(
-        "requests and their versions",
+        "Supported requests and versions",
         ("ApiVersions: a client: ApiKeys[(34|38|39|40|41|64|76|77|78|79|8*|90|91|92)]", ANY, ABSENT),
         "ApiVersions: a client: ApiKeys[(2|8|9|10|15|24|27|35|66)].MaxVersion",
     ),
-    *row("error messages", ("*: *: *ErrorMessage", None, GIVEN)),
+    *row("Error messages", ("*: *: *ErrorMessage", None, GIVEN)),
     *row(
-        "requests that only Kafka rejects",
+        "Irregular requests",
         ("ApiVersions: an invalid name: ErrorCode", 42, 0),
         ("CreateTopics: a name that collides, second: *ErrorCode", 17, 0),
         ("CreateTopics: a null value: *ErrorCode", 40, 0),
@@ -63,7 +63,7 @@ IN_ANY_REQUEST = [
         ("Produce: two batches: *ErrorCode", 87, 0),
     ),
     *row(
-        "the code for a malformed request",
+        "Error code for a malformed request",
         ("(DescribeAcls|DeleteAcls): an unknown operation: ", CLOSED, ANY),
         ("(CreateAcls|IncrementalAlterConfigs): (any|an unknown) operation: *ErrorCode", -1, 42),
         ("(DeleteTopics|Produce): (unknown|an invalid name): Responses[a b]*ErrorCode", 3, 17),
@@ -72,7 +72,7 @@ IN_ANY_REQUEST = [
         ("SaslAuthenticate: after signing in: ErrorCode", 34, 58),
     ),
     *row(
-        "fields beside an error",
+        "Other fields of an error response",
         ("Fetch: (beyond the end|negative|deleted): *(HighWatermark|LastStableOffset|LogStartOffset)", -1, ANY),
         ("Fetch: unknown partitions: *AbortedTransactions", {}, None),
         ("Produce: (a wrong checksum|a batch that is cut off|no batch|too large): *LogStartOffset", -1, 0),
@@ -81,11 +81,11 @@ IN_ANY_REQUEST = [
 
 RECORDS = [
     *row(
-        "a `read_committed` fetch",
+        "`read_committed` fetch",
         "Fetch: an aborted transaction: *.(AbortedTransactions|Records)[*",
     ),
     *row("`DeleteRecords` with `cleanup.policy=compact`", ("DeleteRecords: compacted: *ErrorCode", 44, 0)),
-    *row("`LogAppendTime` in the answer to a repeated batch", ("Produce: *repeated: *LogAppendTimeMs", GIVEN, -1)),
+    *row("`LogAppendTime` in the response to a duplicate batch", ("Produce: *repeated: *LogAppendTimeMs", GIVEN, -1)),
     *row(
         "`OffsetForLeaderEpoch`",
         ("OffsetForLeaderEpoch: a later epoch: *(EndOffset|LeaderEpoch)", -1, ANY),
@@ -94,23 +94,23 @@ RECORDS = [
 ]
 
 TOPICS = [
-    *row("a new cluster", ("*: (all|an empty list|the default|topics): *(Topics|Resources)[log]", ABSENT, ANY)),
-    *row("a topic that is created by its use", ("Metadata: created by its use: *ErrorCode", 3, 0)),
-    *row("the topic's id in a trial of `CreateTopics`", ("CreateTopics: a trial: *TopicId", GIVEN, bytes(16))),
-    *row("a replication factor above the number of nodes", ("CreateTopics: more replicas *: *ErrorCode", 38, 0)),
+    *row("New cluster", ("*: (all|an empty list|the default|topics): *(Topics|Resources)[log]", ABSENT, ANY)),
+    *row("Automatically created topic", ("Metadata: created by its use: *ErrorCode", 3, 0)),
+    *row("Topic id from a validate-only `CreateTopics`", ("CreateTopics: a trial: *TopicId", GIVEN, bytes(16))),
+    *row("Replication factor above the number of nodes", ("CreateTopics: more replicas *: *ErrorCode", 38, 0)),
     *row(
-        "defaults of a topic",
+        "Topic defaults",
         f"{SHOW}: *: *Configs[{DEFAULTS}].(Value|Synonyms[0].Value)",
         f"{BROKER}[{BROKER_DEFAULTS}].(Value|Synonyms[0].Value)",
     ),
-    *row("ranges of a topic's settings", (f"{ALTER}: a trial out of range: *ErrorCode", 40, 0)),
+    *row("Validation of topic settings", (f"{ALTER}: a trial out of range: *ErrorCode", 40, 0)),
     *row(
-        "the list of a topic's settings",
+        "List of topic settings",
         (f"{SHOW}: *: *Configs[(durability|log.durability|max.decompressed.message.bytes)]", ABSENT, ANY),
     ),
-    *row("documentation of settings", ("DescribeConfigs: documentation: *Documentation", GIVEN, None)),
+    *row("Documentation of settings", ("DescribeConfigs: documentation: *Documentation", GIVEN, None)),
     *row(
-        "where a default comes from",
+        "Source of a default value",
         (f"{SHOW}: *: *Configs[min.insync.replicas].ConfigSource", 3, 5),
         "DescribeConfigs: *: *Configs[(min.insync.replicas|retention.ms|segment.ms)].Synonyms*",
         (f"{BROKER}[*].(ConfigSource|Synonyms[0].Source)", 4, 5),
@@ -118,40 +118,40 @@ TOPICS = [
         (f"{BROKER}[(log.retention.ms|log.roll.ms|advertised.listeners)].Synonyms[0]", ABSENT, ANY),
     ),
     *row(
-        "a broker's settings",
+        "Broker settings in `DescribeConfigs`",
         (f"{BROKER}[*]", ANY, ABSENT),
         f"{BROKER}[({BROKER_LIMITS}|*listeners|log.dirs)].(Value|Synonyms[0].Value)",
         "DescribeConfigs: all brokers: Results[].Configs*",
     ),
-    *row("settings of loggers and clients' metrics", "ListConfigResources: (the default|others): ConfigResources[1*"),
+    *row("Settings of loggers and client metrics", "ListConfigResources: (the default|others): ConfigResources[1*"),
 ]
 
 GROUPS = [
     *row(
-        "a group with an empty name",
+        "Empty group id",
         ("(DescribeGroups|DeleteGroups): *: *[].ErrorCode", ANY, 24),
         ("(OffsetCommit|OffsetFetch|ConsumerGroupHeartbeat): an empty name: *ErrorCode", ANY, 24),
     ),
     *row(
-        "a member of a group that does not exist",
+        "Member of a group that does not exist",
         ("(OffsetCommit|ConsumerGroupHeartbeat): *an unknown group: *ErrorCode", ANY, 25),
     ),
     *row(
         "`DescribeGroups` during a rebalance", "DescribeGroups: before the assignment: *(MemberMetadata|ProtocolData)"
     ),
-    *row("with it: a member's epoch", "ConsumerGroup(Heartbeat|Describe): *: *(Member|Group|Assignment)Epoch"),
+    *row("Member epoch", "ConsumerGroup(Heartbeat|Describe): *: *(Member|Group|Assignment)Epoch"),
     *row(
-        "the protocol of Kafka Streams groups",
+        "Group protocol for Kafka Streams",
         f"{BROKER}[group.coordinator.rebalance.protocols].(Value|Synonyms[0].Value)",
     ),
 ]
 
 SHARES = [
-    *row("a member of a share group", "ShareGroup(Heartbeat|Describe): *: *(Member|Group|Assignment)Epoch"),
+    *row("Assignment and epoch of a member", "ShareGroup(Heartbeat|Describe): *: *(Member|Group|Assignment)Epoch"),
     *row("`ShareFetch`", "ShareFetch: a limit of records: *Records[(1|2)]*"),
-    *row("the code for a malformed request", ("ShareFetch: an unknown topic: ErrorCode", -1, 0)),
+    *row("Error code for a malformed request", ("ShareFetch: an unknown topic: ErrorCode", -1, 0)),
     *row(
-        "settings of groups",
+        "Group settings",
         ("DescribeConfigs: a group: *Configs[(consumer|streams|share.assignment).*]", ANY, ABSENT),
         ("IncrementalAlterConfigs: a group, a short lock: *ErrorCode", 40, 0),
         ("IncrementalAlterConfigs: a group, a setting without effect: *ErrorCode", 0, 40),
@@ -177,22 +177,22 @@ TRANSACTIONS = [
 ]
 
 OPERATORS = [
-    *row("rules", ("CreateAcls: a host: *ErrorCode", 0, 42)),
-    *row("quotas", ("AlterClientQuotas: (a client id|a share of time): *ErrorCode", 0, 44)),
+    *row("ACLs", ("CreateAcls: a host: *ErrorCode", 0, 42)),
+    *row("Quotas", ("AlterClientQuotas: (a client id|a share of time): *ErrorCode", 0, 44)),
     *row(
-        "SASL",
+        "SASL mechanisms",
         "SaslHandshake: *: Mechanisms",
         f"{BROKER}[sasl.enabled.mechanisms].(Value|Synonyms[0].Value)",
     ),
     *row(
-        "moving replicas by hand; changing features or a broker's settings",
+        "Reassigning partitions, updating features, altering broker settings",
         ("AlterPartitionReassignments: *: *Partitions[*].ErrorCode", ANY, 44),
         ("UpdateFeatures: as it is: ErrorCode", 0, 95),
         (f"{ALTER}: a trial with a broker: *ErrorCode", 0, 42),
         (f"{BROKER}[*].ReadOnly", False, True),
     ),
     *row(
-        "features",
+        "Features",
         ("ApiVersions: a client: *Features[(eligible.leader.replicas|kraft|streams).version]", ANY, ABSENT),
         ("ApiVersions: a client: *Features[metadata.version].*", ANY, 22),
         ("ApiVersions: a client: SupportedFeatures[*].MinVersion", 0, ANY),
