@@ -181,11 +181,18 @@ fn the_documentation_is_made_from_the_catalogue() {
     let path = in_repository("docs/metrics.md");
     let made = format!(
         "# Metrics\n\n\
-         A node exposes these metrics in Prometheus' text format at `GET /metrics` on its HTTP port.\n\
-         If `telemetry.otlp_endpoint` is set, it also sends them to that OpenTelemetry collector.\n\
-         `deploy/grafana/duramen.json` is a Grafana dashboard for them.\n\n\
-         - Names that end in `_total` are counters, from 0 at the node's start. The others are gauges, unless marked.\n\
-         - The label `actor` is the kind of an actor: the last part of its path, such as `raft`.\n\n\
+         This page lists every metric that a node exports. To choose metrics for dashboards and\n\
+         alerts, start with [Monitoring](monitoring.md), or import the Grafana dashboard\n\
+         `deploy/grafana/duramen.json`.\n\n\
+         Each node serves its metrics in the Prometheus text format at `GET /metrics` on its HTTP\n\
+         port. If you set `telemetry.otlp_endpoint`, the node also sends them to that\n\
+         OpenTelemetry collector.\n\n\
+         - Metrics whose names end in `_total` are counters, which reset when the node restarts.\n\
+         - All other metrics are gauges, unless they are marked as histograms.\n\
+         - The `actor` label identifies a kind of component inside the node, such as `raft`.\n\n\
+         The `node` label holds a node's id (Kafka's broker id) with the prefix `n`. For example,\n\
+         the value `n2` means the node with id 2, whatever name you gave that node. To look up the\n\
+         name for an id, read the `name` label of `duramen_node_info`.\n\n\
          ## All metrics\n\n\
          {}",
         markdown()
