@@ -22,7 +22,7 @@
 source tests/external/lib.sh
 find_program
 
-typed_pages=(README.md docs/{getting-started,production,clients,proglog,files,queue,backup,schemas,keys,rotate-ca}.md)
+typed_pages=(README.md docs/{getting-started,production,clients,proglog,files,queue,backup,schemas,keys,rotate-ca,zones}.md)
 
 # The pages make this environment. It is kept, and installed before the network is left.
 python=$tools/readme-python
