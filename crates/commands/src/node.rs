@@ -179,10 +179,10 @@ impl NodeKeepArgs {
     }
 }
 
-/// Returns the members that are not in `names`.
+/// Returns the members to remove, which are those not listed in `names`.
 ///
-/// If there are any, every name must belong to a node that can take over their replicas. This prevents a mistyped name
-/// from removing the node that the user meant to keep.
+/// If there are members to remove, the function fails unless every name belongs to a node that can take over their
+/// replicas. This prevents a mistyped name from removing the node that the user meant to keep.
 fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, Failure> {
     let members = status.nodes.iter().filter(|node| node.state != "removed").cloned();
     let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|node| names.contains(&node.name));
@@ -206,7 +206,8 @@ fn as_text(done: &NodeActionResponse) -> String {
 /// The user's confirmation, and the node that it applies to.
 struct NodeActionConsent {
     consent: Consent,
-    /// The node's UUID if it is known, since another node may have the same name. Otherwise, the name as typed.
+    /// Identifies the node in the request. This is the UUID if it is known, because two nodes may have the same name.
+    /// Otherwise it is the name that the user typed.
     node: String,
 }
 
@@ -223,7 +224,7 @@ fn confirm_node_action(
     let status =
         about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
     let status = match status {
-        // A user without permission to see the status confirms the name as typed.
+        // The user may not read the cluster status, so the prompt can only show the node's name as it was typed.
         Err(Failure { class: FailureClass::Permission, .. }) if !node.is_empty() => {
             let consent = Consent::ask(&format!("node {node} {what}"), &node)?;
             return Ok(NodeActionConsent { consent, node });
@@ -253,8 +254,8 @@ fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Fa
     })
 }
 
-/// Returns the confirmation prompt. It shows the node's name, id and address, and whether it is alive, because these
-/// are easily confused.
+/// Returns the confirmation prompt. It shows the node's name, id and address, and whether the node is alive, so that
+/// the user notices if they have selected the wrong node.
 fn confirmation_prompt(node: &NodeStatus, what: &str) -> String {
     let NodeStatus { id, name, rpc_addr, .. } = node;
     let lives = match node.presence.as_str() {

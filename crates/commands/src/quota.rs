@@ -54,7 +54,7 @@ struct QuotaUserArgs {
     default: bool,
 }
 
-/// Parses a rate into its form in the request, where 0 removes the limit.
+/// Parses a rate in bytes per second. Returns 0 for `none`, because a quota request uses 0 to remove a limit.
 fn rate(text: &str) -> Result<u64, String> {
     if text == "none" {
         return Ok(0);

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The maximum time to spend finding the node that accepts registrations.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The number of health checks per time to live, chosen so that a registration survives one failed check.
+/// The number of health checks within a registration's TTL, chosen so that the registration survives one failed check.
 const CHECKS_PER_TTL: u32 = 3;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 

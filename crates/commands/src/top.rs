@@ -44,7 +44,7 @@ fn interval(text: &str) -> Result<Duration, String> {
     Ok(read)
 }
 
-/// Refreshes until the count is reached or the user presses Ctrl-C, which is not a failure.
+/// Refreshes the display until `--count` updates have been shown or the user presses Ctrl-C. Both count as success.
 pub fn run(args: &TopArgs) -> Result<(), Failure> {
     block_on(async {
         tokio::select! {
@@ -83,14 +83,14 @@ async fn run_refresh_loop(args: &TopArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Overwrites the previous output line by line, so that nothing flickers.
+/// Adds terminal escape codes that make `text` overwrite the previous output line by line, which avoids flicker.
 fn redrawn(text: &str, is_first: bool) -> String {
     let clear = if is_first { "\x1b[2J" } else { "" };
     format!("{clear}\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
 
-/// Formats the actors, the busiest first. Rates cover the time since `before`. The first table uses the rates that the
-/// node reports.
+/// Formats a table of the actors, the busiest first. Rates are computed from the change since `before`, the previous
+/// response. If there is no previous response, the table shows the rates that the node reports.
 fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
     let known: HashMap<&str, &Place> = before
         .map(|before| before.places.iter().map(|place| (&*place.path, place)).collect())

@@ -21,9 +21,10 @@ use std::time::Duration;
 
 /// The path at which clients on the same machine can list the cached responses.
 pub const LIST_PATH: &str = "/.duramen/edge";
-/// The maximum time for the origin to begin a response, and the maximum pause while a body is buffered for the cache.
+/// The maximum time to wait for the origin to start a response. The same timeout applies to each further chunk of a
+/// body that is being buffered for the cache.
 pub const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// The response timeout for a request with a body, because the origin may read the whole body first.
+/// The response timeout for a request with a body. It is long, because the origin may read the whole body first.
 const UPLOAD_MAX: Duration = Duration::from_secs(3600);
 const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
 /// Headers that show that a local proxy is forwarding the request for another client.
@@ -93,7 +94,7 @@ impl EdgeCache {
         remove_hop_by_hop(&mut head.headers);
         normalise(&mut head.headers);
         add_forwarding_headers(&mut head, peer.ip());
-        // A request body could change the response, but is not part of the cache key.
+        // A request with a body bypasses the cache, because the body may affect the response but is not in the key.
         let is_for_the_cache = matches!(head.method, Method::GET | Method::HEAD)
             && !has(&OF_THE_ORIGIN, &head.headers)
             && body.is_end_stream();

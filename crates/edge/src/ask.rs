@@ -43,7 +43,8 @@ impl EdgeCache {
         let asking = self.asking.get_or_fetch(&key, asking).await;
         if let Some(response) = own {
             if let Ok(Some(())) = asking {
-                // The next request either finds the response in `stored`, or fetches it again.
+                // Remove the coalescing entry, so that the next request either finds the response in `stored` or
+                // starts a new fetch.
                 self.asking.delete(&key).await;
             }
             return response;
@@ -75,7 +76,7 @@ impl EdgeCache {
         rewrite_location(&mut head.headers, &asked.head, self.origin.address());
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
-            // Like a purge, incrementing the counter also invalidates responses that are still in flight.
+            // Increment the purge counter, so that responses for this URL that are still in flight are not cached.
             self.purge_counter(&asked.url).fetch_add(1, Ordering::SeqCst);
             self.remove(asked).await;
         }
@@ -92,8 +93,9 @@ impl EdgeCache {
 
     /// Fetches from the origin, and returns the response and whether it is cacheable.
     ///
-    /// Unless the origin fails, its response supersedes the cached one, even if it is not cacheable itself. If it is
-    /// uncacheable only because of the request, the cached response is kept; otherwise any client could evict it.
+    /// The new response invalidates the cached one, even if the new response cannot be cached itself. There are two
+    /// exceptions. The cached response is kept if the origin fails. It is also kept if only the client's request made
+    /// the new response uncacheable, because any client could otherwise evict it.
     async fn fetch_from_origin(
         &self,
         asked: &CacheRequest,
@@ -132,8 +134,8 @@ impl EdgeCache {
         };
         let admitted = CachedResponse::admit(asked, &head, sent, received);
         let is_outdated = match admitted {
-            // A successful response can still fail while its body is being read, so the old response stays cached until
-            // then.
+            // If the new response is successful, keep the old one cached until the new body has arrived, because
+            // reading the body can still fail.
             Some(_) => !head.status.is_success(),
             None => CachedResponse::admit(&asked.plain(), &head, sent, received).is_none(),
         };
@@ -169,8 +171,8 @@ impl EdgeCache {
         }
     }
 
-    /// Replaces the cached responses that match a request. `purges` is the URL's purge counter from before `new` was
-    /// requested.
+    /// Replaces the cached responses that match a request with `new`. `purges` is the value that the URL's purge
+    /// counter had before the fetch began. If the counter has changed since then, `new` is discarded.
     async fn replace(&self, asked: &CacheRequest, new: Option<CachedResponse>, purges: u64) {
         let purges_now = || self.purge_counter(&asked.url).load(Ordering::SeqCst);
         let before = purges_now();
@@ -187,8 +189,8 @@ impl EdgeCache {
         }
     }
 
-    /// Buffers a body for the cache. Returns it as a stream instead if it is too large, or if other bodies have used up
-    /// the buffer space.
+    /// Reads a response body into memory so that it can be cached. If the body is too large, or other bodies have used
+    /// up the buffer space, the inner `Err` returns the body as a stream instead.
     async fn buffer_body(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
         let mut bytes = Vec::new();
         let mut room = self.room.try_acquire_many(0).ok();
@@ -238,7 +240,8 @@ fn is_failure(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
 }
 
-/// Returns whether the status is an error that any client can cause, and that says nothing about the URL.
+/// Returns whether the status is an error caused by this particular request, rather than by the resource at the URL.
+/// Any client can provoke such an error.
 fn is_request_specific_error(status: StatusCode) -> bool {
     matches!(status.as_u16(), 400 | 429 | 431)
 }

@@ -10,8 +10,8 @@ use std::net::IpAddr;
 pub const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: &str = "x-forwarded-host";
 const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
-/// Headers from which web frameworks build links and redirects, besides `Forwarded`. Few frameworks list them in
-/// `Vary`.
+/// The headers, besides `Forwarded`, from which web frameworks build links and redirects. Few frameworks list them in
+/// `Vary`, so the cache always keeps separate responses for different values.
 const OF_THE_NAME: [&str; 8] = [
     X_FORWARDED_HOST,
     X_FORWARDED_PROTO,
@@ -65,8 +65,8 @@ impl PublicName {
     }
 }
 
-/// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. An existing host and protocol are
-/// kept: the edge has no TLS, so they are often set by a proxy in front of it.
+/// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. Existing `X-Forwarded-Host` and
+/// `X-Forwarded-Proto` headers are kept, because the edge has no TLS and often runs behind a proxy that sets them.
 pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
     let misspelled: Vec<_> =
         asked.headers.keys().filter(|name| resembles_forwarding_header(name)).cloned().collect();
@@ -107,8 +107,8 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
         list.split(|byte| *byte == b',').next().map(<[u8]>::trim_ascii)
     };
     let protocol = first(X_FORWARDED_PROTO)?;
-    // An origin may combine the public protocol with its own `Host`, which omits the default port of the origin's
-    // protocol.
+    // An origin may build the redirect from the client's scheme and its own `Host` header. A missing port therefore
+    // means the default port of the origin's scheme, even if the redirect has another scheme.
     let usual_port = if origin.scheme_str() == Some("https") { 443 } else { 80 };
     let port = |uri: &Uri| uri.port_u16().unwrap_or(usual_port);
     let is_origin = (server.scheme() == origin.scheme()
@@ -136,8 +136,8 @@ fn resembles_forwarding_header(name: &HeaderName) -> bool {
     }
 }
 
-/// Returns whether a parameter of `Forwarded` only identifies a client or a proxy, however leniently the origin parses
-/// it.
+/// Returns whether a parameter of the `Forwarded` header is a plain `for=` or `by=`, which only identifies a client or
+/// a proxy. A second `=` disqualifies it, because a lenient origin could read that as a further parameter.
 fn names_a_machine(pair: &[u8]) -> bool {
     let mut parts = pair.split(|byte| *byte == b'=');
     let key = parts.next().unwrap_or_default().trim_ascii();

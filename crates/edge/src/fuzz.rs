@@ -1,4 +1,4 @@
-//! The functions that the fuzz target `forwarded` calls: they treat headers as the edge does.
+//! Entry points for the fuzz target `forwarded`. They process headers in the same way as the edge.
 
 use super::forwarded::{PublicName, add_forwarding_headers, rewrite_location};
 use http::header::{HeaderMap, HeaderValue, LOCATION};
@@ -6,7 +6,8 @@ use http::{Uri, request::Parts};
 use std::fmt::Debug;
 use std::net::IpAddr;
 
-/// Prepares the request of the client at `peer` for the origin. Returns its public name, and the host within that name.
+/// Adds the forwarding headers to the request of the client at `peer`. Returns the request's `PublicName` (the site
+/// address that the client used), and the host part of that name.
 pub fn forward(request: &mut Parts, peer: IpAddr) -> (impl Debug + Eq + use<>, String) {
     add_forwarding_headers(request, peer);
     let name = PublicName::of(&request.headers);

@@ -32,8 +32,8 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(*name)));
 }
 
-/// Rewrites the parts of `Cache-Control` that [`directive`] and `CachePolicy` would misread: upper-case directives, and
-/// values that are not ASCII.
+/// Converts `Cache-Control` to lower case and replaces non-ASCII bytes with `?`, because [`directive`] and
+/// `CachePolicy` would otherwise misread the header.
 pub fn normalise(headers: &mut HeaderMap) {
     if let http::header::Entry::Occupied(mut entry) = headers.entry(CACHE_CONTROL) {
         for value in entry.iter_mut() {
@@ -59,8 +59,8 @@ pub fn directive_time(headers: &HeaderMap, name: &str) -> Option<Duration> {
     seconds(directive(headers, name)?)
 }
 
-/// Returns the age of a response on arrival (RFC 9111, 4.2.3): the larger of its age by `Date`, and its `Age` plus the
-/// time in transit.
+/// Returns the age of a response on arrival (RFC 9111, 4.2.3). This is the larger of two estimates: the time since the
+/// `Date` header, and the `Age` header plus the request's round-trip time.
 pub fn initial_age(answer: &HeaderMap, sent: SystemTime, received: SystemTime) -> Duration {
     let age = answer.get(AGE).and_then(|age| seconds(age.to_str().ok()?.split(',').next()?));
     let by_age = age.unwrap_or_default() + received.duration_since(sent).unwrap_or_default();
@@ -87,7 +87,8 @@ fn seconds(text: &str) -> Option<Duration> {
     is_number.then(|| Duration::from_secs(text.parse().unwrap_or(SECONDS_MAX).min(SECONDS_MAX)))
 }
 
-/// The preconditions of a GET. The edge evaluates them itself, because it sends its own preconditions to the origin.
+/// The conditional headers of a client's GET. The edge evaluates them itself instead of forwarding them, because it
+/// uses the same headers to revalidate its cached response with the origin.
 #[derive(Debug)]
 pub struct HttpPreconditions {
     tags: Option<HeaderValue>,

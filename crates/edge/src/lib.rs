@@ -56,8 +56,8 @@ pub struct EdgeCache {
     stored: Cache<Arc<ResponseVariants>>,
     /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
-    /// Coalesces origin requests by URL and public name, unless the response is known to be uncacheable. The values are
-    /// empty, because the responses are in `stored`.
+    /// Coalesces concurrent origin requests with the same URL and `PublicName`, unless the response is known to be
+    /// uncacheable. This cache holds no data, because the responses are kept in `stored`.
     asking: Cache<()>,
     purges: [AtomicU64; PURGE_COUNTERS],
     hasher: RandomState,
@@ -124,8 +124,8 @@ impl EdgeCache {
         }
     }
 
-    /// Purges the responses for a URL (path and query) under all public names, including any that are in flight from
-    /// the origin.
+    /// Purges all cached responses for a URL (path and query), whichever host name the clients used. Responses that are
+    /// still in flight from the origin will not be cached either.
     pub async fn purge(&self, url: &str) {
         self.purge_counter(url).fetch_add(1, Ordering::SeqCst);
         self.stored.delete(url).await;

@@ -28,7 +28,7 @@ impl EdgeCache {
     /// Serves clients until `drain` signals shutdown, and then gives responses in progress a grace period to complete.
     ///
     /// # Errors
-    /// The socket cannot be used.
+    /// Fails if the socket cannot be used.
     pub async fn serve(self: Arc<Self>, socket: TcpListener, drain: Drain) -> io::Result<()> {
         let listener = Listener {
             sockets: vec![socket],
@@ -51,7 +51,7 @@ impl EdgeCache {
             let call = slot.call().authorized();
             async move {
                 let response = edge.handle_request(request, peer).await;
-                // The connection is in use until the body ends.
+                // Move the `call` guard into the body, so that the connection counts as busy until the body is sent.
                 let in_use = move |frame| {
                     let _ = &call;
                     frame

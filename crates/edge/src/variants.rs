@@ -1,5 +1,5 @@
-//! The cached responses for one URL. They differ in the public name, or in the request headers that `Vary` names.
-//! Together they form one cache entry, so a purge removes all of them.
+//! The cached responses for one URL. There can be several, one for each combination of site address (`PublicName`) and
+//! request headers that `Vary` names. Together they form one cache entry, so a purge removes all of them.
 
 use super::stored::{CacheRequest, CachedResponse};
 use std::cmp::Reverse;
@@ -37,8 +37,8 @@ impl ResponseVariants {
     }
 
     /// Evicts responses until the rest fit `bytes_max` and [`ANSWERS_MAX`], but keeps at least one. Responses with the
-    /// fewest hits are evicted first, and among those the oldest. The hits of an expired response do not count, because
-    /// it could otherwise keep all new responses out.
+    /// fewest hits are evicted first, and among those the oldest. An expired response counts as having no hits, so that
+    /// its past popularity cannot keep new responses out of the cache.
     pub fn evict_to_fit(self, bytes_max: u64, now: SystemTime) -> Self {
         let mut ranked: Vec<_> = self.0.into_iter().enumerate().collect();
         ranked.sort_by_cached_key(|(_, stored)| {

@@ -54,8 +54,8 @@ impl CallRecorder {
         Self { instruments, metrics, frontend }
     }
 
-    /// Starts recording a request, and returns a guard that records it as cancelled if its future or stream is dropped
-    /// before it responds.
+    /// Starts recording a request, and returns a guard for it. If the guard is dropped before `finish` is called, the
+    /// request is recorded as cancelled.
     pub fn open(self: &Arc<Self>, head: CallLabels) -> OpenCall {
         OpenCall { begun: self.begin(head), calls: Some(Arc::clone(self)) }
     }

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 /// The cause to report if a node's local audit log lacks lines that the node has already copied to the topic `_audit`.
 const CUT_OFF: &str = "lines were removed at the end, or the log was restored from an older copy";
 
-/// A file that is in the data directory of every node.
+/// The name of a file that every node's data directory contains, used to recognise such a directory.
 const OF_EVERY_NODE: &str = "VERSION";
 
 /// Arguments of `duramen audit`.
@@ -148,7 +148,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
     }
 }
 
-/// Prints the last lines of all nodes if `cluster` is given, and otherwise those of one data directory.
+/// Prints the last lines of the audit log. If `cluster` is given, the lines of all nodes are read from the topic
+/// `_audit`. Otherwise one node's lines are read from its data directory.
 fn tail(
     lines: usize,
     json: bool,
@@ -188,7 +189,7 @@ fn tail(
     read
 }
 
-/// An entry with the node that wrote it.
+/// An audit log entry, together with the node that wrote it.
 #[derive(Serialize)]
 struct AuditEntryWithNode<'a> {
     node: &'a str,

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// The timeout for the requests to each additional member.
+/// The timeout for each member when a command queries the rest of the cluster after the first node.
 const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen cluster`.
@@ -98,8 +98,9 @@ async fn status_of(about: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> 
 
 /// Fails if any member refuses to finish the upgrade.
 ///
-/// A node that still runs the older release knows no newer protocol, so it reports the upgrade as finished. An upgraded
-/// member refuses instead, and names the nodes that still need upgrading, so the request is repeated on every member.
+/// One node's response is not enough. A node that still runs the older release knows no newer protocol, so it reports
+/// the upgrade as finished. Only an upgraded member refuses, and names the nodes that still need upgrading. This
+/// function therefore repeats the request on every member.
 async fn check_none_is_newer(about: &ClusterCommonArgs) -> Result<(), Failure> {
     // If the members cannot be listed, accept the first node's response.
     let Ok(status) = status_of(about).await else { return Ok(()) };

@@ -84,14 +84,15 @@ struct Message {
 }
 
 /// The source files whose frames are omitted from backtraces, because every caught panic passes through them. The last
-/// two are their names in reports from older releases.
+/// two entries are the paths that the same files had in older releases.
 const OWN_FILES: [&str; 4] = [
     "supervision/src/exit.rs",
     "supervision/src/instance.rs",
     "supervision/exit.rs",
     "supervision/life.rs",
 ];
-/// The same frames as in `OWN_FILES`, identified by function name because a release build has no line numbers.
+/// The name prefixes of the functions in `OWN_FILES`. Backtraces of a release build have no source locations, so the
+/// frames to omit must also be recognised by name.
 const OWN_FUNCTIONS: [&str; 4] = [
     "duramen_supervision::exit::",
     "duramen_supervision::instance::",
@@ -216,13 +217,14 @@ fn micros(ns: u64) -> String {
     }
 }
 
-/// Formats duramen's own frames, or all frames if none of them is duramen's.
+/// Formats the backtrace with only the frames in duramen's own code. If there are no such frames, all frames are shown.
 fn backtrace(frames: &[Frame]) -> String {
     if frames.is_empty() {
         return String::new();
     }
-    // Check both the path and the start of the name: inlined functions have no crate prefix, and other crates' generic
-    // functions may contain duramen's names.
+    // Recognising duramen's frames takes both the source path and the function name, because the names of inlined
+    // functions have no crate prefix. Only the start of a name counts, because the name of another crate's generic
+    // function may mention duramen's types.
     let is_ours = |frame: &&Frame| {
         let lies_in = |places: &[&str]| places.iter().any(|place| frame.at.contains(place));
         let name = frame.function.trim_start_matches('<');

@@ -186,7 +186,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
     }
 }
 
-/// Explains why a group is not making progress, the most serious reason first.
+/// Returns the reasons why a consumer group is not making progress, with the most serious reason first.
 pub fn explain_group(name: &str, about: &ClusterCommonArgs) -> Result<Explanation, Failure> {
     let group =
         block_on(about.request_cluster(async |cluster| fetch_description(cluster, name).await));

@@ -9,11 +9,11 @@ pub const DATA_BYTES_MAX: usize = 32 << 10;
 const TEXT_BYTES_MAX: usize = 8 << 10;
 /// The maximum number of list entries in one page.
 pub const ENTRIES_MAX: usize = 100;
-/// The maximum number of truncated values for which a tool's response has individual notes.
+/// The maximum number of truncated values that a tool's response names individually in its notes.
 const CUTS_NAMED_MAX: usize = 8;
 
 pub struct ToolResponse {
-    /// A JSON object. This is the only field that holds the contents of records and messages.
+    /// The tool's result, as a JSON object. The contents of records and messages appear only in this field.
     pub data: Value,
     pub notes: Vec<String>,
     /// The arguments of the call that fetches the next page.
@@ -63,8 +63,8 @@ impl ToolResponse {
         (end < longest).then_some(end)
     }
 
-    /// Truncates long strings, and then keeps halving the limits for strings and lists until `data` fits. Adds notes
-    /// that say what was truncated.
+    /// Shrinks `data` to fit `DATA_BYTES_MAX`, and adds notes that say what was truncated. The length limits for
+    /// strings and lists are halved repeatedly until `data` fits.
     pub fn shorten(&mut self) {
         let mut limits = TruncationLimits { text_bytes: TEXT_BYTES_MAX, entries: 4 * ENTRIES_MAX };
         let (data, mut cuts) = loop {

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-/// The prefix of a page's URI. The file name follows it, so the pages' relative links resolve to resources too.
+/// The prefix of the URI of a manual page. The rest of the URI is the page's file name, so that relative links between
+/// pages resolve to valid resource URIs.
 const URI_PREFIX: &str = "duramen://manual/";
 const MIME_TYPE: &str = "text/markdown";
 

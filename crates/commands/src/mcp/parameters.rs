@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 const TEXT_CHARS_MAX: usize = 1_000;
 /// The maximum number of strings in a list.
 const TEXTS_MAX: usize = 100;
-/// The magnitude from which a floating-point number may have been rounded.
+/// The limit below which an `f64` represents every integer exactly. A larger number may have been rounded.
 const EXACT_MAX: f64 = (1u64 << 53) as f64;
 
 pub enum ToolParameterKind {
@@ -62,8 +62,8 @@ impl ToolParameterKind {
         }
     }
 
-    /// Converts a value of the wrong type to what the language model meant. A value whose meaning is uncertain is
-    /// returned unchanged.
+    /// Converts an argument to the parameter's type if the language model sent another type, such as `"5"` for `5`.
+    /// An ambiguous value is returned unchanged.
     fn coerce(&self, value: Value) -> Value {
         let word = value.as_str().map(str::trim);
         let meant = match self {

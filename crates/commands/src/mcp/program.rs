@@ -35,7 +35,7 @@ impl ChildCommandLine {
         self
     }
 
-    /// Passes an argument, if it is given, as the value of a flag.
+    /// Adds the tool argument `name` to the command line as the value of `flag`, if the call has that argument.
     pub fn option(self, flag: &'static str, arguments: &Arguments, name: &str) -> Self {
         arguments.words(name).iter().fold(self, |line, word| line.flag(flag, word))
     }
@@ -45,7 +45,7 @@ impl ChildCommandLine {
         self
     }
 
-    /// Passes an argument, if it is given, as an operand.
+    /// Adds the tool argument `name` to the command line as a positional argument, if the call has that argument.
     pub fn operand(mut self, arguments: &Arguments, name: &str) -> Self {
         self.operands.extend(arguments.words(name));
         self

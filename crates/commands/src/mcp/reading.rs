@@ -15,8 +15,8 @@ const NODE: Parameter = optional(
     Text,
     "The id or name of the node to query, from list_nodes. Default: the first that responds.",
 );
-/// The number of messages that one call of `peek_queue` fetches beyond those it skips. It is limited because messages
-/// may be large.
+/// The maximum number of messages that one call of `peek_queue` fetches, not counting skipped messages. The limit is
+/// needed because messages may be large.
 const PEEKED_MAX: usize = ENTRIES_MAX + 1;
 
 pub const TOOLS: &[Tool] = &[

@@ -17,8 +17,8 @@ const LIMIT_DEFAULT: usize = 20;
 /// The time after which a search returns what it has found so far, together with a cursor to continue from.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The point at which a `read_records` call continues: either `PARTITION:OFFSET`, or `PARTITION`, which starts at the
-/// position given by the `from` argument.
+/// The position at which a `read_records` call resumes, written as `PARTITION:OFFSET` or `PARTITION`. Without an
+/// offset, the partition is read from the position given by the `from` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     partition: usize,
@@ -108,8 +108,8 @@ async fn partitions(
     Ok(0..count)
 }
 
-/// Parses a record, keeping its key and value as strings even if they were decoded, because they are searched and
-/// truncated as text.
+/// Parses a record that `duramen consume` printed. The key and the value are kept as strings even if they were decoded
+/// to JSON, because the tool searches and truncates them as text.
 fn with_texts(printed: &[u8]) -> Result<Value, String> {
     let Ok(fields) = serde_json::from_slice::<BTreeMap<&str, &RawValue>>(printed) else {
         return parse(printed);

@@ -9,14 +9,14 @@ use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The supported protocol versions, newest first. In the newest, each request names its version. The others start a
-/// session with `initialize`.
+/// The supported MCP versions, newest first. With the newest version, a client states the version in every request.
+/// With the older ones, it negotiates the version once, in the `initialize` request.
 const VERSIONS: [&str; 5] = ["2026-07-28", "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"];
 const VERSION_KEY: &str = "io.modelcontextprotocol/protocolVersion";
 /// The maximum number of concurrent tool calls. Further calls wait.
 const CALLS_MAX: usize = 8;
-/// The timeout of a tool call. It is longer than commands wait for a node, and shorter than the minute that many
-/// clients wait for a tool.
+/// The timeout of a tool call. It is longer than a subcommand's own timeout for a node, and shorter than the one-minute
+/// timeout of many MCP clients.
 const CALL_TIME_MAX: Duration = Duration::from_secs(50);
 
 const INSTRUCTIONS: &str = "\

@@ -12,9 +12,11 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// The maximum size of a message. A longer message terminates the session.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
-/// The maximum number of pending requests, at which the session stops reading. It is also the maximum size of a batch.
+/// The maximum number of pending requests. At this limit, the session pauses reading its input. The same limit applies
+/// to the number of messages in a batch.
 const REQUESTS_MAX: usize = 256;
-/// The first MCP version in which an error response may omit the request id. No version allows a null id instead.
+/// The first MCP version in which an error response may omit the request id. Sending a null id is not an alternative
+/// for older clients, because every MCP version forbids it.
 const ERRORS_WITHOUT_ID_SINCE: &str = "2025-11-25";
 
 /// Serves requests until the input is closed and all responses have been sent.
@@ -135,7 +137,7 @@ fn parse(line: &[u8]) -> (Vec<Message>, bool) {
             (batch.into_iter().map(message).collect(), true)
         }
         Ok(Value::Array(batch)) => {
-            // Send the error to the batch's first request, so that the client does not keep waiting.
+            // Give the error the id of the batch's first request, so that the client does not keep waiting.
             let error = format!("a batch must have 1 to {REQUESTS_MAX} messages");
             let error = RpcError::new(INVALID_REQUEST, error);
             (vec![Message::Invalid(batch.iter().find_map(id_of), error)], false)

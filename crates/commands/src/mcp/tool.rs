@@ -35,12 +35,13 @@ pub enum ToolOutputKind {
     Object,
     /// The command prints a JSON array, or one object per line. Either becomes a list under the given field name.
     List(&'static str),
-    /// The command prints a JSON object that is valid even if it exits with an error, as it does when the cluster is
-    /// not healthy or a key does not exist.
+    /// The command prints a JSON object, which is used even if the exit code reports an error. That happens when the
+    /// cluster is not healthy or a key does not exist.
     Verdict,
-    /// An object with a list of topics, or a single topic. Each list of partitions is replaced by its length.
+    /// The command prints a JSON object with one topic or a list of topics. Each topic's list of partitions is replaced
+    /// by the number of partitions.
     Topics,
-    /// An object from a command that reads the data directory.
+    /// The command reads crash reports from the data directory, and prints a JSON object.
     CrashReports,
 }
 
@@ -134,8 +135,8 @@ fn count_partitions(topic: &mut Value) {
     }
 }
 
-/// Looks up a node's address by id or name. Addresses only come from the cluster, so a client cannot have the
-/// credentials sent elsewhere.
+/// Looks up a node's address by id or name. Tools use only addresses that the cluster reports, so an MCP client cannot
+/// make them send the credentials to another server.
 async fn address_of(program: &SubcommandLauncher, wanted: &str) -> Result<String, String> {
     let listed =
         run(program, ChildCommandLine::new("node list"), ToolOutputKind::List("nodes"), None)

@@ -13,8 +13,8 @@ use duramen_client::{Admin, ClientError, ClusterClient};
 use duramen_ops::settings::ByteSize;
 use tonic::Code;
 
-/// The maximum number of replicas for which the table shows every row. With more replicas, it omits those without known
-/// damage.
+/// The maximum number of replicas that the output lists in full. If there are more, replicas without known damage are
+/// omitted.
 const ROWS_MAX: usize = 30;
 
 #[derive(Debug, Args)]
@@ -48,7 +48,7 @@ fn place(text: &str) -> Result<(String, Option<u32>), String> {
     }
 }
 
-/// The replicas that a command applies to, with the client that queries them.
+/// A client that queries the integrity checks of the replicas that the user selected.
 struct ReplicaCheckClient {
     cluster: ClusterClient,
     request: CheckReplicasRequest,
@@ -71,7 +71,7 @@ impl ReplicaCheckClient {
         self.cluster.admin().await.map_err(admin_failure)
     }
 
-    /// Fetches the replicas' check status from their nodes. With `start`, a new check is started first.
+    /// Fetches the status of each replica's integrity check. If `start` is true, the nodes first start a new check.
     async fn fetch_checks(&self, start: bool) -> Result<ReplicaChecks, Failure> {
         let request = CheckReplicasRequest { start, ..self.request.clone() };
         with_admin_timeout(async {

@@ -17,7 +17,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of partitions under repair, and therefore short of a replica, at the same time.
+/// The maximum number of partitions to repair at the same time. A partition lacks one replica during its repair.
 const REPAIRS_MAX: usize = 8;
 
 #[derive(Debug, Args)]
@@ -54,9 +54,10 @@ struct RepairedReplica {
 /// A partition whose repair has not completed yet.
 #[derive(Debug)]
 struct PendingPartitionRepair {
-    /// The high watermark that all replicas of the partition must reach.
+    /// The high watermark that all replicas of the partition must reach for the repair to count as complete.
     goal: u64,
-    /// The node and incarnation of the replica being replaced, or `None` if the change began before this command.
+    /// The node id and incarnation of the replica being replaced. It is `None` if the command is only waiting for a
+    /// membership change that was already in progress.
     replaced: Option<(u32, u32)>,
 }
 
@@ -66,7 +67,8 @@ struct RepairTracker {
     pending: BTreeMap<u64, PendingPartitionRepair>,
     /// The Raft groups that cannot be repaired, with the reason.
     failed: BTreeMap<u64, Failure>,
-    /// Whether the named node's replica is to be replaced even without known damage, and has not been yet.
+    /// Whether a forced replacement is still outstanding. By naming both a partition and a node, the user forces the
+    /// replacement of that replica even if it has no known damage.
     is_forced: bool,
     /// The Raft groups that have already been checked for a membership change in progress. Each group is checked once,
     /// so that the command does not wait for membership changes that somebody else starts later.
@@ -148,7 +150,7 @@ impl RepairTracker {
     }
 
     /// Takes the next repair step for one partition. Only replicas on `node` are repaired, or those on any node if
-    /// `node` is 0. Fails if the step should be retried.
+    /// `node` is 0. An error means that the caller should retry the step.
     async fn advance(
         &mut self,
         replicas: &ReplicaCheckClient,
@@ -173,7 +175,7 @@ impl RepairTracker {
         let is_due = |one: &&ReplicaCheck| {
             (node == 0 || one.node == node) && (self.is_forced || !one.damage.is_empty())
         };
-        // Replace an out-of-service replica first, because the others are needed for the majority.
+        // Replace a replica that is out of service first, because the serving replicas are needed for a majority.
         let Some(one) = partition.iter().filter(is_due).min_by_key(|one| one.serving) else {
             return Ok(());
         };
@@ -196,7 +198,8 @@ impl RepairTracker {
                     .map_or(failure.error.clone(), |it| format!("{}: {it}", failure.error));
                 let failure = Failure { error, cause: Some(cause), ..failure };
                 if !is_final {
-                    // The request may have been applied. If so, the next poll shows it.
+                    // The request may have taken effect despite the error, so have the next poll check this Raft group
+                    // again.
                     self.seen.remove(&group);
                     return Err(failure);
                 }
@@ -230,7 +233,8 @@ impl RepairTracker {
         .advice("`duramen cluster health` lists the problems; then repeat the command"))
     }
 
-    /// Updates the progress display, and returns values that change whenever a repair makes progress.
+    /// Updates the progress display. Returns a summary of the replicas' progress, which the caller compares between
+    /// polls to detect that the repairs have stalled.
     fn show(&self, all: &ReplicaChecks, progress: &Progress) -> Vec<(u32, String, u64)> {
         let mut done = 0;
         let mut total = 0;
@@ -245,7 +249,8 @@ impl RepairTracker {
                 done += partition.iter().map(size).min().unwrap_or(0);
             }
             for one in partition {
-                // Replicas that have caught up keep growing under load, which does not count as progress.
+                // Ignore the size of replicas that have caught up. They grow with new writes even if the repair is
+                // stuck.
                 let is_copying = one.state == "joining" || one.high_watermark < pending.goal;
                 let mark = if is_copying { one.size_bytes + one.high_watermark } else { 0 };
                 marks.push((one.incarnation, one.state.clone(), mark));
@@ -282,8 +287,9 @@ impl RepairTracker {
     }
 }
 
-/// Returns whether a replica is joining, leaving, still to be added, or has not reached `goal`. The newest replica may
-/// become a voter before its copy is complete.
+/// Returns whether a membership change of the partition is unfinished: a replica is joining, leaving or missing, or has
+/// not reached the high watermark `goal`. The last check is needed because a new replica may become a voter before it
+/// has copied all records.
 fn is_changing(partition: &[ReplicaCheck], goal: u64) -> bool {
     let is_copying = |one: &ReplicaCheck| {
         one.damage.is_empty()

@@ -107,7 +107,7 @@ fn row(place: &Place, name: String) -> Vec<String> {
     ]
 }
 
-/// Formats the slowest recent message and its duration.
+/// Formats the slowest message that the actor handled recently, and how long it took.
 pub fn slowest(place: &Place) -> String {
     place.slowest.as_ref().map_or_else(dash, |slowest| {
         format!("{} {}", slowest.message, time(slowest.took_us.saturating_mul(1000)))

@@ -4,7 +4,8 @@
 use crate::support::table::{align, dash, time_ms};
 use duramen_client::wire::pb::duramen::v1::{Place, ShardThread, TreeResponse};
 
-/// Adds a column with each actor's shard. `rows` must hold a header, followed by one row for each of `places`.
+/// Adds a column that shows each actor's shard thread. `rows` must hold a header, followed by one row for each entry of
+/// `places`.
 pub fn add_column(rows: &mut [Vec<String>], places: &[&Place], tree: &TreeResponse) {
     if tree.shards.len() < 2 {
         return;
@@ -15,7 +16,7 @@ pub fn add_column(rows: &mut [Vec<String>], places: &[&Place], tree: &TreeRespon
     }
 }
 
-/// Formats one row per shard. `BUSY` is the shard's CPU time as a share of the time elapsed since `before`.
+/// Formats one row per shard thread. The `BUSY` column is the thread's CPU usage since the earlier response `before`.
 pub fn table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
     if tree.shards.len() < 2 {
         return String::new();

@@ -61,7 +61,7 @@ struct AffectedMessageCount {
     messages: u64,
 }
 
-/// Prints the queues of a namespace that are not empty.
+/// Prints statistics for each non-empty queue in a namespace.
 pub fn stats(QueueStatsArgs { namespace, about }: QueueStatsArgs) -> Result<(), Failure> {
     let request = pb::DescribeQueuesRequest { namespace };
     let stats =
@@ -99,7 +99,8 @@ pub async fn send_idempotent_with<T>(
     with_queue_advice(async { asked.await.map_err(admin_failure) }).await
 }
 
-/// Sends a request that is not retried if its outcome is unknown.
+/// Sends a request that is not idempotent. If the outcome is unknown, the request is not retried, because it could
+/// take effect twice.
 pub fn change<T>(
     about: &ClusterCommonArgs,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,

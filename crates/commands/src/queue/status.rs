@@ -74,8 +74,8 @@ pub fn explain_queue(path: &str, about: &ClusterCommonArgs) -> Result<pb::Explan
     })
 }
 
-/// Adds the number of dead letters to an explanation. `reason` is left unchanged, because it says why workers receive
-/// no messages.
+/// Adds the number of dead letters to the text of an explanation. The `reason` field is left unchanged, because it must
+/// still say why workers receive no messages.
 fn with_dead_letters(
     known: pb::Explanation,
     path: &str,

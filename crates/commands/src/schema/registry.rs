@@ -26,8 +26,9 @@ use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The maximum time to retry a request while no node is reachable. `ANSWER_MAX` is the overall timeout of an attempt.
+/// The maximum time to retry a request while no node is reachable.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// The overall timeout of one attempt at a request.
 const ANSWER_MAX: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 const JSON: &str = "application/vnd.schemaregistry.v1+json";
@@ -47,7 +48,8 @@ pub struct RegistryArgs {
 }
 
 impl RegistryArgs {
-    /// Opens the registry if `is_needed`. `flag` is the option that requires a registry, for use in the error message.
+    /// Creates a registry client if `is_needed` is true. `flag` names the command-line option that uses the registry,
+    /// and appears in the error message.
     pub fn open(
         &self,
         cluster: &ClusterAddress,
@@ -152,7 +154,7 @@ impl RegistryClient {
         })
     }
 
-    /// Sets the limits for retrying reads from another registry.
+    /// Sets the limits for retrying reads from an external registry.
     pub(super) fn with_retry_limits(mut self, limits: RetryLimits) -> Self {
         self.retry_limits = limits;
         self
@@ -223,8 +225,8 @@ impl RegistryClient {
         Ok(Some(response.parse()??))
     }
 
-    /// Sends a request. Reads from another registry are retried after temporary failures. The cluster's client has its
-    /// own retries.
+    /// Sends a request, and retries temporary failures if it is a read from an external registry. Requests to the
+    /// cluster's registry are not retried here, because the cluster client already retries them.
     fn send_with_retries(
         &self,
         method: Method,
@@ -306,7 +308,7 @@ impl RegistryClient {
         ))
     }
 
-    /// Fetches the schemas that `definition` refers to, and parses it.
+    /// Parses `definition`, after fetching the schemas that it references.
     pub fn parse(&self, definition: &Definition) -> Result<Schema, Failure> {
         let imports =
             duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
@@ -315,7 +317,8 @@ impl RegistryClient {
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
     }
 
-    /// Parses the schema with this id for use with the records that carry the id.
+    /// Parses a schema for use with the records that carry its `id`. Unlike `parse`, this also checks whether the
+    /// Protobuf message indexes in those records are ambiguous.
     pub fn parse_for_records(&self, id: u32, definition: &Definition) -> Result<Schema, Failure> {
         let mut schema = self.parse(definition)?;
         if schema.has_message_after_map() && self.has_ambiguous_indexes(id)? {
@@ -332,7 +335,7 @@ impl RegistryClient {
         let target = format!("/schemas/ids/{id}?checkIndexes=true");
         let response = self.send_with_retries(Method::GET, &target, &Value::Null)?;
         match response.status {
-            // The releases of duramen that gave out ambiguous ids reject the parameter with this status.
+            // Older duramen releases, which assigned ambiguous ids, reject `checkIndexes` with this status.
             422 => Ok(true),
             // Other registries give the two kinds of client separate ids, so their ids are never ambiguous. Most of
             // them ignore the `checkIndexes` parameter instead of rejecting it.

@@ -1,4 +1,4 @@
-//! Decides when to retry a read from another registry.
+//! Decides when to retry a read from an external schema registry.
 
 use duramen_guards::RetryPolicy;
 use duramen_model::Timestamp;
@@ -18,14 +18,15 @@ pub struct RetryLimits {
 }
 
 impl RetryLimits {
-    /// The short limits for commands that encode or decode records, which stall while a schema is being fetched.
+    /// The limits for commands that encode or decode records. They are short, because such a command stalls while it
+    /// fetches a schema.
     pub const BRIEF: Self =
         Self { failing_max: Duration::from_secs(5), pause_max: Duration::from_secs(10) };
     /// The limits for an import. They are longer, because a failed import has to start over.
     pub const IMPORT: Self =
         Self { failing_max: Duration::from_secs(60), pause_max: Duration::from_secs(300) };
 
-    /// Returns the pause before retry `number` (from 0), or `None` to give up.
+    /// Returns the delay before the next retry, or `None` to give up. `number` is 0 for the first retry.
     pub fn pause(
         &self,
         number: u32,

@@ -84,7 +84,8 @@ impl NodeAddress {
         self.client_with(&self.options()?).await
     }
 
-    /// Like [`NodeAddress::client`], but with credentials that were already read, because a pipe can be read only once.
+    /// Like [`NodeAddress::client`], but reuses the credentials in `options`. Credentials may come from a pipe, which
+    /// can be read only once.
     pub async fn client_with(&self, options: &ClientOptions) -> Result<Client, Failure> {
         let mut failed = None;
         let mut addresses = addresses(&self.addr).into_iter().peekable();
@@ -109,7 +110,7 @@ impl NodeAddress {
         self.secure.options()
     }
 
-    /// Returns the address that was reached or, before that, the first address to try.
+    /// Returns the address of the connected node, or the first address to try if no connection has been made yet.
     pub fn address(&self) -> String {
         self.reached.get().cloned().unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
     }
@@ -223,7 +224,8 @@ impl ClusterAddress {
         let client = self.secure.options()?;
         let options = ClusterOptions { told: on_change, client, ..ClusterOptions::default() };
         let cluster = ClusterClient::connect_to_fit_node(&addresses, options, traceparent).await?;
-        // Connecting fetches the list of the cluster's nodes. If it is still empty, the address may be an HTTP port.
+        // Connecting fetches the cluster's node list. An empty list may mean that the user gave an HTTP port by
+        // mistake.
         if cluster.knows_no_node()
             && let Some(failure) = misdirected::http_port(&addresses).await
         {
@@ -232,8 +234,8 @@ impl ClusterAddress {
         Ok(cluster)
     }
 
-    /// Returns the given addresses, with a node that can serve requests first, and the options for connecting to any
-    /// node.
+    /// Returns the addresses that the user gave, and the connection options. The addresses are reordered so that a node
+    /// that can serve requests comes first.
     ///
     /// This is for commands that open their own connections, and that report the error themselves if no node is
     /// reachable.

@@ -78,8 +78,8 @@ pub(crate) async fn with_admin_timeout<T>(
     })
 }
 
-/// Converts a client error to a failure, with advice for administrative commands rather than for those that produce or
-/// consume records.
+/// Converts a client error to a failure with advice that suits administrative commands. The default conversion gives
+/// advice for commands that produce or consume records.
 pub fn admin_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
@@ -103,8 +103,8 @@ pub fn admin_failure(error: ClientError) -> Failure {
     }
 }
 
-/// Like [`admin_failure`], but for a request that may change something. If the request may have taken effect, the failure says
-/// so.
+/// Like [`admin_failure`], but for a request that changes the cluster's state. If the request may have taken effect
+/// despite the error, the failure tells the user so.
 pub fn change_failed(error: ClientError) -> Failure {
     let is_interrupted = match &error {
         ClientError::Refused(refusal) => refusal.may_be_interrupted(),

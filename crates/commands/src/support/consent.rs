@@ -8,14 +8,16 @@ use std::io::{IsTerminal, Write};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "it reports what was done without asking"]
 pub enum Consent {
-    /// The user typed the name or passed `--yes`.
+    /// The user confirmed by typing the name of the affected object, or passed `--yes`.
     Given,
-    /// Standard input is not a terminal. The command proceeds anyway, because scripts rely on that.
+    /// The user could not be prompted, because standard input is not a terminal. The command proceeds anyway, because
+    /// scripts rely on that.
     NotAsked,
 }
 
 impl Consent {
-    /// Returns the consent if a prompt is unnecessary or impossible. On `None`, the caller must use `Consent::ask`.
+    /// Returns the consent without a prompt if `--yes` was passed (`is_sure`) or standard input is not a terminal.
+    /// Otherwise returns `None`, and the caller must prompt with `Consent::ask`.
     pub fn without_asking(is_sure: bool) -> Option<Self> {
         Self::of(is_sure, std::io::stdin().is_terminal())
     }

@@ -69,7 +69,7 @@ pub struct Failure {
     pub cause: Option<String>,
     /// A suggestion for the user, if there is one.
     pub advice: Option<String>,
-    /// The node's refusal that caused the failure, for commands that add their own advice.
+    /// The node's error response, if one caused the failure. Commands inspect it to choose their own advice.
     pub refusal: Option<Box<Refusal>>,
 }
 
@@ -272,7 +272,7 @@ fn rejection_to_failure(refusal: &Refusal) -> Failure {
     }
 }
 
-/// Returns advice for a refusal, or `None` if the refusal's message already includes it.
+/// Returns advice for a node's error response, or `None` if the node's message already includes advice.
 fn rejection_advice(refusal: &Refusal, class: FailureClass) -> Option<&'static str> {
     Some(match refusal.code {
         Code::Unauthenticated if refusal.has_reason(DetailedReason::Token) => {

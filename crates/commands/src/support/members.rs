@@ -1,7 +1,7 @@
 //! Sends a read-only request to every member of a cluster.
 //!
-//! Each member is contacted at its own address. If this machine cannot reach it there, as behind a port-forward, the
-//! node that the command is connected to relays the request.
+//! Each member is contacted directly at its own address. If that address is unreachable, for example because the user
+//! connects through a forwarded port, the request is relayed by the node that the command is connected to.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
@@ -42,10 +42,10 @@ impl From<&pb::NodeStatus> for Member {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberReply<T> {
     Response(T),
-    /// The member returned an error, or the cluster cannot reach it either.
+    /// The member returned an error, or could be reached neither directly nor through a relaying node.
     Failed(String),
-    /// This machine cannot reach the member directly, and the request cannot be relayed because one of the two nodes
-    /// runs an earlier release.
+    /// This machine cannot reach the member directly, and the request cannot be relayed because the member or the entry
+    /// node runs an earlier release.
     NotAsked(String),
 }
 
@@ -79,7 +79,7 @@ impl MemberRequestError {
     }
 }
 
-/// The members of a cluster, and a connection to one of them: the entry node.
+/// The members of a cluster, together with a connection to the *entry node*, the member that was contacted first.
 #[derive(Debug)]
 pub struct Members {
     entry: Client,
@@ -111,7 +111,7 @@ impl Members {
         Ok(Self { entry, entry_node, entry_relays: node != 0, options, cluster_id, members })
     }
 
-    /// Creates the set from the given members. `status` is the cluster status that `entry` returned.
+    /// Creates a `Members` from an existing member list. `status` is the cluster status that the entry node returned.
     pub fn of_status(
         entry: Client,
         options: ClientOptions,
@@ -167,8 +167,8 @@ impl Members {
             Ok(response) => return MemberReply::Response(response),
             Err(error) => error,
         };
-        // An error at the member's address may come from a node of another cluster, so try the entry node as a relay
-        // too.
+        // The direct request failed, so relay it through the entry node. Do so even after an error response, because
+        // from this machine the member's address may lead to a node of another cluster.
         if self.entry_relays {
             let relayed =
                 self.verify_and_request(self.entry.clone().through(member.id), member, request);

@@ -30,7 +30,8 @@ impl DetectedProtocol {
     fn from_response_prefix(answer: [u8; 5]) -> Option<Self> {
         match answer {
             [b'H', b'T', b'T', b'P', b'/'] => Some(Self::Http),
-            // An HTTP/2 server always sends a SETTINGS frame first, which in practice is shorter than 256 bytes.
+            // Match the header of a SETTINGS frame (type 4), which an HTTP/2 server always sends first. In practice the
+            // frame is shorter than 256 bytes, so the first two bytes of its length are zero.
             [0, 0, _, 4, 0] => Some(Self::Grpc),
             _ => None,
         }
@@ -100,8 +101,8 @@ fn http_port_failure(address: &str) -> Failure {
     ))
 }
 
-/// Returns a failure if none of the addresses that a node should join is a gossip port. Returns `None` if at least one
-/// address may be right, or cannot be reached yet.
+/// Returns a failure if every address in `join` serves gRPC or HTTP instead of gossip. Returns `None` if at least one
+/// address may be a gossip port, which includes an address that is not reachable yet.
 pub async fn no_gossip(join: &[HostPort]) -> Option<Failure> {
     let mut found = Vec::with_capacity(join.len());
     for address in join {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct NodeNameMap(BTreeMap<u32, String>);
 
-/// A response for JSON output, extended with the names of its node ids.
+/// A response for JSON output, extended with a map from node ids to node names.
 #[derive(Serialize)]
 struct ResponseWithNodeNames<'a, T> {
     #[serde(flatten)]
@@ -23,7 +23,7 @@ struct ResponseWithNodeNames<'a, T> {
 }
 
 impl NodeNameMap {
-    /// Returns the names that the client learnt while connecting, which needs no permission.
+    /// Returns the node names that the client fetched while connecting. They are available without any permission.
     pub fn of(cluster: &ClusterClient) -> Self {
         Self(cluster.node_names())
     }

@@ -39,7 +39,7 @@ pub async fn diagnose_client_error(node: &NodeAddress, error: ClientError) -> Fa
     }
 }
 
-/// Returns whether the request was denied by the access policy, rather than because of the address it came from.
+/// Returns whether the access policy denied the request. A denial based on the client's address does not count.
 fn is_by_policy(failure: &Failure) -> bool {
     failure.has_reason(DetailedReason::MissingPermission)
         || failure.has_reason(DetailedReason::Forbidden)
@@ -78,8 +78,8 @@ async fn within<T>(
     }
 }
 
-/// Converts a client error to a failure, with advice for inspection commands rather than for those that produce or
-/// consume records.
+/// Converts a client error to a failure with advice that suits inspection commands. The default conversion gives advice
+/// for commands that produce or consume records.
 pub fn observe_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);

@@ -18,7 +18,7 @@ pub fn path_or(default: &'static str) -> impl TypedValueParser<Value = PathBuf> 
     })
 }
 
-/// Like [`path`], but yields a string, because the argument may also be `-`.
+/// Like [`path`], but yields a string, for arguments that accept `-` in place of a path.
 pub fn path_text() -> impl TypedValueParser<Value = String> {
     path().map(|path| path.to_string_lossy().into_owned())
 }

@@ -49,7 +49,7 @@ impl Progress {
         self.bar.set_message(message);
     }
 
-    /// Prints a note above the line, with its control characters escaped.
+    /// Prints a note above the progress line. Control characters in `text` are escaped.
     pub fn note(&self, text: &str) {
         self.bar.suspend(|| eprintln!("note: {}", escape::one_line(text)));
     }

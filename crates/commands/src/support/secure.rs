@@ -45,8 +45,8 @@ impl ClientArgs {
 
     /// Returns the same credentials for child processes, which inherit the environment.
     ///
-    /// The children read token and certificate files themselves, so renewed ones take effect. A password is read now,
-    /// and is never prompted for.
+    /// The children read token and certificate files themselves, so they pick up renewed files. A password is read
+    /// once, by this call, which never prompts the user for it.
     ///
     /// # Errors
     /// Fails if a file is missing or invalid, or if a user is given without a password.
@@ -125,15 +125,15 @@ struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// Returns the TLS settings, or `None` for a plaintext connection. With a password or token (`has_name`), the
-    /// directory need not contain a client certificate.
+    /// Returns the TLS settings, or `None` for a plaintext connection. `has_name` means that the client authenticates
+    /// with a password or token, in which case the TLS directory need not contain a client certificate.
     ///
     /// # Errors
     /// Fails if a file is missing or invalid.
     pub fn tls(&self, has_name: bool) -> Result<Option<ClientTls>, Failure> {
         let Self { tls_dir, ca, cert, key } = self;
         let named = variable_path("DURAMEN_TLS_DIR")?;
-        // A revocation list in DURAMEN_TLS_DIR belongs to the CA there, not to the one from --ca.
+        // If --ca overrides the CA in DURAMEN_TLS_DIR, the revocation list in that directory does not apply.
         let is_other_ca = tls_dir.is_none() && ca.is_some();
         let tls_dir = tls_dir.as_ref().or(named.as_ref());
         if tls_dir.is_none() && ca.is_none() && cert.is_none() {

@@ -46,8 +46,8 @@ pub fn json_line<T: Serialize>(answer: &T) -> String {
     escape_json(&written) + "\n"
 }
 
-/// Escapes the characters that JSON permits in a string, but that would move a terminal's cursor or reverse its direction
-/// of writing. The result means the same to a parser. Line breaks between values stay.
+/// Makes JSON safe to print on a terminal, by escaping the characters that could move the cursor or reverse the text
+/// direction. The result parses to the same value, and line breaks between values are preserved.
 #[inline]
 pub fn escape_json(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len() + 1);

@@ -35,12 +35,13 @@ pub fn write_text(text: &str) -> Result<(), Failure> {
     write(escape::lines(text).as_bytes())
 }
 
-/// Writes JSON. [`write_text`] would escape the same characters, but in a form that no JSON parser accepts.
+/// Writes JSON, with terminal control characters replaced by JSON escapes. Do not use [`write_text`] for JSON, because
+/// its escapes would make the JSON invalid.
 pub fn write_json(json: &str) -> Result<(), Failure> {
     write(super::shape::escape_json(json).as_bytes())
 }
 
-/// Writes JSON or human-readable text, each with its own escapes.
+/// Writes `text` with `write_json` if `is_json` is true, and otherwise with `write_text`.
 pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
     if is_json { write_json(text) } else { write_text(text) }
 }

@@ -3,7 +3,7 @@
 use duramen_model::escape::one_line;
 use std::fmt::Write;
 
-/// Aligns rows, with control characters escaped; the last cell of a row is not padded.
+/// Formats rows as a table with aligned columns. Control characters are escaped, and a row's last cell is not padded.
 pub fn align(rows: &[Vec<String>]) -> String {
     let plain = |row: &Vec<String>| row.iter().map(|cell| one_line(cell).into_owned()).collect();
     let rows: Vec<Vec<String>> = rows.iter().map(plain).collect();

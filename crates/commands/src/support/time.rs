@@ -20,7 +20,7 @@ pub fn now(clock: &dyn Clock) -> Zoned {
     now.to_zoned(TimeZone::system())
 }
 
-/// Parses a time. Without a zone it is in the zone of `now`.
+/// Parses a human-readable time. If the text names no time zone, the time zone of `now` is used.
 pub fn parse(text: &str, now: &Zoned) -> Option<Timestamp> {
     // Try eight digits as a date such as 20261218 first, before treating them as seconds since 1970.
     if text.len() == 8
@@ -58,8 +58,8 @@ pub fn parse(text: &str, now: &Zoned) -> Option<Timestamp> {
     Some(Timestamp(at.timestamp().as_millisecond()))
 }
 
-/// Parses the end of a time range. If `from` is given, a time of day means the first such time after it, so `22:00` to
-/// `2:00` spans one night.
+/// Parses the end of a time range that starts at `from`. A time of day that would not be later than `from` is moved to
+/// its first occurrence after `from`, so that the range from `22:00` to `2:00` spans one night.
 pub fn parse_end(text: &str, from: Option<Timestamp>, now: &Zoned) -> Option<Timestamp> {
     let text = text.strip_prefix('@').unwrap_or(text);
     let end = parse(text, now)?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// OpenTelemetry's variable for the address of a collector.
 const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
-/// The maximum time that a command waits for its collector before exiting.
+/// The maximum time that an exiting command waits for its span to be exported to the collector.
 const FAREWELL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]

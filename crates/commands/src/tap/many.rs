@@ -22,13 +22,14 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The maximum number of responses waiting to be merged. Beyond that the taps pause, and nodes drop messages.
+/// The maximum number of tap responses waiting to be merged. At this limit the command stops reading from the taps, and
+/// the nodes start to drop tapped messages.
 const WAITING_MAX: usize = 1024;
 /// The number of lines read ahead from each log file. Lines can be logged slightly out of order, so the buffer must be
 /// large enough to sort a late line into its place.
 const AHEAD: usize = 16_384;
 
-/// Writes merged messages in the requested form.
+/// Writes the merged actor messages as text, as JSON or as a sequence diagram.
 struct MergedTapWriter {
     output: BufWriter<File>,
     names: Vec<String>,
@@ -101,7 +102,8 @@ fn arrow(envelope: &Envelope) -> Option<String> {
     Some(format!("{}\n", one_line(&line)))
 }
 
-/// Opens a tap, and returns it with the node's name. Fills in `members` if the node reports them.
+/// Opens a tap on one node, and returns the node's name and the tap. If the node reports the names of the cluster's
+/// members, they are stored in `members`.
 async fn open(
     address: &str,
     options: ClientOptions,
@@ -132,7 +134,8 @@ pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result
 /// The responses of all taps, each with the index of its source.
 type Responses = mpsc::Receiver<(usize, TapResponse)>;
 
-/// Taps the nodes, and returns the names of those that can be tapped. The others are left out with a warning.
+/// Opens a tap on each node. Returns the names of the tapped nodes and a channel with their responses. A node that
+/// cannot be tapped is skipped with a warning.
 #[allow(clippy::disallowed_methods, reason = "the task exits with the command")]
 async fn open_all(
     addresses: &[String],
@@ -220,7 +223,7 @@ fn note_dropped(name: &str, known: &mut u64, dropped: u64) {
     *known = dropped;
 }
 
-/// Merges the messages that nodes logged at level trace as JSON.
+/// Merges and prints the actor messages in the nodes' log files, which must be in JSON format and at trace level.
 #[allow(clippy::disallowed_methods, reason = "reads the log files that the user names")]
 pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
     let pattern = Pattern::new(&args.pattern).ok_or_else(|| {

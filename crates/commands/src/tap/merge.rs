@@ -7,14 +7,14 @@ use std::time::Duration;
 
 /// The time for which a message is held back, in case earlier ones arrive from other nodes.
 pub const HOLD_BACK: Duration = Duration::from_millis(300);
-/// The maximum time that the receipt of a message is held back while waiting for the sending node to report the send.
-/// That report may never come, because the sending node may be dead or not among the watched nodes.
+/// The maximum time to delay printing a received message until the matching send has been printed. The wait must be
+/// limited, because the sending node may be dead or may not be tapped.
 const SENDER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The maximum number of sent messages remembered until they are received. At this limit, all are forgotten.
+/// The maximum number of sends to remember while waiting for their receipts. At this limit, all of them are forgotten.
 const SENT_MAX: usize = 65_536;
-/// The name of the actor message that delivers what a peer has sent.
+/// The name of the actor message that represents receiving a Raft message from another node.
 pub const RECEIVED: &str = "Carried";
-/// The name of the actor message that sends to a peer.
+/// The name of the actor message that represents sending Raft messages to another node.
 pub const SENT: &str = "Carry";
 
 /// Merges the tapped messages of several nodes into one stream, keeping each node's order.
@@ -22,11 +22,13 @@ pub const SENT: &str = "Carry";
 pub struct TapMerger {
     /// One queue per source, holding each message with its local arrival time.
     sources: Vec<VecDeque<(Envelope, Duration)>>,
-    /// Whether the sources report the messages that they send; a filter may exclude those.
+    /// Whether any source has reported a send. If not, the user's filter may exclude sends, so receipts do not wait
+    /// for them.
     has_senders: bool,
-    /// For each peer message, the number of sends that are still queued.
+    /// Counts the sends that are still queued in `sources`, keyed by the text of the Raft message.
     to_be_sent: HashMap<String, usize>,
-    /// For each peer message, the number of sends that `next` has returned and that have no matching receipt yet.
+    /// Counts the sends that `next` has returned without a matching receipt so far, keyed by the text of the Raft
+    /// message.
     sent: HashMap<String, usize>,
 }
 
@@ -54,8 +56,8 @@ impl TapMerger {
         self.sources[source].len()
     }
 
-    /// Returns the next message and its source, unless it is still held back. Passing [`Duration::MAX`] releases all
-    /// messages.
+    /// Returns the next message and the index of its source, or `None` if no message is due yet. Pass
+    /// [`Duration::MAX`] as `now` to drain the queues without waiting.
     pub fn next(&mut self, now: Duration) -> Option<(usize, Envelope)> {
         let mut heads: Vec<(i64, usize)> = Vec::with_capacity(self.sources.len());
         for (source, queue) in self.sources.iter().enumerate() {
@@ -81,7 +83,7 @@ impl TapMerger {
         self.lacks_sending(envelope) && self.to_be_sent.contains_key(&envelope.shown)
     }
 
-    /// Returns whether `envelope` is the receipt of a peer message whose send `next` has not returned yet.
+    /// Returns whether `envelope` records a received Raft message for which no matching send has been output yet.
     fn lacks_sending(&self, envelope: &Envelope) -> bool {
         envelope.message == RECEIVED && !self.sent.contains_key(&envelope.shown)
     }
@@ -113,7 +115,7 @@ fn messages_sent(envelope: &Envelope) -> impl Iterator<Item = &str> {
     let is_sent = envelope.message == SENT;
     let inner = envelope.shown.strip_prefix("Carry(").and_then(|rest| rest.strip_suffix(')'));
     let inner = if is_sent { inner.unwrap_or_default() } else { "" };
-    // Each message ends with its only closing parenthesis.
+    // Splitting at `)` is safe, because a formatted Raft message contains that character only at its end.
     inner.split_inclusive(')').map(|one| one.trim_start_matches(", ")).filter(|m| m.ends_with(')'))
 }
 

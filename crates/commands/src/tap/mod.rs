@@ -167,7 +167,8 @@ fn print(output: &mut BufWriter<File>, line: &str) -> Result<bool, Failure> {
     stdout::check_write(output.write_all(line.as_bytes()))
 }
 
-/// The number of dropped messages, printed at the end, with a warning when the first is dropped.
+/// Counts the tapped messages that the node has dropped. The first drop prints a warning, and the total is printed when
+/// the command ends.
 #[derive(Debug, Default)]
 struct DroppedMessageCount(u64);
 

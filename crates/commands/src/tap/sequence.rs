@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// The maximum number of handled messages to remember. The oldest are forgotten first.
 const HANDLED_MAX: usize = 65_536;
-/// The maximum number of responses that cannot be drawn yet because some of their actor messages have not arrived. The
-/// oldest responses are dropped first.
+/// The maximum number of responses to keep while waiting for the actor messages needed to draw them. At this limit, the
+/// oldest response is dropped.
 const ANSWERS_MAX: usize = 64;
 /// The builder stops waiting for a request's missing messages once the node has sent this many newer actor messages.
 const BEHIND_MAX: u64 = 16_384;
@@ -154,8 +154,8 @@ impl SequenceDiagramBuilder {
                 break;
             }
             chain.push(step);
-            // A message that an actor sends on its own, such as on a timer, has no cause. Causes have lower ids than
-            // their effects.
+            // Stop at a message without a cause, such as one sent by a timer. Also stop at an invalid cause, since a
+            // real cause always has a lower id than its effect.
             if step.cause == 0 || step.cause >= step.id {
                 break;
             }
@@ -207,7 +207,7 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
         let waited = time(step.waited_ns);
         let took = time(step.handled_ns);
         let load = format_payload_size(step);
-        // A later request may have triggered the flush.
+        // This step may be a later client request, which triggered the log flush that both requests share.
         let is_another = step.id != request.id && step.message == request.message;
         let whose = if is_another { " of another request" } else { "" };
         let outcome = if step.outcome == "done" { "took" } else { &step.outcome };
@@ -394,7 +394,7 @@ mod tests {
     fn an_answer_given_at_once_needs_no_further_message() {
         let propose = envelope(10, 0, "", RAFT, "Propose", 100);
         let refused = Envelope { answer: Some("refused".into()), ..answer(&propose, 102) };
-        // The response comes first, as with a handler that responds before it returns.
+        // The tap reports the response before the request, which happens if a handler responds before it returns.
         let drawn = first([refused, propose]).unwrap();
         assert!(drawn.ends_with("raft-->>client: refused after 2 µs\n"), "{drawn}");
     }

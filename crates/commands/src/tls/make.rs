@@ -19,7 +19,7 @@ pub const CA_DAYS: u32 = 3650;
 /// The longest validity that Apple's systems accept for a server certificate. Their limit is 825 days, and our
 /// certificates are backdated by an hour.
 const APPLE_DAYS_MAX: u32 = 824;
-/// The hosts by which a node is reached from its own machine.
+/// The host name and IP addresses by which a node is reached from its own machine.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 impl From<IssueError> for Failure {
@@ -62,7 +62,7 @@ pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
     let names =
         ["ca.pem", "ca-key.pem", "node.pem", "node-key.pem", "client.pem", "client-key.pem"];
     let all = names.map(file);
-    // Check before writing anything, because an incomplete set of files would be useless.
+    // Check for existing files before writing any, because failing halfway would leave a useless, incomplete set.
     if let Some(there) = all.iter().find(|path| path.exists()) {
         return Err(already_exists_failure(there));
     }
@@ -170,7 +170,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     let RevokeArgs { files, dir } = args;
     let (_, authority) = authority(dir)?;
     let nodes = std::fs::read_dir(dir.join("nodes")).into_iter().flatten().flatten();
-    // Skip files, such as an archive of a node's directory.
+    // Consider only directories. The user may also keep other files here, such as an archive of a node's directory.
     let nodes = nodes.map(|node| node.path()).filter(|node| node.is_dir());
     let mut lists: Vec<PathBuf> = nodes.map(|node| node.join("crl.pem")).collect();
     lists.sort_unstable();
@@ -267,7 +267,7 @@ pub fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     written.map_err(|error| file_failure("cannot write", file, &error))
 }
 
-/// Replaces the file atomically: a node may read it at any time.
+/// Replaces the file atomically, because a running node may read it at any time.
 fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let write = || {
         let mut aside = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(Path::new(".")))?;

@@ -17,9 +17,9 @@ use tonic::Code;
 
 /// The states that mean that the last compaction run failed.
 const FAILED: [&str; 3] = ["disk_full", "damaged", "failed"];
-/// The compaction states for which no reason is printed below the table.
+/// The compaction states that need no explanation below the table of replicas.
 const PLAIN: [&str; 3] = ["clean", "queued", "running"];
-/// The maximum number of reasons printed below the table.
+/// The maximum number of explanations of compaction states to print below the table of replicas.
 const REASONS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
@@ -99,7 +99,8 @@ async fn compact(
         })
         .await?;
     }
-    // A replica that missed the request has not been compacted, even if it is reachable by now.
+    // Keep the original status of any replica that missed the compaction request. Such a replica has not been
+    // compacted, even if later polls reached it.
     for missed in first.replicas.into_iter().filter(|replica| replica.compaction.is_none()) {
         let place = (missed.partition, missed.node);
         if let Some(same) = state.replicas.iter_mut().find(|it| (it.partition, it.node) == place) {
@@ -109,7 +110,8 @@ async fn compact(
     Ok((state, NodeNameMap::of(&cluster)))
 }
 
-/// Formats a row for each replica, followed by the reasons why some are not shrinking.
+/// Formats each replica's compaction status as a table row, followed by the reasons why some replicas are not
+/// reclaiming space.
 pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
     let heads =
         ["PARTITION", "NODE", "COMPACTION", "KEPT", "WAITING", "RECLAIMED", "REMOVED", "LAST PASS"];
@@ -122,7 +124,7 @@ pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
             Some(one) => (&*one.state, &one.reason),
             None => ("", &replica.error),
         };
-        // Print only one reason for the replicas of a partition that are in the same state.
+        // If several replicas of a partition are in the same state, print the reason only once.
         let is_new = !PLAIN.contains(&state) && explained.insert((replica.partition, state));
         (is_new && !reason.is_empty()).then(|| {
             format!("partition {} on {}: {reason}\n", replica.partition, names.full(replica.node))

@@ -327,8 +327,9 @@ fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
     cluster::TopicSettings(values.collect())
 }
 
-/// Returns whether these changes may make Kafka clients stop seeing the topic as `compact`. Some topics are reported as
-/// `compact` only because they keep all records, which no longer holds once their retention is limited.
+/// Returns whether these setting changes may stop the topic from being reported to Kafka clients with the cleanup
+/// policy `compact`. Some topics are reported that way only because they keep all records, and a retention limit
+/// ends that.
 fn would_end_compact(about: &ClusterCommonArgs, name: &str, changes: &[(String, String)]) -> bool {
     let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
     if !sets("retention_") || sets(cluster::CLEANUP) {

@@ -82,7 +82,8 @@ impl BenchCase {
         Self { name, partitions, ..*self }
     }
 
-    /// Returns the fraction of the plain node's throughput that a node with TLS or access control must reach.
+    /// Returns the minimum acceptable throughput with TLS or access control, as a fraction of an unsecured node's
+    /// throughput. Returns `None` if this case has no such target.
     pub fn min_secured_throughput_ratio(&self) -> Option<f64> {
         match self.load {
             BenchLoadKind::Pipe { .. } | BenchLoadKind::CatchUp { .. } => Some(0.7),
@@ -104,7 +105,7 @@ impl BenchCase {
         let sizes = size.map_or_else(|| vec![100, 1024], |size| vec![size as usize]);
         let mut cases = Vec::new();
         for mode in modes {
-            // The leader-cost and connect modes use a single record size, because they vary something else.
+            // These modes use a single record size, because they vary the batch size or the connection pattern instead.
             let one_size = matches!(mode, Mode::LeaderCost | Mode::Connect);
             let sizes = if one_size { &[100][..] } else { &sizes };
             for bytes in sizes {

@@ -1,5 +1,5 @@
-//! A cluster of real processes on this machine, which share its disk. The cluster gets the same load as the single
-//! node, in the same run.
+//! Runs a cluster of node processes on this machine, all sharing one disk. The benchmark applies the same load to the
+//! cluster and to a single node, so that the two can be compared.
 
 use super::BenchError;
 use super::process::{BenchGossipConfig, BenchServer, READY_MAX};
@@ -16,7 +16,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` nodes on empty directories below `parent`. Returns once each has a replica of the topic.
+    /// Starts `count` nodes on empty directories below `parent`. Returns once every node has a replica of the
+    /// benchmark's topic.
     pub async fn start(parent: &Path, count: u32, durability: &str) -> Result<Self, BenchError> {
         let seed = free_addr()?;
         let mut nodes = Vec::new();

@@ -1,5 +1,5 @@
-//! Runs one case once: first against the node, and then against the baselines with the same load, within the same
-//! minute.
+//! Runs one benchmark case against the node, and directly afterwards against the network and disk baselines, so that
+//! all are measured under similar conditions.
 
 use super::BenchError;
 use super::case::{BenchCase, BenchLoadKind};
@@ -43,7 +43,8 @@ pub struct ProcessResourceUsage {
     pub threads: Option<u64>,
 }
 
-/// The result of a load, and the resources that each node used. The first node received the load.
+/// The result of one workload, and the resources that each node used. The first entry of `spent` belongs to the node
+/// that received the requests.
 #[derive(Debug)]
 pub struct LoadMeasurement {
     pub sample: LoadSample,
@@ -93,8 +94,8 @@ pub async fn run(
     Ok(run)
 }
 
-/// Like `run`, but also runs the case against the secured nodes. The order of the nodes rotates with `turn`, because
-/// each load changes the state of the disk for the next load.
+/// Like `run`, but also runs the case against the secured nodes. Each measurement affects the disk's performance in the
+/// next one, so the order of the nodes rotates with the repetition number `turn` to avoid bias.
 pub async fn run_with_secured_nodes(
     case: &BenchCase,
     plan: &BenchSettings,
@@ -119,7 +120,8 @@ pub async fn run_with_secured_nodes(
     Ok(BenchRunResult { guarded: behind, ..run })
 }
 
-/// Puts the load on the first node, or on the leaders of several partitions, and measures all nodes.
+/// Runs the case's workload and measures the resource usage of all nodes. Requests go to the first node or, if the case
+/// has several partitions, to each partition's leader.
 pub async fn measure(
     case: &BenchCase,
     plan: &BenchSettings,
@@ -231,8 +233,8 @@ async fn connect_lock_step_producers(
     }
 }
 
-/// Runs any load that writes or connects, which is every load except catch-up reads. `producers` holds the connections
-/// of lock-step producers.
+/// Runs the case's workload, which can be of any kind except catch-up reads. `producers` holds the open connections for
+/// a lock-step workload, in which each producer keeps one record in flight.
 async fn produce(
     case: &BenchCase,
     plan: &BenchSettings,
@@ -278,7 +280,7 @@ async fn measure_echo_baseline(
     match case.load {
         BenchLoadKind::Tail | BenchLoadKind::Steady(_) => Ok(None),
         BenchLoadKind::CatchUp { .. } => {
-            // Request as many messages as the node sent, of their average size.
+            // Have the echo server send as many gRPC messages as the node did, with the same average size.
             let message_bytes = node.received_bytes / node.messages.max(1);
             let request = pb::FetchRequest {
                 position: Some(Position::BeforeEnd(node.messages)),
@@ -336,7 +338,7 @@ async fn fill(
     target: &BenchServer,
 ) -> Result<CatchUpRange, BenchError> {
     const BATCH_BYTES: usize = 60 << 10;
-    // A record of 100 B takes some 8 bytes of framing within its batch.
+    // Allow 8 bytes of framing per record, which is roughly what a 100-byte record needs within a batch.
     let batch_records = (BATCH_BYTES / (case.record_bytes + 8)).max(1);
     let records = (plan.catch_up_bytes / case.record_bytes as u64).max(1);
     let batches = records.div_ceil(batch_records as u64);

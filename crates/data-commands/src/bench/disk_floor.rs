@@ -37,7 +37,8 @@ pub struct DiskBaseline {
     pub p50_us: f64,
 }
 
-/// The maximum size of the file. Writing wraps around at its end, and preparing the file is not timed.
+/// The maximum size of the test file. When the writes reach the end of the file, they start again at the beginning. The
+/// time to prepare the file is not measured.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
 /// Repeatedly writes and syncs `bytes` bytes for the duration `time`, blocking the current thread.

@@ -1,5 +1,6 @@
-//! The network baseline: a bare tonic server without a log, but with the node's messages and transport settings (one
-//! thread, the same windows). It acknowledges a produce request immediately, and serves a fetch from memory.
+//! The network baseline: a bare tonic server without a log. It uses the same gRPC messages and transport settings as a
+//! node (one thread, equal flow control windows). It acknowledges produce requests at once, and serves fetches from
+//! memory.
 
 use super::BenchError;
 use bytes::Bytes;
@@ -47,7 +48,8 @@ impl Log for EchoLogService {
     type FetchStream =
         Pin<Box<dyn Stream<Item = Result<pb::FetchResponse, Status>> + Send + 'static>>;
 
-    /// Streams `before_end` messages of `max_bytes` bytes each.
+    /// Streams dummy responses. The request's `before_end` field is reused as the number of responses, and `max_bytes`
+    /// as the size of each.
     async fn fetch(
         &self,
         request: Request<pb::FetchRequest>,

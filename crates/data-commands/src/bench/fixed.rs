@@ -13,9 +13,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const TOPIC: &str = "measured";
-/// The number of random reads with the files in the page cache. `COLD_READS` is the number of reads after the files are
-/// evicted.
+/// The number of random reads to measure while the topic's files are in the page cache.
 const WARM_READS: u32 = 5000;
+/// The number of random reads to measure after evicting the topic's files from the page cache.
 const COLD_READS: u32 = 200;
 /// The maximum time for a new topic to elect its leader.
 const LEADER_MAX: Duration = Duration::from_secs(20);

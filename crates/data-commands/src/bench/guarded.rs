@@ -60,7 +60,8 @@ const MEMBERS_OF_A_ROLE: usize = 8;
 const DAYS: u32 = 2;
 
 impl SecuredBenchNodes {
-    /// Starts the nodes on empty directories below `parent`. Returns once each permits this benchmark and nobody else.
+    /// Starts the nodes on empty directories below `parent`. Returns once every node enforces the benchmark's access
+    /// policy.
     pub async fn start(parent: &Path, durability: &str) -> Result<Self, BenchError> {
         let home = empty_home(parent)?;
         let secrets = BenchCredentials::make(home.path())?;
@@ -134,8 +135,8 @@ fn put(file: &Path, text: &str) -> Result<(), BenchError> {
     written.map_err(BenchError::io(format!("cannot write {}", file.display())))
 }
 
-/// Returns a policy of the maximum size, covering many topics and clients. It permits the benchmark through a prefix
-/// ACL of the last role.
+/// Returns a worst-case access policy of the maximum size, covering many topics and clients. The benchmark's client
+/// gets access to its topics only through a prefix ACL in the policy's last role.
 fn policy() -> Policy {
     let rule = |subject: String, object: String, action: &str, effect| {
         let action = action.parse().expect("it is one of the actions");
@@ -170,14 +171,14 @@ fn policy() -> Policy {
     policy
 }
 
-/// Switches access control on, and checks that requests for other topics are denied. Without that check, a node that
-/// permits everything would appear to have no overhead.
+/// Switches access control on, and verifies that the node denies access to a topic that is not the benchmark's. Without
+/// that check, a node that failed to enforce the policy would make access control appear to cost nothing.
 async fn enforce_policy(reach: &ServerAccess) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {
         loop {
             let Err(error) = change_access(reach, change.clone()).await else { break };
-            // A node that has just started has no leader yet.
+            // Retry until the deadline, because a node that has just started may have no controller leader yet.
             if clock.monotonic() > READY_MAX {
                 return Err(BenchError::NotReady { what: "guards", why: error.to_string() });
             }

@@ -149,8 +149,9 @@ fn put(key: Bytes, condition: Option<pb::put_key_request::Condition>) -> pb::Put
     pb::PutKeyRequest { topic: TOPIC.into(), record: Some(record), condition, ..Default::default() }
 }
 
-/// Appends until the key index is built, which is when a conditional write can first be evaluated. Returns the seconds
-/// that took, the number of appends stored meanwhile, and the slowest append in milliseconds.
+/// Measures how long the key index takes to build, and how the build affects appends. The index counts as built once a
+/// conditional write can be evaluated. Returns the build time in seconds, the number of appends stored during the
+/// build, and the latency of the slowest append in milliseconds.
 async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
     let clock = SystemClock::new();
     let mut appends = 0.0;

@@ -23,15 +23,15 @@ pub struct MeasurementWindow {
 /// The results of a load.
 #[derive(Debug, Clone)]
 pub struct LoadSample {
-    /// The number of records within the measured time.
+    /// The number of records processed during the measurement, excluding the warm-up.
     pub records: u64,
-    /// The measured time.
+    /// The duration of the measurement.
     pub seconds: f64,
-    /// Records since the load began, the warm-up included.
+    /// The total number of records processed, including the warm-up.
     pub records_in_all: u64,
-    /// Bytes of messages received, for loads that read.
+    /// The total size of the fetch responses received. Only read workloads set this.
     pub received_bytes: u64,
-    /// Messages received, for loads that read.
+    /// The number of fetch responses received. Only read workloads set this.
     pub messages: u64,
     /// The number of clients that connected and disconnected while the load ran.
     pub visits: u64,
@@ -257,7 +257,7 @@ pub async fn pipe(
     Ok(sample)
 }
 
-/// Sends a fetch request, and measures reading all its responses.
+/// Sends a streaming fetch request, and measures how long it takes to receive all responses.
 pub async fn read(
     reach: &ServerAccess,
     request: pb::FetchRequest,

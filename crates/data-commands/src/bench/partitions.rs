@@ -107,8 +107,8 @@ async fn measure(
     let began = clock.monotonic();
     let home = target.stop()?;
     let stopped = clock.monotonic() - began;
-    // Wait before restarting. Without a journal, ext4 is slow to find a free inode if many were freed in the last few
-    // seconds.
+    // Wait before restarting the node, to avoid distorting the startup time. On an ext4 file system with journaling
+    // disabled, allocating an inode is slow for a few seconds after many inodes were freed.
     rest().await;
     let began = clock.monotonic();
     let target = BenchServer::start_on(home, "fsync").await?;
@@ -129,7 +129,7 @@ async fn measure(
     })
 }
 
-/// Creates topics with `partitions` partitions in all. Returns their names and sizes.
+/// Creates topics with a total of `partitions` partitions. Returns each topic's name and partition count.
 async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u32)>, BenchError> {
     let refused = |error: ClientError| BenchError::Refused { message: error.to_string() };
     let mut admin = Client::connect(&target.reach.addr, ClientOptions::default())

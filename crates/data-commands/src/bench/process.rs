@@ -195,7 +195,7 @@ impl BenchServer {
         let major = rustix::fs::major(device);
         let minor = rustix::fs::minor(device);
         let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
-        // Only whole disks count flushes, not their partitions.
+        // Linux counts flushes only for whole disks. If the device is a disk partition, read its parent's statistics.
         let stat = if device.join("partition").exists() { "../stat" } else { "stat" };
         read_text(&device.join(stat))?.split_whitespace().nth(FLUSHES)?.parse().ok()
     }
@@ -203,7 +203,7 @@ impl BenchServer {
     /// Returns the CPU seconds that the process has used so far, in user and system mode together.
     pub fn cpu_seconds(&self) -> Option<f64> {
         let stat = read_text(Path::new(&format!("/proc/{}/stat", self.pid?)))?;
-        // The second field, a name in parentheses, may itself hold blanks.
+        // Split only after the second field, the process name in parentheses, because the name may contain spaces.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let ticks = |at: usize| fields.get(at)?.parse::<f64>().ok();
         Some((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
@@ -224,7 +224,7 @@ impl BenchServer {
         line.split_whitespace().next()?.parse().ok()
     }
 
-    /// Bytes of disk blocks below the data directory.
+    /// Returns the disk space allocated to the files in the data directory, in bytes.
     pub fn disk_bytes(&self) -> u64 {
         self.home.as_ref().map_or(0, |home| blocks_below(&home.path().join("data")))
     }
@@ -320,7 +320,7 @@ fn serve(
 
 #[allow(clippy::disallowed_methods, reason = "a benchmark's own files, not the log's")]
 fn remove_stale(ports: &Path) {
-    // A killed node leaves its ports file behind. The error is ignored, because the file may not exist.
+    // Remove any stale ports file that a killed node left behind. The error is ignored, because there may be none.
     let _ = std::fs::remove_file(ports);
 }
 
@@ -344,7 +344,7 @@ fn evict_below(directory: &Path) -> std::io::Result<()> {
         } else if file_type.is_file()
             && let Ok(file) = std::fs::File::open(entry.path())
         {
-            // Only pages that are on the disk can be dropped.
+            // Sync the file first, because the kernel does not evict dirty pages.
             file.sync_data()?;
             #[cfg(target_os = "linux")]
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;

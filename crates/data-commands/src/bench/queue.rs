@@ -156,7 +156,7 @@ async fn ack_messages(
     Err(BenchError::Broken { what: "a leased message could not be acknowledged".into() })
 }
 
-/// Measures messages per second through the full cycle, in batches.
+/// Measures how many messages per second can be enqueued, dequeued and acknowledged when requests are batched.
 async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
     let each = args.messages.div_ceil(args.queues);
@@ -198,7 +198,7 @@ async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchErr
     Ok((each * args.queues) as f64 / (clock.monotonic() - began).as_secs_f64())
 }
 
-/// Measures full cycles per second, with clients that send one message at a time.
+/// Measures how many messages per second can be enqueued, dequeued and acknowledged with one message per request.
 async fn one_by_one(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
     let cycles = AtomicU64::new(0);

@@ -88,7 +88,7 @@ impl Row {
         ]
     }
 
-    /// Returns the results of the node with this security configuration, and their ratios to the plain node.
+    /// Returns the metrics of the node with this security configuration, and their ratios to the unsecured node's.
     fn secured_figures(&self, guard: BenchSecurityMode) -> MetricColumns {
         let of = |figure: &dyn Fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
             self.figure(|run| figure(run, &run.guarded.iter().find(|(at, _)| *at == guard)?.1))
@@ -114,7 +114,7 @@ impl Row {
         ]
     }
 
-    /// Returns the secured node's rate as a fraction of the plain node's, over all runs.
+    /// Returns the secured node's throughput as a fraction of the unsecured node's, summarised over all runs.
     fn ratio_to_plain(&self, guard: BenchSecurityMode) -> Option<MedianAndRange> {
         let found = self.secured_figures(guard);
         found.into_iter().find(|(name, _)| *name == "rate_ratio_to_plain")?.1
@@ -141,7 +141,7 @@ impl Row {
         self.figure(|run| Some(run.node.rate() / run.echo.as_ref()?.rate()))
     }
 
-    /// The ratio of the node's rate to what the disk allows with flushes of the same size.
+    /// Returns the node's throughput as a fraction of the disk's maximum for flushes of the same size.
     fn disk_ratio(&self, place: FileState) -> Option<MedianAndRange> {
         self.figure(|run| {
             let floor = run.disk.iter().find(|(at, _)| *at == place)?.1;
@@ -350,7 +350,7 @@ fn cell(figure: Option<MedianAndRange>) -> String {
     format!(" {:>10}", figure.map_or_else(|| "-".into(), |spread| number(spread.median)))
 }
 
-/// Formats a number with two decimals below 10, one below 100, and none from there on.
+/// Formats a number with two decimal places if it is below 10, with one if it is below 100, and otherwise with none.
 fn number(figure: f64) -> String {
     match figure.abs() {
         large if large >= 100.0 => format!("{figure:.0}"),

@@ -1,5 +1,5 @@
-//! The producers of `load.rs`, for a topic with several partitions. Each request goes to a different partition,
-//! directly to its leader.
+//! Variants of the producers in `load.rs` for a topic with several partitions. Successive requests go to different
+//! partitions, and each is sent directly to the partition's leader.
 
 use super::BenchError;
 use super::load::{self, LoadSample, MeasurementWindow, require_ack};
@@ -16,7 +16,7 @@ use tonic::Streaming;
 /// The requests that each producer sends.
 #[derive(Debug, Clone)]
 pub struct ProduceRequestTemplate {
-    /// The request template. Its topic and partition are replaced.
+    /// The request to send. Its topic and partition are overwritten before it is sent.
     pub request: pb::ProduceRequest,
     /// The number of records in one request.
     pub records: u64,

@@ -1,5 +1,5 @@
-//! Measures the time from an empty directory to the first
-//! durable acknowledgement, and the size of an idle, empty node.
+//! Measures the time from starting a node on an empty directory to its first durable acknowledgement, and the memory
+//! and disk usage of the idle node.
 
 use super::BenchError;
 use super::process::BenchServer;

@@ -1,7 +1,7 @@
 //! Produces records at a fixed rate over all partitions, and consumes all of them.
 //!
-//! A record's latency is measured from when it was due, not from when it could be sent, so a node that stalls its
-//! producers cannot hide the delay.
+//! A record's latency is measured from its scheduled send time rather than its actual send time. If a node stalls its
+//! producers, the stall therefore shows up in the latency.
 
 use super::BenchError;
 use super::load::{self, LoadSample, MeasurementWindow, require_ack};
@@ -18,18 +18,20 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-/// The size of the prefix of each value, which holds the time at which the record was due, in nanoseconds.
+/// The size of the timestamp at the start of each record value. It holds the scheduled send time in nanoseconds.
 pub const STAMP_BYTES: usize = 8;
-/// The maximum number of value bytes that a producer sends in one round when it has fallen behind.
+/// The maximum total size of the record values that a producer sends at once to catch up with its schedule.
 const ROUND_BYTES_MAX: usize = 4 << 20;
 /// The maximum time to wait for the last record to arrive.
 const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum number of concurrent calls, which is safely below the default of `rpc.calls_max`.
 const CALLS_MAX: usize = 900;
-/// The number of fetches per connection. The first value applies while the load needs at most `CALLS_MAX` calls in
-/// total, and is below the default of `rpc.streams_max`. The second value applies to larger loads: it is the number of
-/// calls per connection that a node still allows beyond `rpc.calls_max`.
+/// The number of fetch streams to open per connection, for small and for large workloads.
+///
+/// A workload with at most `CALLS_MAX` calls in total uses the first value, which is below the default of
+/// `rpc.streams_max`. A larger workload may exceed `rpc.calls_max`, so it uses the second value, which is the number of
+/// calls that a node allows each connection even then.
 const FETCHES_EACH: (usize, usize) = (100, 8);
 
 /// The parameters of a steady load.
@@ -44,7 +46,8 @@ pub struct SteadyLoadOptions {
 /// The tasks that read responses. They only exit if something has failed.
 type ResponseReaderTasks = JoinSet<Result<(), BenchError>>;
 
-/// Runs the load. Records that are still unsent at the end of the window lower the rate.
+/// Runs the fixed-rate workload. If records are still unsent when the measurement window ends, the reported rate is
+/// correspondingly lower.
 pub async fn run(
     route: &BenchTopicRoute,
     steady: SteadyLoadOptions,
@@ -136,7 +139,7 @@ async fn fetches(
     Ok(fetches)
 }
 
-/// Sends each record when it is due, to the partitions in turn. Returns how many it sent.
+/// Sends each record at its scheduled time, round-robin across the partitions. Returns the number of records sent.
 async fn send(
     route: &BenchTopicRoute,
     senders: &[mpsc::Sender<pb::ProduceRequest>],

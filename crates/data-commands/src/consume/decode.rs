@@ -22,8 +22,8 @@ pub struct RegistryRecordDecoder {
     clock: SystemClock,
     /// The time of the last failure to fetch a schema.
     failed_at: Option<Duration>,
-    /// The error from an unavailable registry. It is returned for further schema ids too, so that each of them does not
-    /// wait for the registry again.
+    /// The cached error from an unavailable registry. Lookups of other schema ids fail with it immediately, instead of
+    /// each waiting for the registry.
     outage: Option<Error>,
     noted: BTreeSet<(&'static str, Option<u32>)>,
 }
@@ -36,8 +36,8 @@ impl RegistryRecordDecoder {
         Self { registry, decoder, clock, failed_at: None, outage: None, noted }
     }
 
-    /// Decodes a record's key and value in place. A decoded string loses its quotes. A field that cannot be decoded is
-    /// left unchanged, and a note is printed for the first failure with each schema id.
+    /// Decodes a record's key and value in place. If the result is a JSON string, its surrounding quotes are removed. A
+    /// field that cannot be decoded is left unchanged, and a note is printed for the first failure with each schema id.
     pub fn apply(
         &mut self,
         record: &mut Record,
@@ -71,7 +71,8 @@ impl RegistryRecordDecoder {
         })
     }
 
-    /// Restores the quotes of a decoded string if `produce --encode` would misread the line without them.
+    /// Puts the JSON quotes back around a decoded string value if `produce --encode` would otherwise misread the
+    /// printed line.
     pub fn quote_value(&self, record: &mut Record, decodings: &DecodedKeyAndValue) {
         let [_, Some(DecodedPayload { id, json: Ok(json) })] = decodings else { return };
         if json.starts_with('"')

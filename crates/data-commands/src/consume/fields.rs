@@ -4,8 +4,8 @@ use super::csv::push_cell;
 use crate::input::values_at;
 use duramen_model::Offset;
 
-/// Writes the JSON fields that `--columns` names as CSV rows, and remembers which notes about missing fields have been
-/// returned.
+/// Writes the JSON fields selected by `--columns` as CSV rows. It remembers which problems it has reported, so that the
+/// user sees each note only once.
 #[derive(Debug)]
 pub struct JsonColumnWriter {
     paths: Vec<String>,

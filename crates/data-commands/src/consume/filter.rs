@@ -32,8 +32,8 @@ impl Filter {
         Selection { keys, has_encoded_keys: decodes, ..Selection::default() }
     }
 
-    /// Whether the record has one of the keys, and matches one of the patterns. Null equals no key and matches
-    /// no pattern, not even an empty one.
+    /// Returns whether the record passes both the key filter and the value filter. An unset filter accepts every
+    /// record. A null key or value never matches, even if the wanted key or pattern is empty.
     pub fn accepts(&self, record: &Record) -> bool {
         let is_wanted = |key: &[u8]| self.keys.iter().any(|wanted| wanted.as_bytes() == key);
         let matches = |value: &[u8]| self.patterns.iter().any(|pattern| pattern.is_match(value));

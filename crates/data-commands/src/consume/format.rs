@@ -154,7 +154,7 @@ fn unescape(rest: &mut std::str::Chars<'_>) -> String {
 /// The partition and offset of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordPosition {
-    /// The partition, or `None` for a record read from a file that does not name it.
+    /// The partition, or `None` if the record was read from a file whose partition is unknown.
     pub partition: Option<u32>,
     pub offset: Offset,
 }
@@ -276,7 +276,7 @@ pub fn write_json(
     output.push(b'\n');
 }
 
-/// Writes the columns of [`csv::HEADER`].
+/// Writes a record as a CSV row with the columns of [`csv::HEADER`].
 fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_terminal: bool) {
     for piece in [TemplateToken::Partition, TemplateToken::Offset] {
         piece.write(output, place, record, for_terminal);
@@ -308,7 +308,7 @@ pub fn escape_json(output: &mut Vec<u8>, start: usize) {
     }
 }
 
-/// Writes bytes of a record unchanged or, for a terminal, with all control characters except tabs escaped.
+/// Writes a record's bytes. With `for_terminal`, all control characters except tabs are escaped.
 fn push_bytes(output: &mut Vec<u8>, bytes: &[u8], for_terminal: bool) {
     if for_terminal {
         push_escaped(output, bytes, |c| escape::is_odd(c) && c != '\t');
@@ -317,7 +317,8 @@ fn push_bytes(output: &mut Vec<u8>, bytes: &[u8], for_terminal: bool) {
     }
 }
 
-/// Writes text, with the chosen characters as `\xNN` or `\u{NNNN}`, and invalid UTF-8 as `\xNN`.
+/// Writes `bytes` as text. Characters for which `is_escaped` is true are written as `\xNN` or `\u{NNNN}`, and bytes
+/// that are not valid UTF-8 as `\xNN`.
 pub(super) fn push_escaped(output: &mut Vec<u8>, bytes: &[u8], is_escaped: impl Fn(char) -> bool) {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -363,7 +364,8 @@ struct JsonHeader<'r> {
     value_base64: Option<String>,
 }
 
-/// Returns the payload as text or null if possible, and otherwise as base64.
+/// Returns the values of a payload's text field and base64 field, exactly one of which is `Some`. The text field is
+/// used if the payload is null or valid UTF-8.
 fn text_or_base64(payload: &Option<Payload>) -> (Option<Option<&str>>, Option<String>) {
     match payload {
         None => (Some(None), None),

@@ -24,8 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The interval at which offsets are committed. If the command is killed, the records of about one interval are read
 /// again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum time that reading a partition is delayed until all other assigned partitions have resolved their initial
-/// offsets.
+/// The maximum time that a partition's reader waits for the other assigned partitions to resolve their initial offsets.
 const PLACING_MAX: Duration = Duration::from_secs(5);
 /// The maximum time, on exit, for printing the last records and committing their offsets.
 const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
@@ -59,8 +58,8 @@ impl<'r> GroupReader<'r> {
         Self { reading, member, to_print, printed, stored, sent }
     }
 
-    /// Consumes until everything is read or printed, or until a signal arrives, and then commits and leaves the group.
-    /// Returns the signal, if there was one.
+    /// Consumes until the requested records have been printed or a stop signal arrives. Then commits the offsets and
+    /// leaves the consumer group. Returns the signal, if there was one.
     pub async fn run(mut self, follow: bool) -> Result<Option<StopSignal>, Failure> {
         let ended = tokio::select! {
             signal = wait_for_stop_signal() => Ok(Some(signal)),
@@ -196,7 +195,8 @@ impl<'r> GroupReader<'r> {
         }
     }
 
-    /// Commits everything printed so far, and waits for the response. An earlier commit may still be in flight.
+    /// Commits the offsets of all printed records, and waits for the response. If an earlier commit is still in flight,
+    /// waits for that one first.
     async fn commit_last(&mut self) {
         self.until_printed().await;
         for _ in 0..2 {
@@ -214,8 +214,8 @@ impl<'r> GroupReader<'r> {
     }
 }
 
-/// Returns the first offset to read: the group's next offset, or the start of the log if that record has been deleted.
-/// `or` applies to a partition without a committed offset.
+/// Returns the first offset to read in a partition. This is `next`, where the consumer group left off, or the log's
+/// start offset if that record has been deleted. If `next` is `None`, the fallback position `or` is used.
 async fn first_offset_to_read(
     cluster: &ClusterClient,
     at: Target,

@@ -216,7 +216,7 @@ async fn consume(
     let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
     let ended = GroupReader::new(&reading, group, to_print, printed).run(args.follow).await;
     if let Ok(Some(signal)) = ended {
-        // Do not wait for the printer: the program that reads the output may have stopped reading.
+        // Exit without joining the printer thread, which may be blocked on a pipe that nobody reads.
         std::process::exit(signal.exit_code().into());
     }
     let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

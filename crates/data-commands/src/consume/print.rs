@@ -51,8 +51,8 @@ pub struct Printer<W> {
     pub wanted: Option<u64>,
     /// The progress display.
     pub progress: Progress,
-    /// The channel on which progress is published for a consumer group. If it is set, the output is flushed after each
-    /// chunk, and the chunk's next offset is then published.
+    /// Tells a consumer group member which offsets are safe to commit. If this is set, the printer flushes its output
+    /// after each chunk, and then publishes the offset that follows the chunk.
     pub printed: Option<PrintedOffsets>,
 }
 
@@ -224,7 +224,8 @@ mod tests {
     use duramen_model::batch::BatchBuilder;
     use std::ops::Range;
 
-    /// A batch of records "base", "base + 1", … whose timestamps are ten times their offsets.
+    /// Builds a batch of `count` records that starts at offset `base`. Each record's value is its offset as text, and
+    /// its timestamp is ten times its offset.
     fn batch(base: u64, count: u64) -> Bytes {
         let mut builder = BatchBuilder::new();
         for offset in base..base + count {

@@ -1,4 +1,4 @@
-//! Reads one partition or all of them: one after another, or at the same time when following.
+//! Fetches the records for `duramen consume`. Partitions are read one after another, or concurrently with `--follow`.
 
 use super::print::ChunkToPrint;
 use super::{ConsumeArgs, PartitionSelector};
@@ -19,7 +19,7 @@ use tonic::Code;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The retry interval while no node knows the topic yet.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// The size requested for a response: large enough to make its overhead negligible.
+/// The requested size of a fetch response, which is large enough to make the per-response overhead negligible.
 const CHUNK_BYTES: u32 = 256 << 10;
 /// The maximum number of partitions whose start offsets are looked up concurrently.
 const LOCATED_AT_ONCE: usize = 16;
@@ -106,7 +106,7 @@ impl<'a> ConsumeSession<'a> {
         })
     }
 
-    /// Connects, to read the partitions that a group assigns.
+    /// Connects to the cluster in order to read the partitions that a consumer group will assign.
     pub async fn of_group(args: &'a ConsumeArgs, position: Position) -> Result<Self, Failure> {
         let cluster = args.cluster.connect(None).await?;
         let partitions = (0..count(&cluster, &args.topic).await?).collect();
@@ -126,12 +126,13 @@ impl<'a> ConsumeSession<'a> {
         })
     }
 
-    /// Reads to the end, or until the printer wants no more.
+    /// Reads the selected partitions until they have no more records or the printer stops. With `--follow`, waits for
+    /// new records instead of stopping at the end of the log.
     pub async fn run(self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         if self.follow { self.follow(to_print).await } else { self.read_through(to_print).await }
     }
 
-    /// Reads one partition after another. All their ranges are determined before the first is read.
+    /// Reads the partitions one after another. The offset ranges of all partitions are resolved before reading begins.
     async fn read_through(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         let parts = stream::iter(&self.partitions).map(|partition| self.locate(*partition));
         let parts: Vec<PartitionReadRange> = parts.buffered(LOCATED_AT_ONCE).try_collect().await?;
@@ -235,8 +236,8 @@ impl<'a> ConsumeSession<'a> {
         Ok(())
     }
 
-    /// Returns whether to retry after this error. When following, the command waits out an outage of the object store,
-    /// and prints a note once.
+    /// Returns whether to retry after this error. With `--follow`, the command keeps retrying while the object store is
+    /// unavailable, and prints a note the first time.
     fn should_retry(&self, error: &ClientError) -> bool {
         let waits = self.follow && error.waits_for_store();
         if waits && !self.has_waited.replace(true) {
@@ -270,7 +271,8 @@ impl<'a> ConsumeSession<'a> {
         self.topic
     }
 
-    /// Returns the next offset of each partition that has handed records to the printer since the last call.
+    /// Returns, for each partition, the offset after the last record passed to the printer. Only partitions that have
+    /// delivered records since the previous call are included.
     pub fn take_delivered_offsets(&self) -> BTreeMap<u32, Offset> {
         self.handed.take()
     }
@@ -303,7 +305,8 @@ async fn count(cluster: &ClusterClient, topic: &str) -> Result<u32, Failure> {
     if let Some(count) = cluster.partitions(topic).await {
         return Ok(count);
     }
-    // Either the topic does not exist, or a new node does not know it yet. Resolving an offset fails in the first case.
+    // Either the topic does not exist, or a new node does not know it yet. Tell the two cases apart with an offset
+    // lookup, which fails if the topic does not exist.
     cluster.offset_of(&Target::topic(topic), Position::Start, PATIENCE).await?;
     let described = async {
         loop {

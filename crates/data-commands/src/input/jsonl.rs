@@ -14,7 +14,8 @@ pub struct Jsonl {
     allows_text: bool,
     allows_lone_array: bool,
     values: u64,
-    /// The first value, held back if it is an array. If no other value follows, the file is not JSON Lines.
+    /// The line number and text of the first value, which is held back if it is an array. If no other value follows,
+    /// the file is a single JSON array rather than JSON Lines.
     held: Option<(u64, String)>,
     has_seen_field: bool,
     has_noted_keyless: bool,
@@ -139,8 +140,8 @@ fn fields(json: &str) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(json).ok()
 }
 
-/// Returns the JSON at a path such as `user.id` or `$.items[0].id`. A field name that contains dots takes precedence
-/// over a path.
+/// Returns the JSON at a path such as `user.id` or `$.items[0].id`. If an object has a field literally named `user.id`,
+/// that field takes precedence over the nested one.
 fn find<'j>(mut json: &'j str, mut path: &str) -> Option<&'j str> {
     loop {
         let fields = fields(json);
@@ -163,7 +164,8 @@ fn find<'j>(mut json: &'j str, mut path: &str) -> Option<&'j str> {
     }
 }
 
-/// Returns the parser's message without its line number, which does not refer to the file.
+/// Returns the JSON parser's error message without its line number. Each line is parsed separately, so that number is
+/// always 1.
 pub fn reason(error: &serde_json::Error) -> String {
     error.to_string().replace(" at line 1 column ", " at byte ")
 }

@@ -48,17 +48,19 @@ pub struct Options {
     pub from_line: u64,
     /// CSV: the names of the columns, if the file has no header.
     pub columns: Option<Vec<String>>,
-    /// CSV: the character between cells: a tab, or ASCII punctuation except the quote.
+    /// CSV: the character between cells. It must be a tab, or ASCII punctuation other than the quote character.
     pub separator: Option<u8>,
-    /// CSV: the line of the header.
+    /// CSV: the line number of the header row.
     pub header_line: Option<u64>,
     /// CSV: whether cells that are missing at the end of a row count as empty.
     pub pads_rows: bool,
-    /// CSV: the quote character. `None` means `"`, with a note or an error where that is ambiguous.
+    /// CSV: the quote character. If `None`, the reader assumes `"`, and reports a note or an error if the file suggests
+    /// otherwise.
     pub quote: Option<Quote>,
-    /// CSV: the escape style. `None` means no escapes, with a note where that is ambiguous.
+    /// CSV: the style of backslash escapes. If `None`, the reader assumes that there are no escapes, and reports a note
+    /// if the file suggests otherwise.
     pub escapes: Option<Escapes>,
-    /// JSON Lines: whether a line that is not JSON is a record too. Lines then keep their white space.
+    /// JSON Lines: whether lines that are not valid JSON are accepted as records. If so, lines are not trimmed.
     pub allows_text: bool,
     /// JSON Lines: whether a file that is a single array is a record, rather than an error.
     pub allows_lone_array: bool,
@@ -123,7 +125,8 @@ pub trait Sink {
     /// Fails if no more records are wanted.
     fn record(&mut self, entry: InputRecord<'_>) -> Result<(), Self::Error>;
 
-    /// Receives a note for the user. Each kind of note is sent once. The text may quote the file without escaping.
+    /// Receives a note for the user. Each kind of note is sent once. The note may contain raw text from the file, so
+    /// escape it before printing it.
     fn note(&mut self, text: &str);
 }
 

@@ -59,7 +59,7 @@ pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error>
             not_json(line, text, &error)
         }
     })?;
-    // A null value deletes its key in a compacted topic, so a missing value is never treated as null.
+    // Reject a missing value instead of treating it as null, because a null value deletes its key in a compacted topic.
     if record.value.is_none() && record.value_base64.is_none() {
         return Err(wrong("it has neither value nor value_base64".into()).into());
     }
@@ -81,7 +81,7 @@ pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error>
     })
 }
 
-/// The maximum length of a parser error, which can quote an unlimited amount of the file.
+/// The maximum length of a JSON error message. The limit is needed because the message can quote any amount of input.
 const CAUSE_CHARS_MAX: usize = 300;
 
 fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Nullable, D::Error> {

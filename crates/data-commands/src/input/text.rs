@@ -22,8 +22,8 @@ const UNREADABLE: [(&[u8], &str, &str); 7] = [
     (b"\0\0\xfe\xff", "UTF-32", CONVERT),
 ];
 
-/// Detects the encoding from the first bytes of a text, and returns it with the length of its byte-order mark. UTF-16
-/// without a mark is recognised by the zero bytes of two ASCII characters.
+/// Detects the encoding from the first bytes of a text. Returns the encoding and the length of its byte-order mark.
+/// UTF-16 without a mark is recognised if it starts with two ASCII characters, because each then has a zero byte.
 pub fn unicode_of(start: &[u8]) -> Option<(&'static Encoding, usize)> {
     Encoding::for_bom(start).or(match start {
         [1..=127, 0, 1..=127, 0, ..] => Some((UTF_16LE, 0)),
@@ -42,7 +42,7 @@ pub struct Line<'l> {
 }
 
 impl<'l> Line<'l> {
-    /// Returns the text without a leading byte-order mark, which remains when one file is appended to another.
+    /// Returns the line without a leading byte-order mark. Concatenating files can leave such a mark on any line.
     pub fn without_bom(self) -> &'l str {
         self.text.trim_start_matches('\u{feff}')
     }
@@ -53,7 +53,7 @@ pub struct InputLineSplitter {
     /// The first bytes of the file, buffered until the decoder is chosen.
     start: Vec<u8>,
     decoder: Option<Decoder>,
-    /// The incomplete current line. `number` is its line number.
+    /// The part of the current line that has been read so far.
     line: String,
     number: u64,
     line_bytes_max: usize,
@@ -78,8 +78,8 @@ impl InputLineSplitter {
         }
     }
 
-    /// Calls `take` for every line that this piece completes. With `is_last`, that includes a final line without a
-    /// newline.
+    /// Decodes the next piece of input, and calls `take` for each line that it completes. If `is_last` is true, a final
+    /// line without a newline is passed to `take` too.
     pub fn push_bytes<S: Sink>(
         &mut self,
         mut piece: &[u8],

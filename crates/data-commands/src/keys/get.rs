@@ -102,8 +102,8 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     if has_key_schema {
         return Err(failure.cause(schema_hint::cause(&args.topic)).advice(how_to_read));
     }
-    // With `--decode`, give the hint even though no key schema was found: it may be in another registry, or under
-    // another subject.
+    // With `--decode`, explain how to find a schema-encoded key even though no key schema was found. The schema may be
+    // in another registry, or under another subject.
     Err(if args.decode { failure.advice(how_to_read) } else { failure })
 }
 

@@ -1,5 +1,5 @@
-//! Warns that a topic's keys are encoded with a schema. The commands compare keys as bytes, so the text of such a key
-//! matches no record.
+//! Hints for users of `get`, `put` and `delete` on a topic whose keys are encoded with a schema. These commands compare
+//! keys as raw bytes, so a key typed as plain text matches no record in such a topic.
 
 use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -27,12 +27,12 @@ pub fn cause(topic: &str) -> String {
     )
 }
 
-/// Says how to find a record by its decoded key.
+/// Returns advice on how to find a record by its decoded key.
 pub fn how_to_read(topic: &str) -> String {
     format!("find an encoded key with `duramen consume {topic} --decode --where-key KEY`")
 }
 
-/// Says how to write or delete a record with an encoded key.
+/// Returns advice on how to write or delete a record whose key is encoded with a schema.
 pub fn how_to_write(topic: &str) -> String {
     format!("write an encoded key with `duramen produce {topic} --encode-key`")
 }

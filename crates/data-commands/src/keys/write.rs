@@ -1,4 +1,4 @@
-//! `duramen put` and `duramen delete`: write one key, if a condition holds.
+//! `duramen put` and `duramen delete`: write or delete one key, optionally only if a condition holds.
 
 use super::{PATIENCE, bytes_of, schema_hint};
 use bytes::Bytes;

@@ -1,8 +1,9 @@
-//! Tracks the outcome of every run (the batches for a range of input lines) that was sent, in input order. This module
-//! does no I/O.
+//! Tracks which input lines of `duramen produce` have been acknowledged. This module does no I/O.
 //!
-//! Invariant: the totals cover a prefix of the input in which every line is acknowledged, so the user can resume after
-//! its last line.
+//! The unit of tracking is a run: the batches that hold a range of consecutive input lines.
+//!
+//! Invariant: the totals cover a prefix of the input in which every line is acknowledged. After a failure, the user can
+//! therefore resume at the first line after that prefix.
 
 use super::encode::{EncodedRun, LargestLine};
 use duramen_client::{ClientError, Delivered};
@@ -15,7 +16,7 @@ pub struct ProduceTotals {
     pub records: u64,
     /// The size of those records in the input.
     pub input_bytes: u64,
-    /// The last input line of the last record.
+    /// The number of the input line on which the last acknowledged record ends.
     pub last_line: u64,
     /// The offset of the first record.
     pub first: Option<Offset>,
@@ -54,7 +55,7 @@ pub struct FailedRun {
     pub error: ClientError,
     /// Whether records from later input lines were stored despite this failure.
     pub is_overtaken: bool,
-    /// The largest line of the failed run.
+    /// The largest input line in the failed batches.
     pub largest: LargestLine,
 }
 
@@ -64,7 +65,8 @@ impl ProduceTracker {
         self.totals
     }
 
-    /// Returns the number of records whose outcome is unknown, or that were stored after a gap.
+    /// Returns the number of records that may be stored but are missing from the totals. Either their outcome is
+    /// unknown, or they were stored after an earlier input line had failed.
     pub fn unconfirmed_records(&self) -> u64 {
         self.open_records + self.overtaking_records
     }
@@ -80,7 +82,7 @@ impl ProduceTracker {
         self.failure.take().map(|failed| FailedRun { is_overtaken, ..failed })
     }
 
-    /// Records that the next run in input order is being sent.
+    /// Records that the batches in `encoded` are being sent. Calls must be made in input order.
     pub fn record_sent(&mut self, encoded: &EncodedRun) -> InFlightRun {
         self.open_records += encoded.records;
         let EncodedRun { records, input_bytes, largest, last_line, .. } = *encoded;

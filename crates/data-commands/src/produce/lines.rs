@@ -1,7 +1,7 @@
 //! Splits a byte stream into lines, regardless of where its pieces begin and end. This module does no I/O.
 //!
-//! A line ends with a newline (`\n`) and may contain any other byte, carriage returns
-//! included. Bytes after the last newline are a line too, unless there are none.
+//! A line ends with a newline (`\n`) and may contain any other byte, including carriage returns. If the input does not
+//! end with a newline, its remaining bytes form a final line.
 
 use std::io::BufRead;
 

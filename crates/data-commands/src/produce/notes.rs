@@ -1,5 +1,5 @@
-//! Notes about plain lines whose bytes may not be what the user intended. Notes never change a record. This module does
-//! no I/O.
+//! Warns about input lines that may not be stored as the user intended, such as lines that end with CRLF. The records
+//! themselves are never changed. This module does no I/O.
 
 use crate::input::unicode_of;
 

@@ -35,12 +35,12 @@ struct LatestSchema {
     subject: String,
 }
 
-/// The schemas that keys and values are written with. The default leaves them as they are.
+/// The schemas with which keys and values are encoded. A key or value without a schema is written unchanged.
 #[derive(Debug, Default)]
 pub struct KeyValueSchemas {
     key: Option<LatestSchema>,
     value: Option<LatestSchema>,
-    /// The format that `--input` names; `None` for plain lines and for arguments.
+    /// The file format selected with `--input`, or `None` if the values are plain lines or command-line arguments.
     input: Option<Format>,
 }
 

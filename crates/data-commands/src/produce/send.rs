@@ -12,7 +12,8 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-/// The maximum number of groups of batches that await their outcome. It exceeds what the partitions can have in flight.
+/// The maximum number of `EncodedRun` values that have been sent and await their outcome. This is only a backstop,
+/// because the partitions' limits on in-flight batches are lower.
 const UNSETTLED_MAX: usize = 1024;
 
 /// The batches to send.
@@ -25,7 +26,7 @@ pub struct ProduceCommandState {
     pub partition: Option<u32>,
     /// Whether the input could not be read to its end or converted to records.
     pub is_input_bad: bool,
-    /// The record of which input lines have been acknowledged.
+    /// Tracks which input lines have been acknowledged.
     pub ledger: ProduceTracker,
     /// The progress display.
     pub progress: Progress,

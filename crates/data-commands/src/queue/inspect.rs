@@ -148,7 +148,8 @@ fn get(about: &ClusterCommonArgs, id: MessageId) -> Result<pb::DeliveredMessage,
         .map_err(with_message_advice)
 }
 
-/// Replaces the default advice, which is about topics and nodes, if the refusal concerns a message.
+/// If the node's error is about a queue message, replaces the default advice, which refers to topics and nodes, with
+/// advice on finding messages.
 fn with_message_advice(failure: Failure) -> Failure {
     if !failure.has_reason(DetailedReason::QueueMessage) {
         return failure;

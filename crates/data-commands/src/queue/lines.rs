@@ -26,12 +26,12 @@ const LINES_AT_ONCE: usize = 1_000;
 const BYTES_AT_ONCE: usize = 1 << 20;
 /// The number of bytes read at once.
 const PIECE_BYTES: usize = 64 << 10;
-/// The maximum number of pieces that have been read but not yet sent.
+/// The maximum number of input buffers that have been read but not yet sent.
 const PIECES_WAITING_MAX: usize = 16;
 
 type StdinChunkReceiver = mpsc::Receiver<io::Result<Vec<u8>>>;
 
-/// Enqueues each line as the payload of a copy of `template`.
+/// Enqueues one message per line of standard input. The line is the payload, and all other fields come from `template`.
 pub(super) fn enqueue(
     about: &ClusterCommonArgs,
     namespace: String,
@@ -57,14 +57,15 @@ struct LineEnqueuer {
     template: pb::QueueMessage,
     /// The number of lines that the node has acknowledged.
     lines: u64,
-    /// The number of acknowledged lines that were added to the queue, which excludes duplicates of a unique key.
+    /// The number of lines that were added to the queue. Lines deduplicated by their unique key are not counted.
     added: u64,
-    /// Whether a request was sent and has not succeeded.
+    /// Whether the latest enqueue request is still in flight or has failed.
     is_sending: bool,
 }
 
 impl LineEnqueuer {
-    /// Sends all lines. The first signal stops reading, and a second one stops waiting for the node.
+    /// Sends all input lines. After a first SIGINT or SIGTERM, it stops reading but still sends the lines already read.
+    /// After a second signal, it returns without waiting for the node.
     async fn send_until_signal(&mut self) -> Result<(), Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
@@ -150,7 +151,8 @@ impl LineEnqueuer {
             let done = change_in(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
             let done = done.await?;
             self.is_sending = false;
-            // All lines have the same delay and TTL, so later requests would get the same warnings.
+            // Print only the first request's warnings. All lines have the same delay and TTL, so later requests would
+            // repeat them.
             if self.lines == 0 {
                 warn(&done.warnings);
             }
@@ -183,8 +185,8 @@ impl LineEnqueuer {
     }
 }
 
-/// Waits until standard input has data or is closed, and returns whether it is empty, without consuming anything.
-/// Returns `false` if that cannot be determined.
+/// Returns whether standard input is empty, or `false` if that cannot be determined. Waits until the input has data or
+/// is closed, but consumes nothing.
 async fn is_input_empty() -> bool {
     let Ok(input) = io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return false };
     if let Ok(read) = (&input).stream_position().and_then(|at| input.read_at(&mut [0], at)) {

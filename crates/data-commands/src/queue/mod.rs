@@ -242,7 +242,7 @@ fn build_settlement(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMe
     pb::SettledMessage { id, attempt, verdict: Some(verdict), ..Default::default() }
 }
 
-/// Acknowledges or returns each of the messages, as the verdict in `template` specifies.
+/// Sends an ack or a nack for each of the message `ids`. `template` specifies which, and supplies the other fields.
 fn settle(
     about: &ClusterCommonArgs,
     ids: Vec<String>,

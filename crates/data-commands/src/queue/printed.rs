@@ -18,7 +18,7 @@ struct MessageSummaryOutput {
     attempt: u32,
     priority: i32,
     payload: String,
-    /// The exact bytes, if they are not UTF-8.
+    /// The payload in base64, present only if the payload is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,7 +47,7 @@ struct MessageDetailsOutput {
     fairness_key: String,
 }
 
-/// Prints each message on a line. Returns how many were written before the reader of the output went away.
+/// Prints one line per message. Returns the number printed, which is lower than the total if the output pipe closes.
 pub(super) fn print(
     about: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],
@@ -55,8 +55,8 @@ pub(super) fn print(
     print_lines(about, messages, false)
 }
 
-/// Like [`print`], but in text mode also prints times and errors. They go to standard error, so that a pipe still gets
-/// one line per message.
+/// Like [`print`], but in text mode also prints each message's times and last error. These details go to standard
+/// error, so that standard output still has one line per message.
 pub(super) fn print_with_details(
     about: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],

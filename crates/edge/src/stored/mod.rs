@@ -108,7 +108,7 @@ impl CachedResponse {
         let sets_cookie = headers.remove(SET_COOKIE).is_some();
         let says = |name| directive(&headers, name).is_some();
         // A response to a request with `Authorization` may be shared only if a directive permits it (RFC 9111, 3.5).
-        // `CachePolicy` cannot do this check, because it would also treat a repeated directive as a permission.
+        // Check this here, because `CachePolicy` also treats a repeated `Cache-Control` directive as such a permission.
         let ignores_login = says("public") || says("s-maxage") || says("must-revalidate");
         if sets_cookie && !says("public") || request.contains_key(AUTHORIZATION) && !ignores_login {
             return None;
@@ -155,8 +155,8 @@ impl CachedResponse {
             })
     }
 
-    /// Returns whether this response may be served to the request without contacting the origin. A request can only
-    /// restrict what the origin permits, so `max-stale` has no effect.
+    /// Returns whether this response may be served to the request without contacting the origin. The request's
+    /// `Cache-Control` can tighten the origin's rules but never relax them, so `max-stale` has no effect.
     pub fn permits(&self, asked: &CacheRequest, reuse: CacheReuseReason, now: SystemTime) -> bool {
         let request = &asked.head.headers;
         let client_accepts = match reuse {
@@ -215,12 +215,13 @@ impl CachedResponse {
         tag.into_iter().chain(date.map(|date| (IF_MODIFIED_SINCE, date.clone())))
     }
 
-    /// Expands the origin's 304 reply to [`CachedResponse::conditions`] into a full response for the client, and
-    /// returns the cached body.
+    /// Turns the origin's 304 reply to a revalidation into the head of a full response, by merging in the cached
+    /// headers. Returns the cached body to go with it.
     pub fn expand_not_modified(&self, confirmation: &mut response::Parts) -> Bytes {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
         OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
-        // The cached body still depends on the original `Vary` headers, even if the 304 names only others.
+        // If the 304 has its own `Vary`, add the header names from the original `Vary` to it, because the cached body
+        // still depends on those headers.
         if new.contains_key(VARY)
             && let Some(named) = varies_by(&new)
         {
@@ -285,7 +286,8 @@ impl CachedResponse {
     }
 }
 
-/// Returns the freshness lifetime of a response without `Age`, or `None` if its status or a directive forbids caching.
+/// Returns a response's freshness lifetime, or `None` if its status or a directive forbids caching. `headers` must not
+/// contain `Age`.
 fn lifetime(
     asked: &request::Parts,
     status: StatusCode,
@@ -298,7 +300,7 @@ fn lifetime(
     *answer.headers_mut() = headers.clone();
     let options = CacheOptions {
         cache_heuristic: heuristic_fraction,
-        // `immutable` means that a fresh response does not change, not that a response is fresh (RFC 8246).
+        // Give `immutable` no implicit lifetime. It only says that a response does not change while fresh (RFC 8246).
         immutable_min_time_to_live: Duration::ZERO,
         ..CacheOptions::default()
     };

@@ -54,7 +54,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         self.0.insert(key.to_owned(), Some(value)).await;
     }
 
-    /// Deletes a value, or a cached absence.
+    /// Deletes the entry for `key`, including an entry that records the key as absent.
     pub async fn delete(&self, key: &str) {
         self.0.invalidate(key).await;
     }

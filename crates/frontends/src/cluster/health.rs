@@ -6,8 +6,8 @@ use duramen_metadata::cluster::NodeState;
 use std::fmt;
 use std::time::Duration;
 
-/// How long a health probe waits for a majority of the controller's Raft group to confirm its leader. A client with
-/// several addresses does not depend on this timeout, because it probes its next node in the meantime.
+/// How long a health probe waits for a majority of the controller's Raft group to confirm its leader. This wait does
+/// not delay failover, because a client with several addresses probes its next node in the meantime.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// Detects unhealthy nodes and replicas. It can be called from any thread, and never waits for an actor or a disk.
@@ -34,8 +34,8 @@ pub(crate) async fn check_fitness(view: &ClusterView, health: &dyn HealthApi) ->
     if state == Some(NodeState::Removed) {
         return pb::NodeFitness { removed: true, ..pb::NodeFitness::default() };
     }
-    // A node does not notice a network partition at once, so a majority of the controller's group must confirm the
-    // leader.
+    // Knowing a leader is not enough, because a node does not notice a network partition at once. Have a majority of
+    // the controller's Raft group confirm that the leader is still current.
     let has_majority = control.leader().is_some()
         && matches!(tokio::time::timeout(CONFIRM_MAX, control.confirm()).await, Ok(Ok(())));
     let sick = health.problems().iter().any(|problem| problem.node == me.0);

@@ -55,8 +55,8 @@ pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     tokio::time::timeout(CATALOGUE_WAIT, known).await.is_ok()
 }
 
-/// Changes the catalogue on a client's behalf, and records the outcome in the audit log. Fails with `late` if `time`
-/// elapses first, in which case the change may still be applied.
+/// Changes the catalogue on a client's behalf, and records the outcome in the audit log. If the timeout `time` elapses
+/// first, returns the error that `late` builds. The change may still be applied after such a timeout.
 pub async fn change<E: From<ControlError> + Display>(
     control: &dyn ControlApi,
     auth: &AuthContext,
@@ -68,7 +68,8 @@ pub async fn change<E: From<ControlError> + Display>(
     await_and_audit(auth, what, control.change_for(auth.on_behalf(), command), time, late).await
 }
 
-/// Waits for a change as [`change`] does. `what` describes it in the audit log.
+/// Waits for the outcome of a submitted catalogue change, and records it in the audit log with the description `what`.
+/// The timeout works as in [`change`].
 pub async fn await_and_audit<E: From<ControlError> + Display>(
     auth: &AuthContext,
     what: String,
@@ -122,7 +123,8 @@ impl ClusterView {
         self.presence.now().values().any(|present| present.node.is_some() && present.node != me)
     }
 
-    /// Returns the members that gossip considers alive or suspect, or all members while gossip sees no other node.
+    /// Returns the members that gossip considers alive or suspect. If gossip has not found any other node yet, all
+    /// members are returned.
     pub fn alive(&self, catalogue: &Catalogue) -> BTreeSet<NodeId> {
         let gossips = self.has_gossip_peers();
         let is_there = |node: &NodeId| {
@@ -149,7 +151,7 @@ impl ClusterView {
         is_seen && !self.peers.misses(node)
     }
 
-    /// Returns a group's leader and term. A leader that is disconnected from this node is reported as `None`.
+    /// Returns a Raft group's leader and term. The leader is `None` if it is unknown or disconnected from this node.
     pub fn leader(&self, group: GroupId) -> (Option<NodeId>, u64) {
         let Some(known) = self.leadership.of(group) else { return (None, 0) };
         let leader = known.leader.map(|leader| leader.node());
@@ -160,7 +162,7 @@ impl ClusterView {
     /// briefly for the rest.
     ///
     /// # Errors
-    /// The catalogue is not complete yet: retry a little later.
+    /// Fails if the catalogue is still incomplete after the wait. The caller should retry later.
     pub async fn whole_catalogue(&self) -> Result<Arc<Catalogue>, ControlError> {
         let control = &self.control;
         if wait_for_catalogue(&**control).await {
@@ -178,7 +180,8 @@ impl ClusterView {
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
     }
 
-    /// Returns a catalogue that contains the topic if the topic existed at the time of the call.
+    /// Returns a catalogue that is recent enough to tell whether the topic exists. If the local catalogue lacks the
+    /// topic, the controller must first confirm that the catalogue is up to date.
     ///
     /// # Errors
     /// See [`ClusterView::whole_catalogue`].

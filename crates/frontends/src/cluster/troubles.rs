@@ -11,7 +11,7 @@ use duramen_observe::alerts::kinds::{
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::BTreeSet;
 
-/// Returns the symptom of a node that is not ready. `problem` completes a sentence about "this node".
+/// Builds the symptom for a node that is not ready. `problem` is the text that follows "this node" in the message.
 fn not_ready(problem: &str) -> Symptom {
     let part = Part::Other("node".into());
     let advice = "duramen explain node".into();
@@ -113,8 +113,8 @@ impl ClusterView {
         }
     }
 
-    /// Returns the reason a group cannot accept writes, if any. An idle leader may not notice by itself that it has
-    /// lost its majority.
+    /// Returns the reason why a Raft group cannot accept writes, or `None` if it can. The voters are checked even if
+    /// there is a leader, because an idle leader may not notice that it has lost its majority.
     fn why_unwritable(
         &self,
         group: GroupId,

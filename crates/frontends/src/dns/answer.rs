@@ -38,7 +38,7 @@ pub enum Transport {
 pub struct Resolver {
     pub records: Arc<ArcSwap<DnsRecordFile>>,
     pub members: ClusterZone,
-    /// The upstream server. If `None`, queries for all other names are refused.
+    /// The upstream server for names that this node does not serve. If `None`, queries for such names are refused.
     pub upstream: Option<UpstreamResolver>,
     pub machine: SystemResolver,
     /// Whether clients on other machines may also have arbitrary names resolved upstream.
@@ -156,8 +156,8 @@ impl Resolver {
             }
             _ => ResponseCode::FormErr,
         };
-        // The order is random, because with round-robin a client that always queries both A and AAAA would only see
-        // every second rotation.
+        // Rotate the records by a random amount. With round-robin, a client that always queries both A and AAAA would
+        // see only every second rotation of each.
         let turn = Chance::new(self.answered.fetch_add(1, Ordering::Relaxed)).next_u64();
         rotate(&mut answer.answers, turn);
         answer
@@ -249,8 +249,9 @@ impl Resolver {
         }
     }
 
-    /// Returns whether the client may look up this name. DNS cannot authenticate clients, so nobody may while access
-    /// control is on. The check is neither counted nor audited, because anyone can forge a query's source address.
+    /// Returns whether the client may look up this name in the cluster's zone. DNS cannot authenticate clients, so all
+    /// such lookups are denied while access control is on. Denials are neither counted in metrics nor audited, because
+    /// anyone can forge a query's source address.
     fn may_look_up(&self, client: SocketAddr, asked: &ZoneName) -> bool {
         let nobody = Caller::nobody();
         let call = (&PROTOCOL, "DNS");
@@ -278,9 +279,10 @@ impl Resolver {
         if is_served { self.upstream.as_ref() } else { None }
     }
 
-    /// Adds the records of a name that belongs to neither the record file nor the cluster. The glibc and Go resolvers
-    /// do not follow aliases themselves, so an alias target is resolved for every client. That is safe because an
-    /// operator chose the target.
+    /// Resolves a name that belongs to neither the record file nor the cluster, and adds its records to the response.
+    ///
+    /// The target of an alias (CNAME) is resolved even for clients that may not look up arbitrary names, because the
+    /// glibc and Go resolvers do not follow aliases themselves. That is safe because an operator chose the target.
     async fn forward(
         &self,
         name: &Name,
@@ -366,9 +368,11 @@ fn is_node(name: &Name) -> bool {
     matches!(ZoneName::of(name), Some(ZoneName::Node(_) | ZoneName::Broker(_)))
 }
 
-/// Replaces the alias of a node that advertises a host name with that host's addresses. The target of an SRV record
-/// must not be an alias (RFC 2782), and other resolvers may not know the host. The alias is kept if the host was not
-/// found.
+/// Replaces a node's CNAME record in the response with the addresses that it resolves to. A node has such a record if
+/// it advertises a host name. If the host was not found, the CNAME is kept.
+///
+/// This is needed because SRV records point to node names, and an SRV target must not be an alias (RFC 2782). Other
+/// resolvers may also not know the host.
 fn without_alias_of_node(
     answer: &mut Message,
     kind: RecordType,
@@ -395,7 +399,7 @@ fn without_alias_of_node(
     ResponseCode::NoError
 }
 
-/// Rotates each set of address or SRV records, because most clients use the first record.
+/// Spreads the load by rotating each set of address or SRV records, because most clients use the first record.
 fn rotate(records: &mut [Record], turn: u64) {
     let is_same_set =
         |a: &Record, b: &Record| a.record_type() == b.record_type() && a.name == b.name;

@@ -38,7 +38,7 @@ pub struct DnsFaultRule {
     pub share: f64,
 }
 
-/// There are [`FAULTS_MAX`] rules already.
+/// The error for adding a fault rule when [`FAULTS_MAX`] rules already exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("there are {FAULTS_MAX} rules already: delete them with `duramen dns fault clear`")]
 pub struct TooManyFaults;
@@ -54,7 +54,7 @@ impl fmt::Debug for DnsFaults {
 }
 
 impl DnsFaults {
-    /// Creates an empty rule set. `seed` determines which responses later rules affect.
+    /// Creates an empty rule set. `seed` seeds the random choice of the responses that get a fault.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new((ArcSwap::default(), Mutex::new(Chance::new(seed)))))
     }

@@ -34,7 +34,7 @@ impl Default for SystemResolver {
 impl SystemResolver {
     /// Returns a host's addresses, or the reason why the lookup failed. Both results are cached for a few seconds.
     pub async fn addresses(&self, name: &Name) -> Result<Vec<IpAddr>, String> {
-        // With a final dot, a name is found neither in `/etc/hosts` nor in the machine's search domains.
+        // Strip the trailing dot. With it, the system resolver would neither match `/etc/hosts` nor try search domains.
         let host = name.to_ascii().trim_end_matches('.').to_ascii_lowercase();
         let late = || Err(format!("no response within {WAIT_MAX:?}"));
         let fetch = async {
@@ -44,7 +44,8 @@ impl SystemResolver {
         self.cache.get_or_fetch(&host, fetch).await.ok().flatten().unwrap_or_else(late)
     }
 
-    /// Runs the lookup on its own thread, because shutdown would wait for a thread of the runtime's blocking pool.
+    /// Resolves `host` on a dedicated thread. The runtime's blocking pool is not used, because a hanging lookup there
+    /// would delay shutdown.
     async fn look_up(&self, host: String) -> Result<Vec<IpAddr>, String> {
         let permit = Arc::clone(&self.lookups).acquire_owned().await.map_err(|e| e.to_string())?;
         let (answer, answered) = oneshot::channel();

@@ -26,14 +26,14 @@ pub enum ZoneName {
     Topic(String),
     /// `NAME.service.duramen.`: the addresses that are registered for a service.
     Service(String),
-    /// `10-0-0-7.host.duramen.`: the address encoded in the name. Services register addresses, but SRV records need
-    /// names.
+    /// `10-0-0-7.host.duramen.`: the IP address encoded in the name. These names exist because services register IP
+    /// addresses, while the target of an SRV record must be a name.
     Host(IpAddr),
     /// `_kafka._tcp.duramen.`: all nodes that serve Kafka clients.
     Brokers,
     /// `duramen.` itself.
     Apex,
-    /// An intermediate name that only has other names below it.
+    /// An intermediate name, such as `node.duramen.`, which has subdomains but no records of its own.
     Branch,
     /// A name that has no meaning in the zone.
     Unknown,
@@ -103,7 +103,8 @@ impl ClusterZone {
         (is_list || records.len() > 0).then(|| records.collect())
     }
 
-    /// Returns whether the zone has names below `asked`, as `orders.v2.topic.duramen.` is below `v2.topic.duramen.`
+    /// Returns whether `asked` has subdomains in the cluster's zone. For example, a topic called `orders.v2` gives
+    /// `v2.topic.duramen.` a subdomain.
     pub fn is_branch(&self, asked: &ZoneName) -> bool {
         let is_below = |name: &str, branch: &str| {
             let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
@@ -120,8 +121,8 @@ impl ClusterZone {
         }
     }
 
-    /// Returns whether this node knows all names of the same kind as `asked`. A node that has just started may not have
-    /// learned them yet.
+    /// Returns whether this node knows enough to report that `asked` does not exist. A node that has just started may
+    /// not have loaded all nodes, topics and services yet.
     pub fn is_complete(&self, asked: &ZoneName) -> bool {
         let is_known = match (asked, &self.directory) {
             (ZoneName::Service(name), Some(directory)) => directory.find(name).is_some(),

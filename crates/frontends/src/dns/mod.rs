@@ -25,8 +25,8 @@ pub use serve::{DnsFrontend, DnsLimits};
 
 use duramen_observe::metrics::Protocol;
 
-/// The metric labels of the DNS port. A query is counted under the source in which its first name is looked up: the
-/// record file, the cluster or the upstream server.
+/// The metric labels of the DNS port. Each query is counted under the source that is responsible for the name in its
+/// first question: the record file, the cluster or the upstream server.
 pub static PROTOCOL: Protocol = Protocol {
     name: "dns",
     methods: &[

@@ -60,7 +60,7 @@ pub struct DnsFrontend {
     pub directory: Option<Arc<dyn DirectoryApi>>,
     /// The records from the node's record file.
     pub records: Arc<ArcSwap<DnsRecordFile>>,
-    /// The upstream server for all other names. If `None`, queries for them are refused.
+    /// The upstream server for names that this node does not serve. If `None`, queries for such names are refused.
     pub upstream: Option<SocketAddr>,
     /// Whether queries from other machines, and not only from loopback clients, are forwarded to the upstream server.
     pub open_recursion: bool,
@@ -170,7 +170,7 @@ async fn serve_tcp_connection(
     }
 }
 
-/// The UDP half of the port.
+/// Serves the DNS queries that arrive over UDP.
 struct UdpQueryServer {
     resolver: Arc<Resolver>,
     socket: Arc<UdpSocket>,

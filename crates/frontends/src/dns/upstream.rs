@@ -97,7 +97,7 @@ impl UpstreamResolver {
         name: &Name,
         kind: RecordType,
     ) -> Result<Message, Arc<UpstreamQueryError>> {
-        // Use the numeric type, because the library gives all unknown types the same name.
+        // Put the record type's number into the cache key, because the DNS library formats all unknown types alike.
         let key = format!("{} {}", u16::from(kind), name.to_ascii().to_ascii_lowercase());
         let kept = self.cache.get(&key).await;
         if kept.is_some_and(|kept| kept.is_expired(self.clock.monotonic())) {
@@ -143,7 +143,7 @@ impl UpstreamResolver {
         let socket = UdpSocket::bind(any).await?;
         socket.connect(self.addr).await?;
         socket.send(packet).await?;
-        // The extra byte reveals a packet that is longer than the query allows.
+        // Allocate one extra byte to detect a response above `UDP_BYTES_MAX`, which `recv` would silently truncate.
         let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
         loop {
             let len = socket.recv(&mut buffer).await?;

@@ -10,7 +10,8 @@ use pb::peer_client::PeerClient;
 use tonic::Status;
 
 impl RemoteNodeClient<'_> {
-    /// Sends the request without retries, because the caller must know whether a request was repeated.
+    /// Sends a request to a share group's coordinator on another node. Retrying is left to the caller, which needs to
+    /// know whether the coordinator may have received the request more than once.
     pub async fn send_share_request(
         &self,
         group: String,

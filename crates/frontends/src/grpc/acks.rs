@@ -35,9 +35,9 @@ pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     /// Extracts the data to retain from a request.
     fn tag(&self, request: &Self::Request) -> Self::Tag;
 
-    /// Returns a request's lane, a key that identifies its partition for the purpose of ordering. Requests in the same
-    /// lane must not overtake each other. The key may be a hash, so two partitions can share a lane, which occasionally
-    /// causes a needless rejection.
+    /// Returns a request's *lane*, a key that identifies its partition. Requests in the same lane must stay in order,
+    /// so a retriable rejection of one request also rejects the following ones for a while. The key may be a hash. If
+    /// two partitions share a lane, the only effect is an occasional needless rejection.
     fn lane(&self, request: &Self::Request) -> u64;
 
     /// Returns a future to wait for in the rare case that a request cannot be proposed immediately. No later requests
@@ -140,9 +140,10 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         }
     }
 
-    /// Returns the future that a request must wait for before it is proposed, if any. If its partition is paused
-    /// because an earlier request was rejected, the request does not wait, so that a series of such requests causes
-    /// only one wait.
+    /// Returns the future that a request must wait for before it is proposed, if any.
+    ///
+    /// A request does not wait if its partition is paused after an earlier rejection, because it will be rejected too.
+    /// Otherwise every request in a pipelined series would wait in turn.
     fn prepare(&mut self, request: &D::Request) -> Option<PrepareFuture> {
         let preparing = self.dialect.prepare(request)?;
         self.pauses
@@ -169,8 +170,9 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         self.outstanding.push_back((tag, lane, begun, waiting));
     }
 
-    /// Pauses a partition's lane if its newest request has already been rejected, for example by a plugin, while older
-    /// requests are still outstanding. Otherwise the next request could overtake the rejected one.
+    /// Pauses a partition's lane if its newest outstanding request has already been rejected, for example by a plugin.
+    /// Responses are processed oldest first, so without this check the rejection could go unnoticed until the next
+    /// request had overtaken the rejected one.
     fn pause_if_newest_rejected(&mut self, lane: u64, cx: &mut Context<'_>) {
         if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
             && let OutstandingAck::Ack(ack) = waiting
@@ -216,7 +218,8 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         }
     }
 
-    /// Ends the stream if its requests can no longer be kept in order.
+    /// Ends the stream if a partition could not be paused because too many are paused already. Without the pause, the
+    /// order of the partition's requests cannot be guaranteed.
     fn end_if_pause_failed(&mut self, paused: Result<(), TooManyPausedLanes>) {
         if let Err(too_many) = paused {
             self.input = RequestStreamState::Ended(Some(Refusal::from(too_many).into()));

@@ -13,7 +13,7 @@ use tower::util::BoxCloneSyncService;
 
 /// Builds the administrative services of a port.
 pub trait AdminServices: Send + Sync {
-    /// Returns this node's services. Their long-lived streams end when `drain` begins.
+    /// Returns this node's administrative services. Their long-lived streams end when `drain` signals shutdown.
     fn services(&self, backend: &Backend, limits: &RpcLimits, drain: &Drain) -> Vec<BoxedService>;
 }
 

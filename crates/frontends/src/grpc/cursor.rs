@@ -70,10 +70,10 @@ impl PartitionReadCursor {
         }
     }
 
-    /// Checks that the partition still exists; if not, no more records will come.
+    /// Checks that the replica being read still exists, so that the client does not wait for records that cannot come.
     ///
     /// # Errors
-    /// The topic was deleted, or the replica was replaced.
+    /// Fails if the topic was deleted or the replica was replaced.
     pub fn check_partition_exists(&self) -> Result<(), Refusal> {
         match self.reader.as_ref().and_then(Reader::gone) {
             None => Ok(()),
@@ -102,8 +102,9 @@ impl PartitionReadCursor {
         }
     }
 
-    /// Waits until the offset `next` is committed, whether or not it holds a record, and the client's quota allows
-    /// reading it. Returns `false` if the caller must first check the client's permission again.
+    /// Waits until the client can read on: the offset `next` is committed (it may hold no record), and the client is
+    /// within its quota. Returns `true` in that case, or `false` if the caller must first recheck the client's
+    /// permission.
     ///
     /// # Errors
     /// Fails if no more records will arrive, or if the node is shutting down.

@@ -16,7 +16,7 @@ pub fn at_most(max: Duration, metadata: &MetadataMap) -> Duration {
 
 fn parse(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    // The specification allows at most eight digits, which also keeps every product below within `u64`.
+    // The gRPC specification allows at most eight digits. This also keeps the unit conversions below from overflowing.
     if !(1..=8).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }

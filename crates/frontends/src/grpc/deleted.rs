@@ -1,5 +1,5 @@
-//! Removes deleted records from stored batches. A client that reads from the start of a partition does not know the
-//! start offset, so it cannot skip them itself.
+//! Strips the records below a partition's start offset from batches before they are sent. A client that reads from the
+//! beginning of a partition does not know the start offset, so it cannot skip these deleted records itself.
 
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_model::Offset;

@@ -82,7 +82,7 @@ pub struct PortLimits {
     pub calls: CallLimit,
     /// The separate limit on open calls from other nodes.
     pub calls_of_nodes: CallLimit,
-    /// The number of open calls from queue workers that do not count against the client limit.
+    /// A separate allowance of open calls for queue workers. Workers' calls beyond it count against `calls`.
     pub calls_of_workers: CallLimit,
 }
 
@@ -106,15 +106,17 @@ pub struct GrpcDispatcher {
     call_limits: [ConnectionCalls; 3],
     /// The client of this connection.
     client: Option<ConnectedClient>,
-    /// The marker of a connection that is reserved for other nodes, or `None` on an ordinary connection.
+    /// Set if this connection was accepted beyond the client connection limit, and so is reserved for other nodes.
     reserved: Option<ReservedForPeers>,
     /// Relays calls that are addressed to another node. `None` if the node has no cluster.
     relay: Option<Arc<CallRelay>>,
 }
 
 /// Marks a connection that was accepted beyond the client connection limit. Such a connection only serves other nodes
-/// or a single health probe, so that clients cannot lock out nodes and probes. The flag is set when a call arrives that
-/// is not for the peer service.
+/// or a single health probe, so that clients cannot lock out nodes and probes.
+///
+/// The boolean becomes true when a call arrives that is not for the peer service. The connection is then closed after
+/// the response.
 pub type ReservedForPeers = Arc<AtomicBool>;
 
 /// The client of a connection.
@@ -171,7 +173,7 @@ impl GrpcDispatcher {
         Self { relay: relay.map(Arc::new), ..self }
     }
 
-    /// Returns a dispatcher for one client's connection, which may be reserved for other nodes.
+    /// Returns a dispatcher for one connection. `reserved` is `Some` if the connection is reserved for other nodes.
     #[must_use]
     pub fn for_connection(
         &self,
@@ -195,7 +197,7 @@ impl GrpcDispatcher {
         self.others.iter().map(|(name, _)| *name).chain(logs).collect()
     }
 
-    /// Adds a service that is called rarely, if the node has it.
+    /// Adds a service that is not on the hot path. Does nothing if `service` is `None`.
     #[must_use]
     pub fn with<S>(mut self, service: Option<S>) -> Self
     where
@@ -208,7 +210,7 @@ impl GrpcDispatcher {
         self
     }
 
-    /// Adds services that another crate has compiled.
+    /// Adds type-erased services, such as the administrative ones from `duramen-admin`.
     #[must_use]
     pub fn with_boxed(mut self, services: Vec<BoxedService>) -> Self {
         for BoxedService { name, service } in services {
@@ -348,7 +350,7 @@ impl GrpcDispatcher {
         http::Request::from_parts(head, ReauthorizeAtEnd::new(body.map_err(status)))
     }
 
-    /// Counts a call against the limits; fails if too many are open.
+    /// Acquires a permit from the limit on open calls that applies to this call. Fails if that limit has been reached.
     fn permit(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
         let [of_clients, of_nodes, of_workers] = &self.call_limits;
         if needed == Needed::Node {
@@ -397,7 +399,8 @@ impl GrpcDispatcher {
         admitted
     }
 
-    /// Assigns a call its id and trace context. In a produce stream, each request gets its own when it is read.
+    /// Assigns a call its request id and trace context. Returns `None` for a produce stream, in which each request is
+    /// instead assigned its own id when it is read.
     fn begin_call(&self, call: &mut GrpcHttpRequest) -> Option<OpenCall> {
         let path = call.uri().path();
         let counts_requests = methods::counts_requests(path);
@@ -446,11 +449,12 @@ fn unimplemented() -> BoxFuture<GrpcHttpResponse, Infallible> {
     Box::pin(std::future::ready(Ok(Status::unimplemented(message).into_http())))
 }
 
-/// The future of a call's response, which it passes through [`rewrite_response`].
+/// A future that resolves to a call's response, after applying [`rewrite_response`] to it.
 pub struct GrpcResponseFuture {
     reply: BoxFuture<GrpcHttpResponse, Infallible>,
     client: Option<ConnectedClient>,
-    /// Records the call when it responds. `None` for a produce stream, which records each request instead.
+    /// Records the call's outcome in the metrics. It is `None` for a produce stream, which records each request
+    /// instead.
     open: Option<OpenCall>,
     /// The call's slot in the limit on open calls, held until the response has ended. `None` if the call was rejected.
     permit: Option<CallPermit>,

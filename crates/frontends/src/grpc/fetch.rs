@@ -20,7 +20,8 @@ use pb::fetch_request::Position;
 use prost::Message;
 use std::time::Duration;
 
-/// How long a reader pauses when a read does not advance although it is before the partition's end.
+/// The pause before retrying a read that made no progress although the partition has more records. It prevents a busy
+/// loop.
 pub const EMPTY_READ_PAUSE: Duration = Duration::from_millis(1);
 
 /// The maximum number of decoded records in one response.
@@ -66,7 +67,7 @@ pub struct GrpcFetchState {
 }
 
 impl GrpcFetchState {
-    /// Resolves the starting offset. The caller has already checked the topic and partition.
+    /// Starts a fetch by resolving its first offset. The caller must already have validated the topic and partition.
     pub async fn begin(
         partition: Partition,
         request: pb::FetchRequest,
@@ -132,7 +133,8 @@ impl GrpcFetchState {
                 pb::FetchFormat::Batches => self.read_batches().await,
             };
             if read.is_err() {
-                // A read of a deleted topic's files may fail: report the deletion, not damage.
+                // Check for deletion before looking at the result. Reading a deleted topic's files may fail, and that
+                // must be reported as a deletion rather than as corruption.
                 self.cursor.check_partition_exists()?;
             }
             let (mut response, in_batches) = read?;
@@ -217,8 +219,8 @@ impl GrpcFetchState {
         Ok(response)
     }
 
-    /// Reads stored batches. Also returns the number of records that are new to the client. That count may be too low
-    /// if a batch has gaps in its offsets.
+    /// Reads stored batches into a response. Also returns the number of records from the cursor onward, since the first
+    /// batch may begin earlier. That count may be too low if a batch has gaps in its offsets.
     async fn read_batches(&self) -> Result<(pb::FetchResponse, u64), Refusal> {
         let from = self.cursor.next;
         let bytes_max = self.bytes_max.min(self.message.batches_bytes_max());
@@ -232,7 +234,8 @@ impl GrpcFetchState {
         }
         if let Some(filter) = &self.filter {
             chunk = filter.apply(chunk)?;
-            // A filtered fetch sends little, so nothing else makes it wait. Yield to the other tasks on this thread.
+            // A fetch with a key filter sends too little to be paused by flow control, so yield explicitly to the other
+            // tasks on this thread.
             tokio::task::yield_now().await;
         }
         let base = chunk.base.min(from);

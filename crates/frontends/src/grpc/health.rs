@@ -59,8 +59,8 @@ impl HealthSwitch {
     }
 }
 
-/// Wraps the library's service, which ends a watch of an unknown service. The protocol requires responding with
-/// `SERVICE_UNKNOWN` and keeping the call open, because clients retry when a watch ends.
+/// Corrects how tonic's health service handles a `Watch` call for an unknown service. tonic ends the call, which makes
+/// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
 struct HealthWatch(HealthService);
 
 #[tonic::async_trait]

@@ -47,8 +47,11 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
     Ok(Chunk { batches: chunk.batches.slice(bytes), base, next, records: next.0 - base.0 })
 }
 
-/// Returns the offset of the record that is `count` records before the end of `log`, or its start if there are fewer.
-/// Beyond the limits above, or if a read fails, each offset is counted as a record.
+/// Returns the offset from which to read the last `count` records in the range `log`, or `log.start` if there are
+/// fewer.
+///
+/// Some offsets may have no record, so this function reads the log backwards to count the records. If the scan exceeds
+/// its limits or a read fails, it assumes that every remaining offset holds a record.
 pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -> Offset {
     let back = |from: Offset, count: u64| Offset(from.0.saturating_sub(count)).max(log.start);
     let mut end = log.end;

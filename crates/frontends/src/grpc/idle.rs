@@ -30,8 +30,8 @@ pub enum IdleAction {
 }
 
 impl IdleConnectionTimer {
-    /// Starts watching a connection. It counts as idle after between `max` and twice `max` without a call. The client
-    /// then has `grace` to close it.
+    /// Starts watching a connection. Activity is checked once every `max`, so an idle connection is detected between
+    /// `max` and twice `max` after its last call. The client then has the time `grace` to close the connection.
     pub fn new(slot: ConnectionSlot, max: Duration, grace: Duration) -> Self {
         let next_check = Box::pin(sleep(max));
         Self { slot, max, grace, next_check, begun: 0, is_asked_to_close: false }
@@ -44,7 +44,7 @@ impl IdleConnectionTimer {
             let begun = self.slot.begun();
             let is_used = begun != self.begun || self.slot.is_in_use();
             self.begun = begun;
-            // Calls that began before the client learned that it should close may finish.
+            // Close only once the connection is unused, so that calls sent before the client saw GOAWAY can finish.
             if !is_used && self.is_asked_to_close {
                 return Poll::Ready(IdleAction::Close);
             }

@@ -37,7 +37,7 @@ impl KeyFilter {
         })
     }
 
-    /// Returns a chunk that covers the same offsets, as if compaction had removed the records that do not match.
+    /// Removes the records whose keys do not match. The chunk keeps its offset range, with gaps as after compaction.
     pub fn apply(&self, chunk: Chunk) -> Result<Chunk, ReadError> {
         let mut kept = Vec::new();
         let mut rebuilt = Vec::new();

@@ -300,7 +300,8 @@ fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
 pub struct ProduceProposer {
     pub route: PartitionRouter,
     pub clock: Arc<dyn Clock>,
-    /// The stream's client. Its invalid requests are recorded here, because the stream's status does not show them.
+    /// The stream's client, used to log its invalid requests. The dispatcher cannot log them, because a rejected
+    /// request does not affect the stream's gRPC status.
     pub client: Option<ConnectedClient>,
     /// Whether another node forwarded the stream's requests.
     pub is_forwarded: bool,
@@ -312,7 +313,7 @@ pub struct ProduceProposer {
 
 impl ProduceProposer {
     /// Returns a future that waits for this node's catalogue to catch up, if the requested partition may be missing
-    /// from it. Unauthorized clients get no such future, so that the wait reveals nothing to them.
+    /// from it. Unauthorized clients never wait, so that they cannot infer from the delay whether a topic exists.
     fn catalogue_catch_up(
         &self,
         request: &pb::ProduceRequest,
@@ -391,7 +392,7 @@ impl ProduceStreamProtocol for ProduceProposer {
     }
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {
-        // Streams always have cached permissions. If they are missing, deny everything.
+        // `pass` is always set for a stream. Should it ever be missing, fail closed and deny the request.
         let Some(mut pass) = self.pass.take() else {
             return Err(Denied::nobody().into());
         };

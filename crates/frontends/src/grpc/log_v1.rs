@@ -23,11 +23,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The maximum number of records that a consume stream reads ahead. `READ_AHEAD_BYTES` limits their total size.
+/// The maximum number of records that a consume stream reads ahead.
 const READ_AHEAD_RECORDS: usize = 1024;
+/// The maximum total size of the records that a consume stream reads ahead, in bytes.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// Serves `log.v1.Log` from the first partition of the first topic.
+/// Serves `log.v1.Log`. That API has a single log, which maps to partition 0 of the topic `log`.
 pub struct LogV1Service {
     pub route: PartitionRouter,
     pub clock: Arc<dyn Clock>,
@@ -69,8 +70,8 @@ fn denial_to_rejection(denied: Denied) -> Refusal {
     denied.of_the_book().into()
 }
 
-/// Converts a produce error for a `log.v1` client. Proglog's server has a single error for everything that its
-/// followers reject.
+/// Converts a produce error for a `log.v1` client. `NotLeader` becomes the one error with which followers reject all
+/// writes in proglog, the reference server of that API.
 fn produce_rejection(error: ProduceError) -> Refusal {
     match error {
         ProduceError::NotLeader { .. } => Refusal::log_v1_not_leader(),

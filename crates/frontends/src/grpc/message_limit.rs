@@ -1,8 +1,8 @@
 //! The maximum message size that a client declares it accepts.
 //!
-//! By default gRPC clients reject messages above 4 MiB, and gRPC does not send
-//! that limit to servers. A client that sends its limit as metadata gets an error that
-//! names the record and where to continue, instead of an error of its own library.
+//! By default, gRPC clients reject messages above 4 MiB, and gRPC does not tell the server about that limit. A client
+//! can therefore send its limit as metadata. If a record is too large, the node then returns an error with the record's
+//! offset and the offset to continue from, which is more useful than the gRPC library's generic error.
 
 use crate::refusal::Refusal;
 use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
@@ -22,7 +22,7 @@ impl MessageLimit {
     /// Reads the limit from a call's metadata. Without one, messages of any size are sent.
     ///
     /// # Errors
-    /// The value is not a number of bytes.
+    /// Fails if the metadata value is not a number of bytes.
     pub fn of(metadata: &MetadataMap) -> Result<Self, Refusal> {
         let Some(value) = metadata.get(MESSAGE_BYTES_MAX_KEY) else {
             return Ok(Self { bytes_max: usize::MAX });
@@ -38,10 +38,10 @@ impl MessageLimit {
         self.bytes_max.saturating_sub(ENVELOPE_BYTES_MAX)
     }
 
-    /// Checks a message that holds the record at this offset.
+    /// Checks that `message` fits the client's size limit. `offset` is the offset of its record, for use in the error.
     ///
     /// # Errors
-    /// The message is over the client's limit.
+    /// Fails if the message exceeds the limit.
     pub fn check(self, offset: u64, message: &impl Message) -> Result<(), Refusal> {
         let Self { bytes_max } = self;
         if bytes_max == usize::MAX {
@@ -59,11 +59,11 @@ impl MessageLimit {
         )))
     }
 
-    /// Shortens a response to the client's limit. Stored batches are not shortened, because they were already read
-    /// within the limit.
+    /// Removes decoded records from the end of a response until it fits the client's size limit. A response of stored
+    /// batches is not shortened, because the limit was already applied when they were read.
     ///
     /// # Errors
-    /// A single record or stored batch is over the limit.
+    /// Fails if a single record or stored batch exceeds the limit.
     pub fn fit(self, response: &mut pb::FetchResponse) -> Result<(), Refusal> {
         let Self { bytes_max } = self;
         if bytes_max == usize::MAX {

@@ -136,7 +136,8 @@ const TABLE: &[(&str, Needed)] = &[
     // These handlers also check `consume`: `Hold` on every topic, and `ReadCut` on the topic that it reads.
     ("/duramen.v1.Admin/Hold", Whole(Admin)),
     ("/duramen.v1.Admin/ReadCut", Whole(Admin)),
-    // As on the Kafka port, a topic's committed offsets require `consume` on it, which the handlers check.
+    // As on the Kafka port, access to a topic's committed offsets requires the `consume` permission on that topic. The
+    // handlers check this.
     ("/duramen.v1.Groups/ListGroups", Known),
     ("/duramen.v1.Groups/DescribeGroup", Known),
     ("/duramen.v1.Groups/CommitPositions", Topic(Consume)),
@@ -160,8 +161,8 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Queue/RedriveMessage", Topic(Consume)),
     ("/duramen.v1.Queue/DeleteMessage", Topic(Consume)),
     ("/duramen.v1.Queue/ListMessages", Topic(Consume)),
-    // Nodes call these too, so the handlers check that a client has `describe` or `admin`, respectively, on the
-    // cluster.
+    // Other nodes call these methods too, so the permission check is left to the handlers. A client needs `describe` on
+    // the cluster to list transactions, and `admin` to abort one.
     ("/duramen.v1.Transactions/ListTransactions", Known),
     ("/duramen.v1.Transactions/AbortTransaction", Known),
     // The required permissions depend on the schema subject that the request names.
@@ -230,7 +231,7 @@ pub fn index(path: &str) -> usize {
     PROTOCOL.index(|(_, span)| path.strip_prefix('/') == Some(span))
 }
 
-/// Returns whether each request of the call is counted, rather than the call as a whole.
+/// Returns whether the metrics count each request in this method's stream, rather than the call as a whole.
 pub fn counts_requests(path: &str) -> bool {
     matches!(path, "/duramen.v1.Log/Produce" | "/log.v1.Log/ProduceStream")
 }

@@ -26,8 +26,8 @@ impl LanePause {
     }
 }
 
-/// The error when a produce stream has too many paused partitions. The rejected request's partition cannot be paused,
-/// so later requests would overtake that request.
+/// The error when a produce stream has reached its limit on paused partitions. The stream must end, because later
+/// requests could otherwise overtake a rejected one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooManyPausedLanes;
 
@@ -70,8 +70,8 @@ impl LanePauses {
         self.insert(lane, LanePause { refusal: refusal.clone(), until: None }, now)
     }
 
-    /// Records that a rejection was sent to the client. The first rejection of a pause determines when the client may
-    /// retry.
+    /// Records that a rejection was sent to the client. The first rejection sent for a paused partition starts the
+    /// retry delay, after which the pause ends.
     ///
     /// # Errors
     /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.

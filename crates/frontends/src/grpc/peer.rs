@@ -1,7 +1,7 @@
-//! `duramen.v1.Peer`: accepts messages from other nodes of the cluster.
-//! Checks a node's identity first, then delivers its messages in order.
+//! The `duramen.v1.Peer` service, which accepts messages from other nodes of the cluster. It verifies the sending
+//! node's identity first, and then delivers that node's messages in order.
 //!
-//! A peer's frames are handled one at a time: until one is delivered, no more of its stream is read.
+//! A peer's frames are handled one at a time. The next frame is read only after the previous one has been delivered.
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
 use crate::net::authenticator::{AuthContext, Needed, StreamPass};
@@ -49,7 +49,7 @@ const STRANGERS_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 1024;
 /// The maximum number of labels accepted from a node.
 const LABELS_MAX: usize = 64;
-/// The maximum size of a command accepted from a node.
+/// The maximum size of a command that another node sends to change the catalogue.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 /// The `duramen.v1.Peer` service. Clones share their state.
@@ -247,8 +247,8 @@ impl PeerService {
     }
 }
 
-/// If the client's certificate names a node, checks that it is the node `name`.
-/// Whether a certificate must name one is checked by the authenticator.
+/// Checks that the node name in the caller's certificate, if there is one, equals `name`. This does not require a node
+/// certificate, because the authenticator has already checked whether one is needed.
 fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status> {
     let proved = extensions.get::<Caller>().and_then(|caller| caller.peer.as_deref());
     match proved.zip(name) {

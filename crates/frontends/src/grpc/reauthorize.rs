@@ -16,7 +16,7 @@ pub struct ReauthorizeAtEnd<B> {
 }
 
 impl<B> ReauthorizeAtEnd<B> {
-    /// Wraps a body, initially without a second check.
+    /// Wraps a request body. No permission is rechecked unless `require` is called.
     pub fn new(body: B) -> Self {
         Self { body, required: None }
     }

@@ -1,5 +1,6 @@
-//! Relays a call to the node that it is addressed to. A web page, or a command behind a port-forward, can reach only
-//! one node, but each node only knows the groups that it coordinates and the replicas that it hosts.
+//! Relays a call to the node that it is addressed to. Relaying is needed because some clients, such as a web page or a
+//! command behind a forwarded port, can reach only one node. That node only knows the consumer groups that it
+//! coordinates and the replicas that it hosts.
 
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
@@ -133,7 +134,8 @@ async fn send(
     reply.map(tonic::Response::new).map_err(|error| Status::from_error(error.into()))
 }
 
-/// Returns the group for which a request commits offsets, if any, and the topics that it commits or reads.
+/// Returns the resources whose permissions must be checked before a request is relayed: the consumer group, if the
+/// request commits offsets, and the topics that it reads or commits offsets for.
 fn accessed_resources(
     path: &str,
     body: &[u8],
@@ -154,7 +156,8 @@ fn accessed_resources(
     }
 }
 
-/// Decodes a body that must contain exactly one message, so that the other node sees only what was checked here.
+/// Decodes a gRPC body that must contain exactly one message. A second message would reach the target node without
+/// passing this node's permission check.
 fn only_message<M: Message + Default>(body: &[u8]) -> Result<M, Refusal> {
     match body.split_first_chunk::<5>() {
         Some(([0, length @ ..], message))

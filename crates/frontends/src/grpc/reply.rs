@@ -43,8 +43,8 @@ pub fn log_v1_out_of_range(offset: u64) -> Status {
     status
 }
 
-/// The outcome that the metrics count for a call with this status.
-/// The status 404 of `log.v1` means that an offset is not in the log.
+/// Returns the outcome that the metrics record for a call with this status. The non-standard status 404 of `log.v1`
+/// (offset out of range) counts as an invalid request.
 pub fn outcome_of(status: &Status) -> Outcome {
     if status.metadata().contains_key(STATUS_WANTED) {
         return Outcome::Invalid;
@@ -52,7 +52,8 @@ pub fn outcome_of(status: &Status) -> Outcome {
     refusal::outcome_of(status.code())
 }
 
-/// Rewrites the status of a reply that has no body, and wraps the body of any other.
+/// Applies a non-standard gRPC status code to a response, if the handler requested one. A status in the headers is
+/// rewritten immediately, and the body is wrapped so that a status in the trailers is rewritten later.
 pub fn rewrite_response(
     reply: http::Response<tonic::body::Body>,
     client: &Option<ConnectedClient>,
@@ -87,7 +88,7 @@ fn rewrite(trailers: &mut HeaderMap) {
 /// The guards that a call holds until its response has ended.
 pub type CallGuards = (Option<CallPermit>, Option<ConnectionCall>);
 
-/// A reply's body: messages pass untouched, the trailers are rewritten.
+/// A response body that passes messages through unchanged, and rewrites the gRPC status in the trailers.
 #[derive(Debug)]
 pub struct ReplyBody {
     body: tonic::body::Body,

@@ -76,12 +76,14 @@ const CALLS_OF_NODES_MAX: usize = 1024;
 /// 256 KiB and at most 1 MiB.
 const WINDOWS_IN_ALL: usize = 4 << 30;
 const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
-/// The stream and connection windows for other nodes, in bytes. Entries are large, and nodes may be far apart.
+/// The HTTP/2 stream and connection flow control windows for other nodes, in bytes. They are large because Raft entries
+/// can be large, and the latency between nodes can be high.
 const WINDOWS_OF_NODES: [u32; 2] = [4 << 20, 16 << 20];
 /// The maximum HTTP/2 frame size, in bytes. Large frames save a sixth of the CPU time for pipelined 64 KiB batches,
 /// measured against 16 KiB frames.
 const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
-/// The size of a call's send buffer, in bytes. Up to two whole responses are held in addition.
+/// The size of a call's HTTP/2 send buffer, in bytes. A call may hold up to two whole responses in memory besides this
+/// buffer.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
 
 /// Limits of the gRPC port.
@@ -93,8 +95,8 @@ pub struct RpcLimits {
     /// The maximum number of concurrent calls on one connection.
     pub streams_max: u32,
     /// The maximum number of calls on a connection that the client cancelled before the node handled them. Beyond this
-    /// limit, the connection is closed. A legitimate client may cancel all its calls at once, and begin others while
-    /// the node is busy.
+    /// limit, the connection is closed. The limit must allow for a legitimate client that cancels all its calls at once
+    /// and starts new ones while the node is busy.
     pub cancelled_max: usize,
     /// The limit on open client calls across all connections.
     pub calls: CallLimit,
@@ -322,7 +324,7 @@ where
     <S::ResBody as http_body::Body>::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     keep_alive(stream.tcp())?;
-    // With TLS, the handshake has already negotiated HTTP/2.
+    // Only a plaintext connection needs its preface checked, because a TLS handshake has already negotiated HTTP/2.
     if let Stream::Plain(tcp) = &mut stream
         && !wait_for_preface(tcp, limits, &drain, client).await?
     {
@@ -374,7 +376,8 @@ where
     .await
 }
 
-/// Enables TCP keepalive. HTTP/2 pings would cost a timer and a clock read for each frame.
+/// Enables TCP keepalive to detect dead connections. HTTP/2 pings are not used, because they would cost a timer and a
+/// clock read for each frame.
 fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
@@ -409,8 +412,10 @@ async fn wait_for_preface(
     Ok(true)
 }
 
-/// Returns the stream and connection flow control windows for clients, in bytes. A smaller stream window costs more
-/// window updates. If the stream window were as large as the connection window, one unread call would block the others.
+/// Returns the HTTP/2 stream and connection flow control windows for clients, in bytes.
+///
+/// The stream window is half the connection window, but at least 256 KiB. A smaller one would need more window updates,
+/// while one as large as the connection window lets a single unread call block all others.
 fn windows_of_clients(connections_max: usize) -> [u32; 2] {
     let share = WINDOWS_IN_ALL / connections_max.max(1);
     let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;
@@ -419,7 +424,7 @@ fn windows_of_clients(connections_max: usize) -> [u32; 2] {
 
 /// Tells a client that does not speak HTTP/2 that this is the gRPC port.
 async fn reject_non_http2(stream: &mut TcpStream) -> io::Result<()> {
-    // Closing with unread bytes would reset the connection and discard the response.
+    // Read the request first. Closing with unread bytes would reset the connection and discard the response.
     let _ = stream.try_read(&mut [0; 16 << 10])?;
     stream.write_all(WRONG_PORT).await?;
     stream.shutdown().await

@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 const MEDIA_TYPE: &str = "application/grpc-web+proto";
-/// The first byte of the frame with the trailers.
+/// The flag byte that marks a gRPC-Web frame as holding trailers.
 const TRAILERS: u8 = 0x80;
 
 /// The `duramen.v1` methods offered over gRPC-Web. None of them adds or removes nodes.
@@ -98,7 +98,7 @@ impl GrpcWeb {
     }
 }
 
-/// Turns trailers, which browsers cannot read, into data.
+/// Converts HTTP trailers, which browsers cannot read, into a gRPC-Web frame in the body. Other frames are unchanged.
 fn trailers_to_data(frame: Frame<Bytes>) -> Frame<Bytes> {
     let encoded = |trailers: HeaderMap| {
         let lines = trailers.iter().map(|(name, value)| {

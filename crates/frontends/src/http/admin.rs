@@ -12,7 +12,7 @@ pub trait AdminRoutes: Send + Sync {
     /// Returns the routes. The router's fallback responds to all paths that the port has no route for.
     fn router(&self, backend: &Backend, limits: &HttpLimits) -> Router;
 
-    /// Returns the file of the console that a request to `/` or below `/console/` asks for, if any. It is served without
-    /// authentication.
+    /// Returns the web console's static file for a request to `/` or below `/console/`, if there is one. These files
+    /// are served without authentication.
     fn console_file(&self, request: &Request) -> Option<Response>;
 }

@@ -64,7 +64,7 @@ pub async fn admit(
     };
     let credentials = Credentials { password: verdict.as_ref(), ..credentials(request.headers()) };
     let admitted = authenticator.ask(credentials, &caller, peer, asked).and_then(|auth| {
-        // Without access control, nodes may read each other's metrics.
+        // Reject a node-only certificate, except that nodes may read metrics while access control is off.
         if path != METRICS || auth.is_judged() {
             auth.is_client()?;
         }

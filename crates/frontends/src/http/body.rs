@@ -15,9 +15,12 @@ use std::borrow::Cow;
 /// Reads a request's whole body, and returns it as UTF-8 without a byte-order mark.
 ///
 /// # Errors
-/// 413 if it is too large (before it is read, if its length is announced), 408 if it
-/// does not arrive in time, 429 if incomplete requests exceed their budget, 400 if the
-/// connection breaks or the body is not the UTF-16 that its byte-order mark announces.
+/// Returns an error with one of these HTTP statuses:
+///
+/// - 413 if the body is too large. A declared length is checked before anything is read.
+/// - 408 if the body does not arrive in time.
+/// - 429 if the memory budget for incomplete requests is exhausted.
+/// - 400 if the connection breaks, or if the body has a UTF-16 byte-order mark but is not valid UTF-16.
 pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     to_utf8_without_bom(read_raw(body, limits).await?)
 }

@@ -1,4 +1,4 @@
-//! Errors as HTTP responses: a status, and on `/v1` a JSON object with code, message and retry delay.
+//! Converts errors to HTTP responses. Below `/v1`, the body is a JSON object with a code, a message and a retry delay.
 
 use crate::net::quota::OverQuota;
 use crate::refusal::Refusal;
@@ -21,7 +21,8 @@ use tonic::Code;
 pub enum ErrorLogText {
     /// The error message is recorded.
     Message,
-    /// This text is recorded instead, because the message quotes the request, which only the client may see.
+    /// This text is recorded instead of the error message. The message quotes the request's data, which must not appear
+    /// in the node's logs.
     Unquoted(String),
     /// Nothing is recorded, because an operator sent the request or access control rejected it.
     Nothing,
@@ -60,7 +61,7 @@ impl HttpError {
     /// Creates the error for an invalid query string.
     pub fn query(rejection: &QueryRejection) -> Self {
         let noted = ErrorLogText::Unquoted("the query string is invalid for this path".into());
-        // The parser's own message mentions neither the query nor what it expects.
+        // Reword the parser's message, so that it tells the user what is invalid and what is expected.
         let message = rejection
             .body_text()
             .replace("Failed to deserialize query string", "the query is invalid")
@@ -88,7 +89,8 @@ pub fn without_quotes(error: &serde_json::Error) -> String {
     format!("the body {what} (line {}, column {})", error.line(), error.column())
 }
 
-/// The reason a request was invalid. It is attached to the response within the process, and never sent.
+/// The reason why a request was invalid. It travels in the response's extensions so that the port can log it, and is
+/// not sent to the client.
 #[derive(Debug, Clone)]
 pub struct InvalidRequestReason(pub String);
 
@@ -195,7 +197,7 @@ pub fn no_such_path(uri: &Uri) -> Response {
     (StatusCode::NOT_FOUND, "404 page not found\n").into_response()
 }
 
-/// Returns the response for a method that a topic's records do not support.
+/// Returns the 405 response for an unsupported HTTP method on `/v1/topics/{topic}/records`.
 pub async fn method_not_allowed() -> Response {
     let message = "records are read with GET and appended with POST";
     let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message);

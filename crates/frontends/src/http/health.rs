@@ -1,5 +1,5 @@
-//! The probes. `/livez` reports that the process responds, and `/readyz` that it is able to serve. Neither sends a
-//! message to an actor, so both respond even while a shard hangs.
+//! The health probes. `/livez` reports that the process responds, and `/readyz` that the node can serve requests.
+//! Neither sends a message to an actor, so both respond even while a shard thread hangs.
 
 use super::serve::HttpAppState;
 use crate::grpc::ConnectedClient;

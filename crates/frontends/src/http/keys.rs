@@ -87,8 +87,8 @@ pub async fn get(
     let record = state.record.unwrap_or_default();
     let value = record.value.unwrap_or_default();
     let mut response = if is_unchanged {
-        // A 304 response may only state the length that a 200 response would have. Without an explicit header, a HEAD
-        // request would get the length 0.
+        // Set `Content-Length` explicitly, because a HEAD request would otherwise get the length 0. If a 304 response
+        // states a length, it must be the length of the corresponding 200 response.
         let length = [(header::CONTENT_LENGTH, value.len().to_string())];
         (StatusCode::NOT_MODIFIED, OF_VALUES, length).into_response()
     } else {
@@ -176,12 +176,13 @@ fn version_in(tag: &str) -> &str {
 }
 
 fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
-    // A header without tags, as from an empty shell variable, must not turn into a write without a condition.
+    // Distinguish an empty header from an absent one. An empty `If-Match`, such as from an unset shell variable, must
+    // not result in an unconditional write.
     let listed = |name: HeaderName| {
         headers.contains_key(&name).then(|| tags(headers, name).collect::<Vec<_>>())
     };
-    // Keys have no modification date, so `If-Unmodified-Since` cannot be evaluated. It can only be ignored if the
-    // request also has `If-Match`, which takes precedence (RFC 9110, section 13.1.4).
+    // Keys have no modification date, so `If-Unmodified-Since` cannot be evaluated. A request with that header is
+    // rejected unless it also has `If-Match`, which takes precedence (RFC 9110, section 13.1.4).
     let has_date = headers.contains_key(header::IF_UNMODIFIED_SINCE);
     match (listed(IF_MATCH).as_deref(), listed(IF_NONE_MATCH).as_deref()) {
         (Some(["*"]), None) => return Ok(Some(IfAbsent(false))),

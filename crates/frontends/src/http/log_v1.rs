@@ -22,7 +22,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::sync::Arc;
 
-/// The byte limit of a read. One byte suffices, because a read always returns at least one record.
+/// The size limit for reading one record. A read always returns its first record, even if that record exceeds the
+/// limit, so a limit of one byte fetches just the requested record.
 const READ_BYTES: usize = 1;
 
 #[derive(Default, Deserialize)]
@@ -172,7 +173,7 @@ pub(super) fn offset_in(body: &[u8]) -> serde_json::Result<u64> {
     decode(body).map(|request: LogV1ConsumeBody| request.offset)
 }
 
-/// Decodes the first JSON value of a body; `null` is a request with nothing set.
+/// Decodes the first JSON value of a body. A JSON `null` decodes to a request with default values.
 fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> serde_json::Result<T> {
     let mut decoder = serde_json::Deserializer::from_slice(body);
     Option::<T>::deserialize(&mut decoder).map(Option::unwrap_or_default)

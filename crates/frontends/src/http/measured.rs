@@ -25,7 +25,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("namespace", "/ns"),
         ("queue", "queue"),
         ("schemas", "schemas"),
-        // This released metric label stands for the JSON form of `log.v1`.
+        // The label `book` stands for the JSON form of `log.v1`. It has been released, so it cannot be renamed.
         ("book", "/"),
         ("probe", "probe"),
         ("other", "other"),

@@ -14,7 +14,7 @@ const CONNECTIONS_MAX: usize = 16;
 const CONNECTION_MAX: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the result of `text`, in Prometheus's format. Never returns.
+/// Serves `/metrics` forever. `text` is called for each request, and returns the metrics in Prometheus's text format.
 pub async fn serve_metrics(socket: TcpListener, text: &dyn Fn() -> String) {
     let answer = |request: http::Request<_>| async move {
         let is_known = request.uri().path() == "/metrics";

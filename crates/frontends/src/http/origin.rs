@@ -1,5 +1,6 @@
-//! Blocks cross-origin requests. A browser sends a foreign page's requests from the user's machine and with the user's
-//! certificate, but it identifies the page in `Origin`. Other programs send no such header.
+//! Blocks cross-origin requests from browsers. Otherwise any web site could send requests from the user's machine, with
+//! the user's client certificate. Browsers name the requesting site in the `Origin` header. Other clients do not send
+//! that header, and are not affected.
 
 use super::error::HttpError;
 use crate::net::browser::{host_name, uses_foreign_name};
@@ -27,8 +28,8 @@ impl HostNames {
 
 /// Checks that a request comes from a client other than a browser, or from a web page that this port has served.
 ///
-/// `names` is `None` if TLS or access control already protects against DNS rebinding, in which a web site points its
-/// own name to the node.
+/// `names` lists the host names that browsers may use. This prevents DNS rebinding, in which a web site points its own
+/// name at the node. Pass `None` if TLS or access control already prevents that attack.
 pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpError> {
     let message = if is_cross_origin(headers) {
         "cross-origin requests are rejected: Origin differs from Host. A proxy must pass the Host \

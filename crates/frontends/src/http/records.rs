@@ -40,7 +40,8 @@ pub struct AppendRequestBody {
     pub(super) records: Vec<JsonInputRecord>,
 }
 
-/// The maximum number of records in a request. A record can take three bytes in the body, but a hundred in memory.
+/// The maximum number of records in a request. The body size limit alone does not bound memory well, because a record
+/// of three bytes in JSON takes about a hundred once parsed.
 const RECORDS_MAX: usize = 100_000;
 
 fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<JsonInputRecord>, D::Error> {
@@ -182,7 +183,8 @@ pub async fn append(
     Ok(Json(AppendResponseBody::from(ack)).into_response())
 }
 
-/// Reads from an offset, a time or the start; waits for records at the end when asked to.
+/// Reads records, starting at an offset, at a timestamp or at the start of the log. If `wait_ms` is given, waits up to
+/// that long for new records at the end of the log.
 pub async fn read(
     State(app): State<Arc<HttpAppState>>,
     Path(topic): Path<String>,
@@ -246,8 +248,8 @@ pub async fn read(
     Ok(([(CONTENT_TYPE, "application/json")], answer).into_response())
 }
 
-/// Waits until the stable offset is beyond `from`, the time is up, or the node stops.
-/// Does not wait for an offset beyond the end: reading it is an error at once.
+/// Waits until the last stable offset is beyond `from`, the timeout `time` expires, or the node shuts down. Returns
+/// immediately if `from` is beyond the high watermark, so that the read reports its error without delay.
 async fn wait_at_end(app: &HttpAppState, partition: &Partition, from: Offset, time: Duration) {
     if time.is_zero() || from > partition.high_watermark() {
         return;

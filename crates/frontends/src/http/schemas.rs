@@ -33,8 +33,9 @@ pub fn serves(path: &str) -> bool {
     ROOTS.iter().any(|root| is_below(root) == Some(true))
 }
 
-/// Responds to `GET /` from a schema registry client, which uses that request to check that the registry is up. The
-/// path otherwise belongs to proglog's API, so the request must have no body and name the registry's media type.
+/// Responds to the `GET /` with which a schema registry client checks that the registry is up. Returns `None` for any
+/// other request. The `log.v1` API uses the same path, so a registry client is recognised by an empty body and the
+/// registry's media type in the headers.
 pub fn root(request: &Request) -> Option<Response> {
     let headers = request.headers();
     let mut media_types =

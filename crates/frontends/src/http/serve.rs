@@ -42,8 +42,8 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 use tower::{Service, ServiceExt, service_fn};
 
-/// The size of a connection's read buffer in bytes, which also limits a request's head. While a large body arrives,
-/// this buffer is in addition to what the request budget counts.
+/// The size of a connection's read buffer in bytes, which also limits the size of a request's headers. The buffer does
+/// not count towards the memory budget for incomplete requests.
 const READ_BYTES: usize = 64 << 10;
 
 /// The value of [`HttpLimits::header_read_max`] that a node uses.
@@ -63,8 +63,7 @@ pub struct HttpLimits {
     pub body_bytes_max: usize,
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
-    /// How long a client may take to send a request's head; also how long it may stay silent
-    /// between two requests.
+    /// The timeout for receiving a request's headers, which is also the idle timeout between two requests.
     pub header_read_max: Duration,
     /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
@@ -272,7 +271,8 @@ impl HttpPortHandler {
         client: ConnectedClient,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
-        // Wait before checking the host, because that check depends on whether access control is on.
+        // A starting node must learn the access policy before it checks the `Host` header, because that check depends
+        // on whether access control is on.
         if self.authenticator.holds_clients()
             && super::admit::required_access(request.uri().path()) != Needed::Nothing
         {
@@ -303,12 +303,13 @@ async fn serve_connection<R>(
 where
     R: Service<http::Request<Incoming>, Response = Response, Error = Infallible> + Clone,
 {
-    // With TLS, the first request may already have been read along with the end of the handshake.
+    // Wait for the socket to become readable only without TLS. With TLS, the first request may already have been
+    // buffered along with the end of the handshake.
     if let Stream::Plain(tcp) = &stream {
         tokio::select! {
             // Either a request has begun to arrive or the connection has closed. hyper finds out which.
             _ = tokio::time::timeout(header_read_max, tcp.readable()) => {}
-            // The client has not sent a request yet: there is nothing to finish.
+            // The node is shutting down and the client has not sent a request, so close the connection immediately.
             () = drain.clone().begun() => return Ok(()),
         }
     }

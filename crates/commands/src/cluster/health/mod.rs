@@ -90,8 +90,8 @@ async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {
     Ok(status)
 }
 
-/// Returns a message if the cluster has fewer than `wanted` active nodes, or too few of them vote in the controller's
-/// group.
+/// Returns a description of the problem if the cluster has fewer than `wanted` active nodes, or if too few of them are
+/// voters in the controller's Raft group.
 fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
     let active = || status.nodes.iter().filter(|node| node.state == "active");
     let nodes = active().count();

@@ -16,7 +16,8 @@ pub struct UnavailableReplicas {
 }
 
 impl UnavailableReplicas {
-    /// Returns how many of a group's voters can still be lost. It is negative without a majority.
+    /// Returns how many more voters a Raft group can lose and still have a majority. The result is negative if the
+    /// majority is already lost.
     fn spare_voters(&self, group: &str, voters: &[u32]) -> i64 {
         let works = |node: &&u32| {
             !self.nodes.contains(*node) && !self.replicas.contains(&(**node, group.to_owned()))

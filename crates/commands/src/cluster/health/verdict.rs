@@ -26,7 +26,8 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
     status.nodes.iter().any(|node| node.id == status.node && node.state != "removed")
 }
 
-/// Returns whether the node that sent `status` cannot reach `member`. All releases report this with the same wording.
+/// Returns whether the node that sent `status` cannot reach `member`. Matching on the text of the problem is safe,
+/// because all releases use the same wording.
 fn cannot_reach(status: &pb::ClusterStatus, member: &Member) -> bool {
     let start = format!("{member}{NOT_THERE}");
     status.troubles.iter().any(|trouble| trouble.starts_with(&start))
@@ -46,7 +47,7 @@ pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<Member> {
     others.map(Member::from).filter(|member| !cannot_reach(status, member)).collect()
 }
 
-/// Collects the reports of members.
+/// Collects the problems that the cluster's members report, without duplicates.
 #[derive(Default)]
 struct MemberHealthReports {
     /// The cluster-wide problems, taken from the first node that reports any. The other nodes would repeat them with

@@ -12,8 +12,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 pub struct PlannedNode {
     pub name: String,
     host: Host,
-    /// The known addresses of the host name. Loopback addresses are left out, because they say nothing about other
-    /// machines.
+    /// The IP addresses that the host name resolves to. Loopback addresses are left out, because they do not show how
+    /// other machines reach the host.
     resolved: Vec<IpAddr>,
 }
 

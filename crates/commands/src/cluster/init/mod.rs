@@ -25,10 +25,11 @@ const ADMIN_DIR: &str = "admin";
 /// The name of the client that has all permissions.
 const ADMIN: &str = "root";
 const DAY_MS: i64 = 86_400_000;
-/// The maximum gap between the expiry times of two nodes' certificates. Expiry is staggered so that, if nobody renews
-/// them, one node fails first, and a weekend passes before the cluster loses its majority.
+/// The maximum gap between the expiry times of successive node certificates. Expiry is staggered in case nobody renews
+/// the certificates: one node then fails first, and the cluster keeps its majority for the length of a weekend.
 const EXPIRY_GAP_MS_MAX: i64 = 3 * DAY_MS;
-/// The nodes' certificates expire within a span of at most the validity period divided by this number.
+/// Limits how far the expiry times of the node certificates are staggered. The time between the first and the last
+/// expiry is at most the validity period divided by this number.
 const EXPIRY_SPREAD_DIVISOR: i64 = 10;
 
 #[derive(Debug, Args)]
@@ -103,7 +104,8 @@ fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure>
         make::create(&own.join("node.toml"), settings.as_bytes(), 0o600)?;
         make::create(&own.join("ca.pem"), ca.certificate.as_bytes(), 0o644)?;
         make::put(&own, "node", &node)?;
-        // Keep a copy, because revoking a certificate needs its file, which may be lost with its machine.
+        // Give the administrator a copy of the certificate. Revoking a certificate requires the file, and the original
+        // may be lost with the node's machine.
         let copy = issued.join(format!("{}.pem", machine.name));
         make::create(&copy, node.certificate.as_bytes(), 0o644)?;
     }

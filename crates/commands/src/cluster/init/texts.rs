@@ -44,8 +44,8 @@ fn addresses(all: &[PlannedNode], port: u16) -> Vec<String> {
     all.iter().map(|machine| machine.address(port)).collect()
 }
 
-/// Returns the instructions for the remaining setup steps. `dir` is as the user gave it, and `admin` is an absolute
-/// path.
+/// Returns the instructions for the remaining setup steps. `dir` is the output directory as the user typed it, and
+/// `admin` is the absolute path of the administrator's directory.
 pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
     let too_few = if count < NODES_ENOUGH {

@@ -28,8 +28,8 @@ pub struct SchemaImportSummary {
 pub fn run(source: &RegistryClient, own: &RegistryClient) -> Result<SchemaImportSummary, Failure> {
     let mode = own.get::<Value>("/mode")?["mode"].clone();
     let snapshot = source::read(source)?;
-    // Reserve all of the source's ids. Old records may carry an id that is not imported, and it must never refer to
-    // another schema.
+    // Reserve all schema ids that the source has assigned. Old records may carry the id of a schema that is not
+    // imported, and the cluster must never give that id to a different schema.
     let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
     let set_mode =
         |mode: &Value| own.send_or_fail::<Value>(Method::PUT, &target, &json!({"mode": mode}));
@@ -37,7 +37,8 @@ pub fn run(source: &RegistryClient, own: &RegistryClient) -> Result<SchemaImport
     set_mode(&"IMPORT".into())?;
     let mut writer = Writer { own, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
     let written = writer.write(&snapshot);
-    // If the registry was already in import mode, an earlier import was killed before it could restore the mode.
+    // Restore the registry's previous mode. If that was import mode, an earlier import was killed before it could
+    // restore the mode, so use `READWRITE`.
     let restored = set_mode(&if mode == "IMPORT" { "READWRITE".into() } else { mode });
     written?;
     restored.map_err(|failure| {
@@ -56,7 +57,7 @@ fn note(text: &str) {
     eprintln!("note: {}", one_line(text));
 }
 
-/// Writes a snapshot to the cluster's registry, and collects the registry's rejections.
+/// Writes the schemas and settings of a `Snapshot` to the cluster's registry, and collects any rejections.
 struct Writer<'r> {
     own: &'r RegistryClient,
     rejections: Vec<Rejection>,
@@ -149,7 +150,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Fails if anything could not be read or written.
+    /// Fails if the import is incomplete, because part of the source could not be read or the cluster rejected a write.
     fn check_complete(&self, snapshot: &Snapshot) -> Result<(), Failure> {
         let rejections = self.rejections.iter().map(|rejection| &rejection.message);
         let problems = snapshot.problems.iter().chain(rejections);

@@ -1,8 +1,8 @@
 //! Reads the entire contents of another registry.
 //!
-//! Registries truncate their lists silently, and older ones do not support paging. The lists are therefore only a
-//! starting point: the ids next to the known ones are probed too, and each id that exists leads to the subjects that
-//! use it.
+//! Registries silently truncate their lists of subjects and versions, and older ones do not support paging. To find
+//! what the lists omit, this module also probes the schema ids next to the known ones. For each id that exists, it
+//! reads the subjects that use the id.
 
 use super::note;
 use crate::schema::registry::{RegistryClient, escaped};
@@ -18,10 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const UNLISTED_SUBJECT: &str = "_unlisted";
 /// The number of entries requested per page of a list. The source may send fewer.
 const PAGE_ENTRIES: usize = 1_000;
-/// The maximum number of entries in a list, and of versions in total. The cluster's registry cannot hold more.
+/// The maximum number of entries in one list, which also limits the total number of schema versions. The cluster's
+/// registry cannot hold more.
 const ENTRIES_MAX: usize = 100_000;
-/// The number of ids probed on either side of a known id. `PROBES_ABOVE` is the number probed above the highest.
+/// The number of schema ids to probe on each side of a known id, in search of unlisted schemas.
 const PROBES_BESIDE: u32 = 2;
+/// The number of schema ids to probe above the highest known id.
 const PROBES_ABOVE: u32 = 16;
 /// The number of schema ids to reserve above the highest known id, if the source does not report the highest id that it
 /// has assigned. Schemas that were deleted from the source may have used these ids.
@@ -33,7 +35,8 @@ const CONTEXT_PREFIX: &str = ":.";
 /// A subject and a version number.
 pub type VersionKey = (String, i32);
 
-/// A version as it is sent to the cluster's registry, which validates the format and the text.
+/// A schema version from the source registry. Its format and text are passed on to the cluster's registry, which
+/// validates them.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceVersion {
@@ -111,7 +114,7 @@ pub fn read(source: &RegistryClient) -> Result<Snapshot, Failure> {
     Ok(Snapshot { last_id, ..reader.snapshot })
 }
 
-/// All pages of a list.
+/// The entries collected from all pages of a list in the source registry.
 struct PaginatedList<T> {
     entries: BTreeSet<T>,
     /// Whether the source sent an empty page, which proves that it supports paging and has listed everything.
@@ -184,7 +187,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads a version into the snapshot. Returns whether the source has it.
+    /// Reads one version of a subject into the snapshot. Returns whether that version exists in the source registry.
     fn read_version(&mut self, subject: &str, number: i32, deleted: bool) -> Result<bool, Failure> {
         let target = format!("/subjects/{}/versions/{number}?deleted=true", escaped(subject));
         let Some(version) = self.source.get_unless_missing::<SourceVersion>(&target)? else {
@@ -199,8 +202,8 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    /// Reads a version that was found through a reference or an id, rather than a list. Returns whether the source has
-    /// it.
+    /// Reads a schema version that was discovered through a reference or a schema id rather than in a list. Returns
+    /// whether that version exists in the source registry.
     fn follow(&mut self, key: &VersionKey) -> Result<bool, Failure> {
         let (subject, number) = key;
         self.read_subject(subject)?;
@@ -236,7 +239,7 @@ impl Reader<'_> {
         self.ids.last().copied().unwrap_or(0)
     }
 
-    /// Returns the highest id that the source has assigned, if it reports a plausible one.
+    /// Returns the highest schema id that the source has assigned, or `None` if it reports no plausible value.
     fn max_id(&self) -> Result<Option<u32>, Failure> {
         let Some(highest) = self.ids.last() else { return Ok(None) };
         let target = format!("/schemas/ids/{highest}?fetchMaxId=true");
@@ -245,7 +248,7 @@ impl Reader<'_> {
         Ok(max_id.filter(|id| (*highest..=ID_MAX).contains(id)))
     }
 
-    /// Reads the versions that the lists left out.
+    /// Finds and reads the schema versions that the source registry omitted from its lists.
     fn find_unlisted(&mut self, subjects: &PaginatedList<String>) -> Result<(), Failure> {
         let listed = subjects.entries.len();
         let listed_versions = self.snapshot.versions.len();
@@ -293,8 +296,8 @@ impl Reader<'_> {
         Some(id)
     }
 
-    /// Probes an id that no known version has. Returns `false` if the id exists but the source cannot list its
-    /// subjects.
+    /// Checks whether the source has a schema with this id, which has not been seen so far, and reads the schema if so.
+    /// Returns `false` only if the schema exists but the source cannot list the subjects that use it.
     fn probe(&mut self, id: u32) -> Result<bool, Failure> {
         let Some(schema) = self.get_permitted::<SourceVersion>(&format!("/schemas/ids/{id}"))?
         else {
@@ -319,7 +322,7 @@ impl Reader<'_> {
         Ok(has_uses)
     }
 
-    /// Reads the versions that use `id`. Returns whether the source can list them.
+    /// Reads the subject versions that use the schema `id`. Returns `false` if the source cannot list them.
     fn follow_uses(&mut self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}/versions?deleted=true");
         let Some(uses) = self.get_permitted::<Vec<SchemaIdUsage>>(&target)? else {
@@ -388,7 +391,7 @@ impl Reader<'_> {
             let response = self.source.get_optional::<Value>(path)?.unwrap_or_default();
             Ok(response["mode"].as_str().map(str::to_owned))
         };
-        // Some registries report the global mode for a subject that has none.
+        // Ignore a mode that equals the global one, which some registries report for subjects without their own mode.
         let global = mode_at("/mode")?.unwrap_or_else(|| "READWRITE".into());
         for subject in subjects {
             let path = format!("/mode/{}", escaped(subject));

@@ -4,7 +4,8 @@ use super::layout::{LeadingLines, Row, column_of, extent, is_numeric, separator,
 use super::rows::Dialect;
 use crate::input::{Options, Sink};
 
-/// Returns the text after a line's leading `#`. A spreadsheet may have put the comment in quotes.
+/// Returns the text after a line's leading `#`, or `None` if there is no such mark. An opening quote before the `#` is
+/// skipped, because spreadsheets may quote a comment.
 fn after_mark(line: &str) -> Option<&str> {
     let is_closed = |rest: &&str| !rest.matches('"').count().is_multiple_of(2);
     line.strip_prefix('"').filter(is_closed).unwrap_or(line).strip_prefix('#')
@@ -46,16 +47,16 @@ pub fn below_comments<'h>(
     &head[comments..]
 }
 
-/// Returns how many of the leading lines that begin with `#` are comments. The other such lines have the same shape as
-/// the rows in `body`, and count as the header or as data.
+/// Returns how many lines of `marked`, the leading lines that begin with `#`, are really comments. The remaining lines
+/// have the same shape as the rows in `body`, so they are treated as the header or as data.
 fn count(
     marked: &LeadingLines,
     body: &LeadingLines,
     options: &Options,
     sink: &mut impl Sink,
 ) -> usize {
-    // Separator detection fails if two separators fit. The error can be ignored here, because the file is rejected for
-    // it later.
+    // Detection fails if two separators fit equally well. That error can be ignored here, because layout detection
+    // reports it later.
     let found = options.separator.or_else(|| separator(body, options).ok());
     let Some(separator) = found else { return marked.len() };
     let dialect = Dialect::new(separator, options);

@@ -1,5 +1,5 @@
-//! Detects rows that would be parsed differently with another quote character or with backslash escapes, unless flags
-//! have specified those.
+//! Detects CSV rows that would be parsed differently with another quote character or with backslash escapes. A check is
+//! skipped if the user has set the corresponding option explicitly.
 
 use super::layout::Layout;
 use super::rows::{BACKSLASHES_ESCAPE, CsvRowParser, NULL, QUOTES_ARE_TEXT};
@@ -55,7 +55,8 @@ impl CsvAmbiguityDetector {
         {
             let cells = rows.cells(false).len().min(layout.width).max(layout.columns());
             let are_whole = fewest >= cells && most <= layout.width;
-            // Another quoted cell without a line break shows that the file really uses quoting.
+            // If the row also has a quoted cell without a line break, the file really uses quoting, so the quotes
+            // around the line break are not stray.
             let is_only_quoting = rows.quoted_cells().all(|cell| cell.contains('\n'));
             if !self.is_quote_given && has_tabs && are_whole && fewest > 1 && is_only_quoting {
                 return Err(InputError::new(

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The maximum number of title rows that are skipped automatically.
 const TITLE_ROWS_MAX: usize = 5;
-/// The name given to an unnamed first column, which is how pandas and R write their index.
+/// The name given to an unnamed first column. pandas and R export their row index as such a column.
 pub const FIRST_NAME: &str = "column1";
 
 /// The first lines of a file, with their numbers.
@@ -21,12 +21,12 @@ pub struct Layout {
     pub dialect: Dialect,
     /// The name of each column. An unnamed column must have no values.
     pub names: Vec<String>,
-    /// The number of the first line to import, which is after the header and not before `--from-line`.
+    /// The number of the first line to import: the line after the header, or `--from-line` if that is later.
     pub first_line: u64,
     /// Whether spaces around cells are removed.
     pub trims: bool,
-    /// The maximum number of cells in a row. This is the number of column names, or the cell count of the first rows if
-    /// they all have the same, larger count.
+    /// The maximum number of cells allowed in a row. Normally this is the number of column names. If the first data
+    /// rows all have the same, larger number of cells, that number is used instead.
     pub width: usize,
     pub key_column: Option<usize>,
     pub has_quoted_header: bool,
@@ -79,7 +79,7 @@ impl Layout {
             Some(columns) => (columns.clone(), first.line),
             None => (first.cells.clone(), first.last_line + 1),
         };
-        // Rows before `--from-line` count too, so that a resumed import detects the same layout.
+        // Include the rows before `--from-line` in the detection, so that a resumed import finds the same layout.
         let data: Vec<&Row> =
             rows.iter().filter(|row| row.line >= first_line && row.error.is_none()).collect();
         let names = match options.columns {
@@ -136,7 +136,8 @@ pub fn split(head: &LeadingLines, dialect: Dialect) -> Vec<Row> {
     found
 }
 
-/// Returns the separator that splits the most rows into the same number of cells, which must be more than one.
+/// Detects the file's separator. The best candidate is the one that gives the most rows an equal number of cells. Rows
+/// with only one cell do not count.
 pub fn separator(head: &LeadingLines, options: &Options) -> Result<u8, InputError> {
     let named = options.columns.as_ref().map(Vec::len);
     let score = |dialect| {
@@ -176,7 +177,8 @@ pub fn flag_value(separator: u8) -> String {
     if separator == b'\t' { "tab".into() } else { format!("'{}'", char::from(separator)) }
 }
 
-/// Removes a title: a few rows of one cell, then an empty row, above a table of several columns.
+/// Removes a title above the table, if there is one. A title consists of a few single-cell rows followed by an empty
+/// row.
 fn skip_title(rows: &mut Vec<Row>, sink: &mut impl Sink) {
     let Some(header) = rows.iter().position(|row| row.filled() > 1) else { return };
     let above = &rows[..header];
@@ -268,7 +270,8 @@ pub fn is_numeric(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit()) && !text.contains(char::is_alphabetic)
 }
 
-/// Returns the column with exactly this name, or else the only column whose name differs just in case.
+/// Returns the index of the column called `name`. Without an exact match, a case-insensitive match is accepted if it is
+/// unique.
 pub fn column_of(name: &str, names: &[String]) -> Option<usize> {
     let lower = name.to_lowercase();
     let mut alike = (0..names.len()).filter(|column| names[*column].to_lowercase() == lower);

@@ -14,7 +14,7 @@ use table::CsvToJsonConverter;
 
 /// The maximum number of lines buffered to detect the layout, not counting leading comments.
 const HEAD_LINES_MAX: usize = 100;
-/// The number of buffered bytes at which no further line is buffered.
+/// The size at which the reader stops buffering lines for layout detection.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub struct Csv {
@@ -57,8 +57,8 @@ impl Csv {
         if is_full { self.release(sink) } else { Ok(()) }
     }
 
-    /// Handles a pause in the input: processes the lines that were buffered for layout detection, provided that they
-    /// can contain a record and do not end inside quotes.
+    /// Called when the input pauses, so that buffered records are not delayed. Processes the lines that were buffered
+    /// for layout detection, if they include a data row and do not end inside a quoted cell.
     pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let texts = self.head[self.comments..].iter().map(|(_, text)| text);
         let quotes: usize = texts.clone().map(|text| self.quotes_in(text)).sum();

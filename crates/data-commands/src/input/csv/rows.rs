@@ -1,7 +1,7 @@
 //! Splits lines into rows of cells.
 //!
-//! A quoted cell must end at its closing quote. Otherwise an unclosed quote would silently join rows, up to the next
-//! quoted cell.
+//! The parser rejects text between a closing quote and the end of its cell. Without this rule, an unclosed quote would
+//! pair up with the opening quote of a later cell, and silently merge all rows in between.
 
 use crate::input::text::Line;
 use crate::input::{Escapes, InputError, Options, Quote, ROW_BYTES_MAX};

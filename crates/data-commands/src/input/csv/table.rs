@@ -7,7 +7,7 @@ use crate::input::text::Line;
 use crate::input::{InputError, InputRecord, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
 
-/// The values of a first cell that mark a row of totals.
+/// Words that identify a row of totals if they appear as the row's first cell.
 const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
 /// The kinds of notes about rows. Each is reported only for the first row that it applies to.

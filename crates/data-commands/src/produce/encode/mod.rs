@@ -32,9 +32,10 @@ use writer::BatchRunWriter;
 const PIECE_BYTES: usize = 256 << 10;
 /// The maximum number of input buffers that have been read but not yet split into records.
 const PIECES_WAITING_MAX: usize = 4;
-/// The maximum number of encoded runs, each a group of consecutive input lines, that wait to be sent.
+/// The maximum number of `EncodedRun` values that can wait between the encoder thread and the sender.
 const BATCHES_WAITING_MAX: usize = 2;
-/// The time for which the input may be idle before the rows buffered for header detection are released.
+/// How long the input may be idle before the CSV reader stops waiting for more rows to detect the header from, and
+/// emits the rows that it has buffered.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The maximum length of an incomplete line. A longer line exceeds any node's limit, so reading stops.
 const UNFINISHED_BYTES_MAX: usize = 1 << 30;
@@ -54,13 +55,13 @@ pub enum RecordSource {
 pub struct EncodeOptions {
     /// A batch is sent when it has this many records.
     pub records_max: usize,
-    /// A batch is sent when it has this many bytes, or one larger record.
+    /// A batch is sent when it reaches this size. A record that exceeds the size is sent in a batch of its own.
     pub bytes_max: usize,
     /// The separator between key and value. A line is split at its first occurrence.
     pub key_separator: Option<Vec<u8>>,
-    /// The key of records whose line has none.
+    /// The default key, used for records that have no key in the input.
     pub key: Option<Vec<u8>>,
-    /// Whether each line is a key, whose record has no value.
+    /// Whether to treat each line as a key, and write a tombstone for it.
     pub are_tombstones: bool,
     /// The headers of every record.
     pub headers: Vec<(String, Vec<u8>)>,
@@ -79,8 +80,8 @@ pub struct EncodeOptions {
 pub struct PartitionSpread {
     pub partitions: NonZeroU32,
     pub by: PartitionStrategy,
-    /// The partition at which round-robin starts. It is random, so that many invocations with a single record each are
-    /// spread too.
+    /// The partition at which round-robin starts. It is chosen at random, so that repeated commands with one record
+    /// each do not all write to the same partition.
     pub turn: u32,
 }
 
@@ -91,22 +92,22 @@ pub enum PartitionStrategy {
     Turn,
     /// By the record's key. Records without a key are distributed round-robin.
     Key,
-    /// The partition that the record names, or else 0.
+    /// The partition that the input specifies for the record, or partition 0 if it specifies none.
     Record,
 }
 
 /// A run of consecutive input lines, encoded as at most one batch per partition and ready to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedRun {
-    /// The batches as they are stored, each with its partition if records are spread.
+    /// The encoded batches, each with its target partition. The partition is `None` if all records go to the same one.
     pub batches: Vec<(Option<u32>, Bytes)>,
-    /// The number of records in the run.
+    /// The total number of records in `batches`.
     pub records: u64,
-    /// The size of the run's records in the input, including newlines.
+    /// The number of input bytes that the records were read from, including newlines.
     pub input_bytes: u64,
-    /// The run's largest line.
+    /// The largest of the input lines that the records were read from.
     pub largest: LargestLine,
-    /// The last input line of the run's last record.
+    /// The number of the input line on which the last record ends.
     pub last_line: u64,
 }
 
@@ -166,7 +167,7 @@ fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>
                 pieces.send(Ok(piece))
             }
             Err(error) => {
-                // Stop after an error: later input would follow a gap.
+                // Stop after a read error, because continuing could leave a gap in the input.
                 let _ = pieces.send(Err(error));
                 return;
             }
@@ -277,7 +278,7 @@ impl Encoder {
     ) -> Result<(), EncodeAbort> {
         let Self { splitter, reader, output } = self;
         if let Some(reader) = reader {
-            // Count bytes per piece, because a decoded row no longer has the size that it had in the file.
+            // Count the input bytes here rather than per row, because decoding changes the size of a row.
             output.writer.input_bytes += piece.len() as u64;
             return reader.push_bytes(piece, &mut FileSink { output, now, send });
         }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 const RUN_BYTES_MAX: usize = 16 << 20;
 
 pub struct BatchRunWriter {
-    /// One builder for each partition; only partition 0 if records are not spread.
+    /// The batch being built for each partition. If all records go to a single partition, the only key is 0.
     builders: BTreeMap<u32, BatchBuilder>,
     options: EncodeOptions,
     records: u64,
@@ -111,7 +111,7 @@ impl BatchRunWriter {
         send(EncodedRun { batches, records, input_bytes, largest, last_line })
     }
 
-    /// Returns the partition for a record, or 0 if records are not spread.
+    /// Chooses the partition for a record. Returns the placeholder 0 if all records go to a single partition.
     fn choose_partition(&mut self, entry: &InputRecord<'_>) -> Result<u32, EncodeAbort> {
         let Some(PartitionSpread { partitions, by, .. }) = self.options.spread else {
             return Ok(0);

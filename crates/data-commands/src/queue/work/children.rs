@@ -1,7 +1,7 @@
 //! Reaps all children of this process, not only those that it started.
 //!
-//! As PID 1 in a container, the process inherits every orphan, which would otherwise remain a zombie. Nothing else in
-//! the process may wait for a child.
+//! As PID 1 in a container, this process inherits every orphaned process, and must reap it to avoid zombies. Because
+//! this module collects all exit statuses, no other code in the process may wait for a child.
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
@@ -14,7 +14,7 @@ use tokio::process::{ChildStderr, ChildStdin};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// Starts processes, and passes on their exit statuses.
+/// Spawns child processes, reaps them, and delivers each exit status to the corresponding `Child`.
 #[derive(Clone, Default)]
 pub struct ChildReaper(Arc<Mutex<HashMap<Pid, ExitStatusSender>>>);
 
@@ -77,7 +77,7 @@ impl Child {
         *self.status.wait_for(Option::is_some).await.ok()?
     }
 
-    /// Sends SIGKILL unless the process has exited, in which case its id may belong to another process.
+    /// Sends SIGKILL to the process. Does nothing if the process has been reaped, because its PID may have been reused.
     pub fn kill(&self) {
         if self.status.borrow().is_none() {
             let _ = kill_process(self.id, Signal::KILL);

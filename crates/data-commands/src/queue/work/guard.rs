@@ -51,7 +51,8 @@ impl GuardProcess {
 
     /// Starts a command in a process group of its own, so that Ctrl-C reaches only the worker.
     pub fn spawn(&self, command: &mut Command) -> io::Result<(Child, ProcessGroup)> {
-        // Check that the guard is alive by sending 0, which is not a group id. No command may start without a guard.
+        // A command must not start unless the guard process is alive. Test the pipe by sending 0, which the guard
+        // ignores because it is not a process group id.
         send(&self.pipe, 0)
             .map_err(|_| io::Error::other("the worker's guard process has exited"))?;
         let child = self.children.spawn(command.process_group(0))?;
@@ -97,7 +98,7 @@ pub fn run() -> Result<(), Failure> {
         let mut bytes = [0; 4];
         while io::stdin().read_exact(&mut bytes).is_ok() {
             match i32::from_ne_bytes(bytes) {
-                // Group 1 is excluded, because `kill` interprets it as all processes.
+                // Never track process group 1, because killing it means `kill(-1)`, which signals all processes.
                 started @ 2.. => groups.insert(started),
                 ended => groups.remove(&ended.saturating_neg()),
             };

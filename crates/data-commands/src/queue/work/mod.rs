@@ -157,13 +157,14 @@ async fn work(
     start_failure.into_inner().map_or(Ok(()), Err)
 }
 
-/// Peeks at the queue, so that a wrong name or a missing permission fails with the same advice as in other commands.
+/// Checks up front that the queue is accessible, by peeking at it. A wrong name or a missing permission is then
+/// reported with the same advice as in the other queue commands.
 async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
     let namespace = path.namespace.clone();
     let queue = path.queue.clone();
     let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
     send_idempotent_with(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
-        // One shard is unavailable, but the worker can still wait for messages from the others.
+        // One queue shard is unavailable, but the worker can still get messages from the others.
         Err(error) if error.has_reason(DetailedReason::ShardUnavailable) => Ok(()),
         peeked => peeked.map(drop),
     })
@@ -172,8 +173,8 @@ async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), F
 
 /// Returns the error to report for a message whose command failed.
 ///
-/// If standard output is closed, as after `| head` has exited, every command that writes would fail. The worker then
-/// stops, and the message does not lose an attempt.
+/// If standard output is closed, for example because `| head` has exited, every command that writes to it would fail.
+/// In that case the worker stops, and the failure does not count towards the message's delivery attempts.
 async fn error_of(
     job: &Job,
     failed: JobCommandFailure,
@@ -193,8 +194,8 @@ async fn error_of(
     failed.text().into()
 }
 
-/// Installs the signal handlers. The returned future advances the stage at each signal, and resolves to the second
-/// signal.
+/// Installs the handlers for SIGINT and SIGTERM. Each signal moves the worker to its next shutdown stage. The returned
+/// future completes after the second signal, and yields that signal.
 #[allow(clippy::disallowed_methods, reason = "prints one line")]
 fn stop_at_signals(
     stage: &watch::Sender<WorkerShutdownStage>,

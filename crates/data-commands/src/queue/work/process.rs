@@ -1,4 +1,5 @@
-//! One run of the command for one message: its environment, input, time limit and outcome.
+//! Runs the user's command for one queue message: sets its environment and input, enforces the time limit, and reports
+//! the outcome.
 
 use super::children::Child;
 use super::guard::{GuardProcess, ProcessGroup};
@@ -22,17 +23,17 @@ use tokio::time::{sleep, timeout};
 
 /// The time between SIGTERM and SIGKILL when a command exceeds its time limit.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// The number of trailing bytes of standard error to keep. Together with the exit status, they fit the 1,024 bytes that
-/// a node stores.
+/// The number of bytes to keep from the end of a command's standard error. Together with the exit status, they fit into
+/// the 1,024 bytes of error text that a node stores for a message.
 const TAIL_BYTES_MAX: usize = 900;
 /// The maximum size of an environment variable. Linux refuses to start a program with one above 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 64 << 10;
 /// The number of bytes of standard error read at once.
 const PIECE_BYTES: usize = 64 << 10;
 /// The maximum time to wait for more standard error output after the command has exited. The timeout is needed because
-/// a process that left the command's group may keep the pipe open. `LATE_PIECES_MAX` also limits the number of reads
-/// after the exit, to enough for the largest pipe buffer.
+/// a process that left the command's process group may keep the pipe open.
 const LATE_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The maximum number of reads of standard error after the command has exited, enough to drain the largest pipe buffer.
 const LATE_PIECES_MAX: usize = 17;
 /// The timeout for checking whether standard output is closed. A pipe that is neither writable nor closed after this
 /// time is full, and so still has a reader.
@@ -175,8 +176,8 @@ async fn wait_within(
         return Ok(status);
     }
     group.signal(Signal::TERM);
-    // Wait for the whole group, because a shell exits immediately while the programs that it started are still cleaning
-    // up.
+    // Wait for the whole process group, because a shell exits immediately while the programs that it started are still
+    // cleaning up.
     let ended = async { tokio::join!(child.wait(), group.wait_until_empty()) };
     // Ignore the exit code, because many programs exit with 0 on SIGTERM.
     let _ = timeout(STOP_GRACE, ended).await;
@@ -225,15 +226,15 @@ async fn forward_stderr(
 /// Whether standard output, which the commands share, has lost its reader.
 pub async fn is_output_closed() -> bool {
     let output = io::stdout().as_fd().try_clone_to_owned();
-    // Registering fails for a regular file, which has no reader that could go away.
+    // Registering the descriptor with the runtime fails for a regular file, which has no reader that could go away.
     let watched = output.and_then(pipe::Sender::from_owned_fd_unchecked);
     let Ok(output) = watched else { return false };
     let state = timeout(OUTPUT_CHECK_MAX, output.ready(Interest::WRITABLE)).await;
     matches!(state, Ok(Ok(state)) if state.is_write_closed())
 }
 
-/// Writes to standard error on another thread, so that leases are still extended and signals handled while the reader
-/// is slow.
+/// Writes to standard error on a blocking thread. If the write blocks on a slow reader, the worker can still extend
+/// leases and handle signals.
 pub async fn write_stderr(bytes: Vec<u8>) {
     let _ = tokio::task::spawn_blocking(move || io::stderr().write_all(&bytes)).await;
 }

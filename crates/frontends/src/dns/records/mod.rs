@@ -141,8 +141,8 @@ impl DnsRecordFile {
     }
 }
 
-/// Returns the ancestors of a name, closest first. The iteration stops at the cluster's zone, so that `*.` cannot
-/// shadow that zone.
+/// Returns the ancestors of a name, closest first. The iteration stops at the cluster's zone `duramen.`, so that a root
+/// wildcard (`*.`) in the record file cannot shadow the cluster's names.
 fn ancestor_names(name: &Name) -> impl Iterator<Item = Name> + use<> {
     let parent = |name: &Name| (!name.is_root() && !is_apex(name)).then(|| name.base_name());
     std::iter::successors(parent(name), parent)

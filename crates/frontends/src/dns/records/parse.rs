@@ -26,9 +26,10 @@ const BLOCK: &str = "BLOCK";
 /// The maximum TTL, in seconds. Clients treat larger values as zero (RFC 2181, section 8).
 const TTL_MAX: u32 = i32::MAX.unsigned_abs();
 
-/// Splits the text into entries, each with the number of its first line. Comments are removed. They start at an
-/// unquoted `;` anywhere, or at an unquoted `#` at the beginning of a word. Lines in parentheses are joined, but `(`
-/// only counts at the beginning of a word.
+/// Splits a record file into entries, and returns each with the number of its first line.
+///
+/// Comments are removed. A comment starts at any unquoted `;`, or at an unquoted `#` that begins a word. An entry can
+/// span several lines inside parentheses, provided that the `(` begins a word.
 pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
     let mut entries = Vec::new();
     let mut entry = String::new();
@@ -188,8 +189,8 @@ impl Reader {
             Some(words) => self.words(rest, words).map_err(odd)?,
             None => rest.to_owned(),
         };
-        // The parser only reads whole zones. Use `@` instead of the user's name, which could be mistaken for a zone
-        // file directive.
+        // The library's parser only reads whole zone files, so wrap the value in a one-line zone. Use `@` as the owner,
+        // because the record's real name could be mistaken for a zone file directive.
         let origin = self.origin.clone().unwrap_or_else(Name::root);
         let zone = Parser::new(format!("@ {TTL} IN {kind} {value}\n"), None, Some(origin)).parse();
         let (_, sets) = zone.map_err(|error| odd(escape::one_line(&error.to_string()).into()))?;
@@ -218,7 +219,8 @@ fn word(text: &str) -> (&str, &str) {
     text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim()))
 }
 
-/// Returns whether an indented line omits its name, as zone files allow. In `mx 10.0.0.7`, `mx` is a name.
+/// Returns whether an indented line omits the record's name, as zone files allow. Only an upper-case first word counts
+/// as a record type, so `mx 10.0.0.7` defines a host called `mx`.
 fn omits_name(first: &str, rest: &str) -> bool {
     let has_more = !word(rest).1.is_empty();
     let is_type = TYPES.iter().any(|(kind, _)| kind.to_string() == first);

@@ -1,4 +1,4 @@
-//! Converts a group's lag and its diagnoses to protobuf messages.
+//! Converts a consumer group's lag and diagnoses to protobuf messages.
 
 use duramen_api::groups::DescribedGroup;
 use duramen_api::lag::{self, GroupDiagnosis, GroupPartitionProgress, LagHistoryApi};
@@ -6,7 +6,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Timestamp;
 use std::time::Duration;
 
-/// A group's lag and diagnoses, as reported in descriptions and lists.
+/// A consumer group's lag and diagnoses, as reported by `DescribeGroup` and `ListGroups`.
 #[derive(Debug, Default)]
 pub struct GroupLagReport {
     pub lag: Option<u64>,
@@ -16,7 +16,8 @@ pub struct GroupLagReport {
 }
 
 impl GroupLagReport {
-    /// Evaluates a group from fresh measurements of the partitions that the client may see.
+    /// Computes a consumer group's lag and diagnoses. `partitions` holds the current progress in those partitions that
+    /// the client may see.
     pub fn of(
         name: &str,
         group: &DescribedGroup,

@@ -29,10 +29,10 @@ const TOPICS_MAX: usize = 1_000;
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The default time that a client has to release its partitions.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-/// The heartbeat interval. It is short because a member only learns of a rebalance from its next heartbeat, and
-/// heartbeats never leave this process.
+/// The heartbeat interval. It is short because a member only learns of a rebalance from its next heartbeat. Frequent
+/// heartbeats are cheap, since the coordinator runs in the same process.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
-/// How often the group leader checks whether its topics have gained partitions.
+/// How often the consumer group's leader checks whether the subscribed topics have gained partitions.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of join attempts while the group has no coordinator. The pauses between them add up to a few
 /// seconds.
@@ -51,7 +51,8 @@ pub struct GrpcGroupMember {
     /// The member id, which is empty until the group assigns one.
     id: String,
     generation: i32,
-    /// If this member leads the group, all subscribed topics with their partition counts at the last assignment.
+    /// The partition count of each topic that the consumer group subscribes to, as of the last assignment. Empty unless
+    /// this member is the group's leader.
     counted: Vec<(TopicName, u32)>,
 }
 
@@ -111,10 +112,11 @@ impl GrpcGroupMember {
             let member = self.id.clone();
             let reason = Some("its stream ended".to_owned());
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
-            // A member that has joined may leave even if its permission was revoked. Before it has joined, its member
-            // id is only the client's claim, so the coordinator must check the client's permissions.
+            // Skip the permission check if the member has joined, so that it can leave even after its permission was
+            // revoked. Before the join (generation 0), the member id is unverified and could be another client's, so
+            // the coordinator must check the permissions.
             let by = if self.generation == 0 { caller_permissions(self.pass.auth()) } else { None };
-            // If this request fails, the group will notice the missing heartbeats.
+            // If the leave request fails, the coordinator removes the member once its session times out.
             let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
         }
         if let MemberExitReason::Refused(refusal) | MemberExitReason::Moved(refusal) = end {
@@ -128,7 +130,7 @@ impl GrpcGroupMember {
         let mut tries = 0;
         loop {
             let joined = match self.join().await {
-                // The group's coordinator is starting here, or is being elected.
+                // Retry, because the consumer group's coordinator is still starting on this node or being elected.
                 Err(MemberExitReason::Moved(no))
                     if no.retry_after().is_some() && tries < TRIES_MAX =>
                 {
@@ -150,7 +152,7 @@ impl GrpcGroupMember {
         }
     }
 
-    /// Reads and checks the first request.
+    /// Reads and validates the stream's first request, which names the consumer group and the topics.
     async fn begin(&mut self) -> Result<(), MemberExitReason> {
         let Request::Member(asked) = self.next().await? else {
             return Err(Refusal::invalid("the first request must have `member` set").into());
@@ -188,7 +190,7 @@ impl GrpcGroupMember {
         read(self.requests.message().await)
     }
 
-    /// Sends a request to which the group responds immediately.
+    /// Sends the group coordinator a request that does not have to wait for other members.
     async fn send_request(
         &self,
         request: GroupRequest,
@@ -199,7 +201,8 @@ impl GrpcGroupMember {
         )
     }
 
-    /// Sends a request whose response depends on other members. The client may leave in the meantime.
+    /// Sends the group coordinator a join or sync request, whose response waits for the other members. Returns early if
+    /// the client leaves in the meantime.
     async fn send_rebalance_request(
         &mut self,
         request: GroupRequest,
@@ -285,8 +288,8 @@ impl GrpcGroupMember {
         }
     }
 
-    /// Returns the member's partitions, or `None` if it must rejoin. The group leader first computes the assignment for
-    /// all members.
+    /// Performs the `SyncGroup` step of a rebalance. Returns the partitions assigned to this member, or `None` if it
+    /// must rejoin. If this member is the consumer group's leader, it first computes the assignment for all members.
     async fn sync(
         &mut self,
         joined: JoinGroupOutcome,
@@ -385,7 +388,8 @@ impl GrpcGroupMember {
         }
     }
 
-    /// Whether this member leads the group, and has yet to assign some partitions.
+    /// Returns whether a subscribed topic's partition count has changed since the last assignment. Always false unless
+    /// this member is the consumer group's leader.
     fn has_more_partitions(&self) -> bool {
         let topics = self.counted.iter().map(|(topic, _)| topic.clone());
         self.partition_counts(topics) != self.counted

@@ -166,7 +166,8 @@ impl GroupsService {
         })
     }
 
-    /// Returns a listed group with its partitions, or `None` if it has since been deleted or moved.
+    /// Returns a consumer group's description and partitions. Returns `None` if the group was deleted or moved to
+    /// another coordinator after it was listed.
     async fn find_group(
         &self,
         group: &str,
@@ -313,9 +314,10 @@ impl pb::groups_server::Groups for GroupsService {
         let commit = GroupRequest::Commit(CommitOffsets { by: None, positions: positions.clone() });
         let committing = async {
             match self.parts.groups.ask(&group, commit, caller_permissions(&auth)).await {
-                // The caller is an operator and cannot rejoin like a member, so report that the group is not empty.
+                // The coordinator rejects a non-member's commit while the group has members. "Unknown member" would
+                // not help the operator who sent this commit, so report that the group is not empty.
                 Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
-                // A commit creates a missing group, so this error means that the name belongs to a share group.
+                // Committing creates a consumer group if none exists, so an "unknown" group must be a share group.
                 Err(GroupError::UnknownGroup) => {
                     self.set_start_offsets(&group, positions, &auth).await
                 }

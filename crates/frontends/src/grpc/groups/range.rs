@@ -1,4 +1,5 @@
-//! Kafka's `range` assignor. It lets a gRPC member lead a group of Kafka clients, and vice versa.
+//! An implementation of Kafka's `range` partition assignor. Because gRPC clients and Kafka clients both support it,
+//! they can share a consumer group, with either kind as the leader.
 
 use duramen_api::groups::JoinedMember;
 use duramen_api::groups::consumer::{assignment, topics};

@@ -7,7 +7,8 @@ use duramen_api::lag::start_consumers_advice;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
-/// A member that has been silent this long may be gone, since Kafka clients send a heartbeat every three seconds.
+/// The time without a heartbeat after which a group member is reported as possibly dead. By default, Kafka clients send
+/// a heartbeat every three seconds.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 
 /// Returns the group's problems, most serious first.

@@ -88,7 +88,7 @@ pub async fn with_timeout<A>(
     Ok(tokio::time::timeout(2 * route.wait_max, answer).await.map_err(late)??)
 }
 
-/// Reads a request that must be an object.
+/// Parses a request body that must be a JSON object.
 pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(HttpError::invalid("the body is not a JSON object; see /openapi.json"));
@@ -96,9 +96,10 @@ pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
     parse(body)
 }
 
-/// Reads a request that may have unknown fields.
+/// Parses a request body, and returns the request together with the names of any unknown fields.
 ///
-/// The field names are read in a second pass, because `serde(flatten)` would decode their values and fail on some.
+/// The names are collected in a second pass. `serde(flatten)` cannot be used for this, because it would also decode the
+/// unknown fields' values, which can fail.
 pub fn parse_one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, IgnoredFields), HttpError> {
     let request = parse(body)?;
     // A request may also be a JSON array of its field values. An array has no field names, so no field is reported as
@@ -107,7 +108,7 @@ pub fn parse_one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, IgnoredFields),
     Ok((request, IgnoredFields::among([fields], fields_of::<Q>())))
 }
 
-/// Reads a list of requests that may have unknown fields.
+/// Parses a JSON array of requests, and returns them together with the names of any unknown fields.
 pub fn list<Q: DeserializeOwned>(body: &[u8]) -> Result<(Vec<Q>, IgnoredFields), HttpError> {
     let BoundedMessageList(requests) = parse(body)?;
     let fields: Vec<JsonFieldMap> = serde_json::from_slice(body).unwrap_or_default();
@@ -126,7 +127,7 @@ impl<'de, Q: Deserialize<'de>> Deserialize<'de> for BoundedMessageList<Q> {
     }
 }
 
-/// The fields of an object, with `None` for `null`.
+/// The field names of a JSON object. A field maps to `None` if its value is `null`, and other values are discarded.
 type JsonFieldMap = BTreeMap<String, Option<IgnoredAny>>;
 
 /// The unrecognized fields of a request. They do not fail the request, but the response lists them.

@@ -6,8 +6,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
 use serde::Serialize;
 
-/// The field names of a [`DeliveryJson`]. A worker may send a delivered message back unchanged, to acknowledge it or to
-/// extend its lease.
+/// The field names of a [`DeliveryJson`]. They are not reported as unknown in a request, because a worker may send a
+/// delivered message back unchanged to acknowledge it or to extend its lease.
 pub const FIELDS: [&str; 15] = [
     "id",
     "topic",

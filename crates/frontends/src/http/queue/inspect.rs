@@ -1,7 +1,8 @@
 //! Inspects, redrives and deletes messages without leasing them. Paths below `/queue/` act on a whole queue, and paths
 //! below `/message/` on a single message.
 //!
-//! These requests reject unknown fields. Otherwise a purge that was given an `id` would delete all messages.
+//! These requests reject unknown fields. Otherwise a user who passed an `id` to `/queue/purge`, expecting to delete one
+//! message, would delete all of them.
 
 use super::call::{self, LIMIT_DEFAULT, NamespaceKey, QueueCall, QueueHttpResult, with_timeout};
 use super::delivery::{DeliveriesResponseBody, DeliveryJson};
@@ -104,7 +105,7 @@ pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> QueueHttp
         .into_response())
 }
 
-/// Encodes a listing cursor as a string, because JavaScript would round the numbers.
+/// Encodes a listing cursor as a string. JSON numbers are not used, because JavaScript rounds large integers.
 fn position_text(pb::ListPosition { shard, leader, due, place }: pb::ListPosition) -> String {
     format!("{shard}.{leader}.{due}.{place}")
 }

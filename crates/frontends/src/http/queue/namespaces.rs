@@ -38,7 +38,7 @@ pub async fn create(QueueCall { route, client, body }: QueueCall) -> QueueHttpRe
     let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
     let created = route.create_namespace(request, &client).await?;
     Ok(match shards {
-        // An existing namespace may have a different shard count than the request asked for.
+        // Report the actual number of queue shards, which may differ from the request if the namespace already existed.
         Some(_) => ignored.respond_with(StatusCode::OK, Namespace::from(created)),
         None => {
             ignored.respond_with(StatusCode::OK, json!({ "id": created.id, "name": created.name }))
