@@ -114,7 +114,8 @@ impl KeyRequestHandler {
                 return Err(KeyError::TooLarge.into());
             }
         }
-        // The replicas of a node that has not caught up may not know that any of their records is committed.
+        // Do not report a key as missing from a stale read while this node is catching up. Its replicas may hold the
+        // record without knowing yet that it is committed.
         if asked.stale
             && !self.route.topics.is_current()
             && found.iter().any(|state| state.record.is_none())
@@ -135,8 +136,8 @@ impl KeyRequestHandler {
         keys: Vec<Bytes>,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let topic = to_read.layout();
-        // Prefer the topic id that the forwarding node sent, because a stale read has not compared that id with this
-        // node's catalogue yet.
+        // Prefer the topic id that the forwarding node sent. For a stale read, nothing has checked yet that this node's
+        // catalogue has the same topic under that name.
         let id = by.topic_id.unwrap_or(topic.id);
         let found = partition_by_id(&self.route.topics, &asked.topic, id, partition)?;
         let (mut refusal, mut others) = match found {
@@ -328,8 +329,8 @@ fn state(topic: KeyedTopic, partition: u32, newest: Option<(Offset, Record)>) ->
     }
 }
 
-/// Merges a key's states from two partitions. The newest timestamp wins, even if it is a tombstone's. On a tie, the
-/// later partition wins.
+/// Merges the states that two partitions hold for the same key into `known`. The record with the newer timestamp wins,
+/// even if it is a tombstone. On a tie, `other` wins.
 fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
     let time = |state: &pb::KeyState| state.record.as_ref().map(|record| record.timestamp_ms);
     if time(&other).is_some() && time(&other) >= time(known) {

@@ -17,7 +17,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
-/// The retry delay for a read from a replica that is not ready for it.
+/// The retry delay suggested to a client when the local replica cannot serve reads yet.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Routes requests to partitions, either locally or at their leaders.
@@ -84,11 +84,12 @@ pub enum RouteReadError {
 }
 
 impl PartitionRouter {
-    /// Appends records locally if this node leads the partition. Otherwise forwards them to the leader on behalf of the
-    /// client `forward_for`, unless that is `None`. Never waits. The request is charged to the quota of `client`.
+    /// Starts an append without waiting for it, and charges it to the quota of `client`. If another node leads the
+    /// partition, the records are forwarded there on behalf of the client named in `forward_for`. If `forward_for` is
+    /// `None`, such an append is rejected instead.
     ///
     /// # Errors
-    /// [`RouteAppendError`]: nothing is stored.
+    /// Returns a [`RouteAppendError`] if the append is rejected. No record is stored in that case.
     pub fn append(
         &self,
         topic: &str,
@@ -101,10 +102,11 @@ impl PartitionRouter {
         self.append_admitted(topic, partition, what, forward_for, client)
     }
 
-    /// As [`PartitionRouter::append`], for a part of a request that the client's quota has admitted as a whole.
+    /// Appends like [`PartitionRouter::append`], but without charging the client's quota. Use it for each partition of
+    /// a request that has already been charged as a whole.
     ///
     /// # Errors
-    /// [`RouteAppendError`]: nothing is stored.
+    /// Returns a [`RouteAppendError`] if the append is rejected. No record is stored in that case.
     pub fn append_admitted(
         &self,
         topic: &str,
@@ -193,7 +195,8 @@ impl PartitionRouter {
     /// acknowledged before this call.
     ///
     /// # Errors
-    /// Those of [`PartitionRouter::readable`], or no majority has confirmed the topic or the partition's end.
+    /// Returns the errors of [`PartitionRouter::readable`]. Also fails if no majority confirms in time which topic has
+    /// this name, or what the partition's end offset is.
     pub async fn linearizable(
         &self,
         topic: &str,
@@ -260,7 +263,8 @@ fn request(
     }
 }
 
-/// Waits, at most for `time`, until everything that was acknowledged before this call can be read here, or is aborted.
+/// Waits up to `time` until the local replica can serve a linearizable read. Every record that was acknowledged before
+/// this call must by then be readable, or belong to an aborted transaction.
 ///
 /// # Errors
 /// Fails if the leader is unreachable, the replica is too far behind, or a transaction stays open.

@@ -3,7 +3,7 @@
 use super::RetryPolicy;
 use std::time::Duration;
 
-/// Counts consecutive failures, and returns the pause that a [`RetryPolicy`] gives each.
+/// Counts consecutive failures, and uses a [`RetryPolicy`] to compute the pause before each retry.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     policy: RetryPolicy,

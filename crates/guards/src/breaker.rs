@@ -1,6 +1,6 @@
 //! A circuit breaker. After several consecutive failures, calls fail immediately until a few probe calls, admitted one
-//! at a time, have succeeded. [`CircuitBreaker`] is the pure state machine; [`Breaker`] shares one and reports its
-//! transitions.
+//! at a time, have succeeded. [`CircuitBreaker`] is the pure state machine. [`Breaker`] wraps it for use by several
+//! threads, and reports its transitions.
 
 use duramen_model::Clock;
 use parking_lot::{Mutex, MutexGuard};
@@ -46,11 +46,11 @@ impl fmt::Display for BreakerState {
     }
 }
 
-/// The breaker rejected the call: nothing was sent.
+/// The error for a call that the circuit breaker rejected without sending it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the circuit breaker is open after consecutive failures; try again in {retry_after:?}")]
 pub struct BreakerOpen {
-    /// The time until a call may be admitted. Zero means as soon as the current probe call completes.
+    /// The time until a call may be admitted. It is zero if the breaker is only waiting for a probe call to complete.
     pub retry_after: Duration,
 }
 
@@ -94,7 +94,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Admits or rejects a call, and reports a change of state.
+    /// Admits or rejects a call. Also returns the breaker's state transition, if the call caused one.
     pub fn admit(&mut self, now: Duration) -> (Result<Admission, BreakerOpen>, Option<Transition>) {
         let mut turn = None;
         match &mut self.mode {

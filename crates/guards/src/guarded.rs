@@ -28,7 +28,8 @@ pub enum GuardedError<E> {
 impl<E: Classify> Classify for GuardedError<E> {
     fn class(&self) -> ErrorClass {
         match self {
-            // Neither error is retried. The purpose of an open breaker is to let calls fail at once.
+            // Neither error is retried: an open breaker exists to make calls fail at once, and the deadline already
+            // covers all attempts.
             Self::Open(_) | Self::Deadline { .. } => ErrorClass::Permanent,
             Self::Failed(error) => error.class(),
         }

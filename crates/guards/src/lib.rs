@@ -3,7 +3,8 @@
 //! reading at `Guarded`, which combines them. The `tls` module handles certificates.
 //!
 //! These guards do not come from a third-party crate. Each is about a page of code, and the available crates lack what
-//! is needed here: a strict limit for every window, one probe call at a time while half open, and time as an argument.
+//! is needed here: a rate limit that holds in every time window, a half-open breaker that admits one probe call at a
+//! time, and functions that take the current time as an argument.
 
 #![warn(missing_docs)]
 

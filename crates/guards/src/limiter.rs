@@ -13,7 +13,7 @@ pub struct Limiter(Arc<LimiterInner>);
 struct LimiterInner {
     bucket: Mutex<TokenBucket>,
     clock: Arc<dyn Clock>,
-    /// Serves waiting callers in the order in which they came.
+    /// The lock that a caller holds while it waits for a token, so that callers get their tokens in order of arrival.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -43,7 +43,7 @@ impl Limiter {
         }
     }
 
-    /// Returns the number of available tokens, including a partly refilled one.
+    /// Returns the number of available tokens, which is fractional while a token is being refilled.
     pub fn tokens(&self) -> f64 {
         let now = self.0.clock.monotonic();
         self.bucket().tokens(now)

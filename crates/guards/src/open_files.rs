@@ -1,21 +1,23 @@
 //! Budgets the process's file descriptors, and reserves the last ones for open logs.
 //!
 //! Every connection is an open file, and so is every segment of every log. A log that cannot open a file cannot save a
-//! vote or start a segment. The last descriptors are therefore reserved for logs that are already open: before those
-//! are used, new connections are refused and no more logs are opened. While there are few connections, opening a log
-//! also leaves descriptors for future connections.
+//! vote or start a segment. The last descriptors are therefore reserved for logs that are already open. When only that
+//! reserve is left, new connections are refused and no more logs are opened. While there are few connections, a new log
+//! must also leave some descriptors free for future connections.
 
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Client connections must leave the file descriptor limit divided by this number free.
+/// The divisor for the reserve of file descriptors: client connections must leave `limit / KEPT_SHARE` of them free.
 const KEPT_SHARE: usize = 8;
-/// The minimum number of file descriptors that client connections must leave free. `KEPT_MAX` is the maximum.
+/// The lower bound on the number of file descriptors that client connections must leave free.
 const KEPT_MIN: usize = 16;
+/// The upper bound on the number of file descriptors that client connections must leave free.
 const KEPT_MAX: usize = 512;
-/// The maximum age of the cached count of open files. Before Linux 6.2, counting many open files takes milliseconds.
+/// How long the count of open files is cached. Caching is needed because, before Linux 6.2, counting many open files
+/// takes milliseconds.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The open files of a process, and their limit.
@@ -23,20 +25,20 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Usage {
     /// Files and sockets that are open.
     pub open: usize,
-    /// The limit of this process.
+    /// The maximum number of files and sockets that this process may have open.
     pub limit: usize,
 }
 
-/// The purpose of a file.
+/// The purpose for which a file descriptor is requested. It determines how many descriptors must remain free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileClaim {
     /// A client's gRPC connection.
     Client,
-    /// A gRPC connection in the slots reserved for other nodes, because replication must work while clients are
-    /// refused.
+    /// A gRPC connection in the slots reserved for other nodes. It may use descriptors that clients may not, because
+    /// replication must keep working while clients are refused.
     Node,
-    /// An HTTP connection. It has its own reserve, because any gRPC connection can claim to come from a node, and
-    /// health probes must still work then.
+    /// An HTTP connection, such as a health probe. It may use descriptors that `Node` may not, so that probes still
+    /// work when gRPC clients that pose as nodes have used up the nodes' reserve.
     Probe,
     /// A log that is about to be opened.
     Log,
@@ -48,11 +50,12 @@ pub struct OpenFiles {
     count: fn() -> Option<Usage>,
     known: Mutex<Option<(Duration, Usage)>>,
     connections: AtomicUsize,
-    /// Logs that are being opened.
+    /// The number of logs that are being opened.
     opening: AtomicUsize,
 }
 
-// Released versions implement `RefUnwindSafe`, so it must stay. It holds because a panic does not poison the locks.
+// This type is `RefUnwindSafe` in released versions, so it must remain so. The impl is correct because a panic does not
+// poison the locks.
 impl std::panic::RefUnwindSafe for OpenFiles {}
 
 /// A guard for a log that is being opened. Until the guard is dropped, the log's files count as open, even before they
@@ -67,7 +70,8 @@ impl Drop for OpeningLog<'_> {
 }
 
 impl OpenFiles {
-    /// Creates a budget. `count` queries the operating system; if it returns `None`, nothing is refused.
+    /// Creates a file descriptor budget. `count` must return the process's current usage and limit. If it returns
+    /// `None`, every file is admitted.
     pub const fn new(count: fn() -> Option<Usage>) -> Self {
         let connections = AtomicUsize::new(0);
         let opening = AtomicUsize::new(0);
@@ -84,7 +88,7 @@ impl OpenFiles {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Admits a log that should be opened, if enough files are left at `now` (monotonic time).
+    /// Reserves the file descriptors for opening a log, or returns `None` if too few are left. `now` is monotonic time.
     pub fn admit_log(&self, now: Duration) -> Option<OpeningLog<'_>> {
         self.admit(FileClaim::Log, now).then(|| {
             self.opening.fetch_add(1, Ordering::Relaxed);
@@ -123,7 +127,8 @@ impl fmt::Debug for OpenFiles {
 }
 
 impl FileClaim {
-    /// Returns the number of files that this claim is assumed to use until the next count.
+    /// Returns how many file descriptors this kind of claim is assumed to use. The estimate applies until the process's
+    /// open files are next counted.
     fn files(self) -> usize {
         match self {
             Self::Client | Self::Node | Self::Probe => 1,

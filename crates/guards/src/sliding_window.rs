@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A strict rate limit: no window of the given length has more calls than the limit.
-/// Needs 16 bytes for each call of the last window, and for each reserved one.
+/// It uses 16 bytes of memory for each call in the last window, and for each call that has reserved a future slot.
 #[derive(Debug, Clone)]
 pub struct SlidingWindow {
     calls_max: usize,
@@ -37,7 +37,7 @@ impl SlidingWindow {
     /// of that wait.
     pub fn reserve(&mut self, now: Duration) -> Duration {
         let wait = self.wait(now);
-        // If the clock goes back, this call must not come before the ones already counted.
+        // Keep the queue sorted even if the clock goes back, by never recording a time before the last entry.
         let at = self.calls.back().map_or(now + wait, |last| (now + wait).max(*last));
         self.calls.push_back(at);
         wait

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// A token, in the unit that the bucket counts in.
+/// One token, expressed in billionths of a token, the unit of the bucket's fill level.
 const TOKEN: i128 = 1_000_000_000;
 
 /// The capacity and refill rate of a token bucket.
@@ -53,14 +53,14 @@ impl TokenBucket {
         is_there
     }
 
-    /// Takes `tokens` tokens, even if that puts the bucket in debt. No further tokens are available until the debt is
-    /// refilled.
+    /// Takes `tokens` tokens, even if that makes the fill level negative. No further tokens are available until refills
+    /// have made up the deficit.
     pub fn take(&mut self, tokens: u64, now: Duration) {
         self.refill(now);
         self.level -= i128::from(tokens) * TOKEN;
     }
 
-    /// Returns the time until a token is available, or zero if one is. Takes no token.
+    /// Returns the time until a token is available, or zero if one is available now. Does not take the token.
     pub fn wait(&mut self, now: Duration) -> Duration {
         self.wait_for(1, now)
     }
@@ -75,8 +75,8 @@ impl TokenBucket {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Returns the number of available tokens, including a partly refilled one. It can be negative after
-    /// [`Self::take`].
+    /// Returns the number of available tokens, which is fractional while a token is being refilled. The number is
+    /// negative if [`Self::take`] has taken more tokens than were available.
     pub fn tokens(&mut self, now: Duration) -> f64 {
         self.refill(now);
         self.level as f64 / TOKEN as f64

@@ -42,7 +42,8 @@ pub enum OriginError {
         /// The timeout that elapsed.
         after: Duration,
     },
-    /// The server responded with an error status, and the caller has a better response to use instead.
+    /// The server responded with an error status. A caller creates this error when it prefers a fallback, such as a
+    /// cached response, to passing that status on.
     #[error("the origin responded with status {0}")]
     Failed(http::StatusCode),
 }
@@ -105,7 +106,7 @@ impl OriginClient {
         *request.method_mut() = head.method;
         *request.uri_mut() = Uri::from_parts(uri).expect("the URI has a scheme, a host and a path");
         *request.headers_mut() = head.headers;
-        // The HTTP client sets `Host` to the origin's host.
+        // Remove the original `Host` header, so that the HTTP client fills in the origin server's host.
         request.headers_mut().remove(HOST);
         if request.body().size_hint().exact().is_none() {
             // Without this header, the HTTP client treats a GET of unknown length as having no body.

@@ -35,7 +35,7 @@ pub struct MultiPartitionAppend<'a> {
 /// The outcome for the records of one partition.
 struct PartitionAppendResult {
     partition: u32,
-    /// The indexes of the records in the request.
+    /// The positions that this partition's records have in the request.
     places: Vec<usize>,
     result: Result<AppendResponseBody, RouteAppendError>,
 }
@@ -56,7 +56,7 @@ struct MultiAppendResponseBody<'a> {
     partitions: Vec<PartitionResultJson<'a>>,
 }
 
-/// Appends each record to its partition, and waits for all of them.
+/// Appends each record to its partition, and responds once the appends to all partitions have finished.
 pub async fn append(
     app: &HttpAppState,
     MultiPartitionAppend { topic, by_key, forward_for, auth, call }: MultiPartitionAppend<'_>,
@@ -100,8 +100,8 @@ pub async fn append(
     Ok(build_response(&parts))
 }
 
-/// Returns a topic's partition count. Fails if the catalogue is stale, because an outdated count would separate records
-/// with the same key.
+/// Returns a topic's partition count. Fails if the catalogue is stale, because an outdated count would send records
+/// with the same key to different partitions.
 fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
     let known = topics.is_current().then(|| topics.topic(topic)).flatten();
     known.map(|view| view.partitions.len() as u32).filter(|count| *count > 0).ok_or_else(|| {

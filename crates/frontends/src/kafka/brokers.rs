@@ -10,14 +10,15 @@ use std::time::Duration;
 
 /// The label in which nodes announce their Kafka address.
 pub const KAFKA_LABEL: &str = "kafka";
-/// The label that is set if the Kafka address is a loopback address advertised by an operator, such as a container's
-/// published port.
+/// The node label that marks a loopback Kafka address as deliberately advertised by an operator. An example of such an
+/// address is a container's published port.
 pub const KAFKA_ADVERTISED_LABEL: &str = "kafka_advertised";
 pub const RACK_LABEL: &str = "rack";
-/// How long `Metadata` keeps listing a lost node. librdkafka forgets a node that is not listed, and then waits forever
-/// if it still considers that node a group's coordinator (librdkafka#5511). This duration covers an election plus
-/// librdkafka's longest reconnect backoff. It is no longer than that, because tools that query every broker wait or
-/// fail in the meantime.
+/// How long `Metadata` responses keep listing a node that has become unreachable.
+///
+/// librdkafka forgets a node that is not listed, and then waits forever if it still considers that node a consumer
+/// group's coordinator (librdkafka#5511). The duration therefore covers an election plus librdkafka's longest reconnect
+/// backoff. It should not be longer, because tools that query every broker wait or fail while the node is listed.
 const ABSENT_NAMED_FOR: Duration = Duration::from_secs(15);
 
 /// A node that serves Kafka clients.
@@ -29,8 +30,8 @@ pub struct Broker {
     pub rack: Option<String>,
 }
 
-/// An additional listener from the setting `kafka.listeners`. For each node, its clients get the address of that node's
-/// listener with the same name.
+/// An additional listener from the setting `kafka.listeners`. A client that connects to this listener is directed to
+/// the listeners of the same name on the other nodes.
 #[derive(Debug)]
 pub struct NamedListener {
     pub socket: Arc<BoundSocket>,
@@ -94,7 +95,8 @@ impl KafkaSession {
         self.route.brokers(self.app.topics.nodes_for_clients())
     }
 
-    /// Returns the reachable brokers plus those that were lost recently, for `Metadata`.
+    /// Returns the brokers to list in a `Metadata` response: those that are reachable, and those that became
+    /// unreachable less than `ABSENT_NAMED_FOR` ago.
     pub fn brokers_and_recent(&self) -> Vec<Broker> {
         let topics = &self.app.topics;
         let named = topics.nodes_for_clients();

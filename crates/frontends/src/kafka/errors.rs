@@ -43,12 +43,12 @@ pub fn topic_error_code(error: &TopicError) -> Code {
     }
 }
 
-/// Returns the code for a failed append. The code is retriable unless a retry cannot help.
+/// Returns the Kafka error code for a failed append. The code is a retriable one whenever a retry could succeed.
 pub fn append_error_code(error: &AppendError) -> Code {
     match error {
         AppendError::InvalidTimestamp { .. } => Code::InvalidTimestamp,
         AppendError::Transaction { fault, .. } => match fault {
-            // The client retries, and the partition is then added to the transaction.
+            // This code makes the client retry, and the retry adds the partition to the transaction.
             TransactionFault::NotEnlisted => Code::NotEnoughReplicas,
             TransactionFault::Ended | TransactionFault::Conflict => Code::InvalidTxnState,
         },
@@ -70,17 +70,18 @@ fn produce_error_code(error: &ProduceError) -> Code {
         ProduceError::ReadOnly { .. } => Code::PolicyViolation,
         ProduceError::Denied { .. } => Code::TopicAuthorizationFailed,
         ProduceError::Sequence { fault, .. } => match fault {
-            // An unknown producer is rejected only while an earlier batch of its connection is missing.
+            // `Forgotten` also means out of order, because a producer that the partition does not know is rejected only
+            // while an earlier batch from the same connection is missing.
             SequenceFault::Gap | SequenceFault::Forgotten => Code::OutOfOrderSequenceNumber,
             SequenceFault::Fenced => Code::InvalidProducerEpoch,
         },
-        // The records may be stored; only idempotent producers can send them again without harm.
+        // The records may have been stored, so only idempotent producers can resend them without risking duplicates.
         ProduceError::Unknown { .. } | ProduceError::Deadline => Code::RequestTimedOut,
     }
 }
 
-/// Returns the Kafka error code for a failed read. Consumers treat a code that they do not expect from a fetch as a
-/// bug.
+/// Returns the Kafka error code for a failed read. It must be a code that consumers expect in a `Fetch` response,
+/// because they treat any other code as a bug.
 pub fn read_error_code(error: &ReadError) -> Code {
     match error {
         ReadError::OutOfRange { .. } => Code::OffsetOutOfRange,

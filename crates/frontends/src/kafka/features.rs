@@ -16,8 +16,8 @@ const FEATURES: [(&str, &[(i16, u32)]); 4] = [
     ("share.version", &[(1, SHARE_GROUPS_SINCE)]),
 ];
 
-/// Adds the features that this build supports, and those finalized at the cluster's `protocol`, which is `None` if the
-/// node does not know it yet.
+/// Adds two lists to an `ApiVersions` response: the features that this build supports, and the features that are
+/// finalized at the cluster's protocol version. `protocol` is `None` if the node does not know that version yet.
 pub fn announce(response: &mut ApiVersionsResponse, protocol: Option<u32>) {
     // Use the cluster's protocol version as the features epoch. Clients trust the response with the highest epoch, and
     // the protocol version only increases.

@@ -7,10 +7,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_metadata::access::Denied;
 use kafka_protocol::protocol::StrBytes;
 
-/// The maximum total number of array items in one request. It exceeds the number of partitions in a cluster.
+/// The maximum total number of array items in one request. It is high enough to list all partitions of a cluster.
 const ITEMS_MAX: usize = 32_768;
-/// A partition's records up to this size are copied into the response, because one system call writes at most 64
-/// buffers.
+/// If a partition's records take at most this many bytes, they are copied into the response instead of being kept as
+/// separate buffers. Many small buffers would be slow to send, because one system call writes at most 64 buffers.
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// An error that closes the connection, because there is no response that the client would understand.
@@ -138,7 +138,7 @@ impl Reader {
     /// Reads the length of an array. Null counts as empty.
     pub fn array_len(&mut self) -> Result<usize, FatalRequestError> {
         let count = self.length(Self::i32)?.unwrap_or(0);
-        // Every item has at least one byte.
+        // Every item takes at least one byte, so a valid count cannot exceed the number of remaining bytes.
         if count > self.rest.len() {
             return Err(FatalRequestError::truncated());
         }
@@ -202,9 +202,9 @@ impl Writer {
         self.last.put_u8(value as u8);
     }
 
-    /// Writes the length of an array or of bytes. `None` means null.
+    /// Writes the length prefix of an array or of a bytes field. `None` means null.
     pub fn array_len(&mut self, count: Option<usize>) {
-        // Responses are bounded far below 2 GiB.
+        // The count always fits into an `i32`, because responses are limited to far less than 2 GiB.
         let count = count.map(|count| i32::try_from(count).unwrap_or(i32::MAX));
         if self.is_flexible {
             self.varint(count.map_or(0, |count| count as u32 + 1))

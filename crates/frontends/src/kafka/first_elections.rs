@@ -36,7 +36,8 @@ impl FirstLeaderWait {
 }
 
 impl KafkaSession {
-    /// Waits until the partitions that have never had a leader have one, and updates their topics.
+    /// Waits, for at most `WAIT_MAX`, until the new partitions in `views` have elected their first leaders, and
+    /// refreshes the views of their topics.
     pub(super) async fn await_first_leaders(&self, views: Vec<&mut TopicView>) {
         let topics = &self.app.topics;
         let is_electing = |view: &TopicView| {

@@ -20,7 +20,7 @@ use tokio_util::io::poll_read_buf;
 const PREFIX_BYTES: usize = 4;
 /// The minimum header size, which covers the API key, version and correlation id.
 const HEADER_BYTES_MIN: usize = 8;
-/// The maximum size of a raw SASL token. Including its prefix, it is small enough to need no memory reservation.
+/// The maximum size of a raw SASL token. A token of this size and its length prefix need no memory reservation.
 const RAW_TOKEN_BYTES_MAX: usize = UNRESERVED_BYTES_MAX - PREFIX_BYTES;
 /// The first bytes of a TLS handshake.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
@@ -28,7 +28,7 @@ const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 const READ_BYTES: usize = 4 << 10;
 /// The maximum buffer space allocated for bytes that were announced but have not arrived.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
-/// How long a client may stall in the middle of a request while others wait for its memory.
+/// How long a client may stall in the middle of a request while other requests wait for the memory it has reserved.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How often a request that has been stalled for `SILENCE_MAX` checks whether other requests are waiting for its
 /// memory.
@@ -60,11 +60,11 @@ pub struct Frame {
 pub struct RequestFrameReader<S> {
     /// The connection, to which responses are written.
     pub stream: S,
-    /// Whether the client must authenticate but has not done so yet. Such a client cannot reserve memory that others
-    /// would wait for. Its incomplete requests share the budget of the other ports instead, which rejects the oldest
-    /// request.
+    /// Whether the client must authenticate but has not done so yet. Such a client may not reserve request memory,
+    /// because other clients would have to wait for that memory. Its incomplete requests count against the budget that
+    /// the other ports use instead. When that budget is exhausted, the oldest request is rejected.
     pub is_stranger: bool,
-    /// The next frame is a raw SASL token, which has no header and a much lower limit.
+    /// Whether the next frame is a raw SASL token, which has no header and a much lower size limit than a request.
     pub expects_raw_token: bool,
     buffer: BytesMut,
     arriving: IncomingRequestLimiter,
@@ -78,7 +78,7 @@ pub struct RequestFrameReader<S> {
 }
 
 impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
-    /// Reads requests of at most `bytes_max` bytes.
+    /// Creates a reader that accepts requests of at most `bytes_max` bytes.
     pub fn new(
         stream: S,
         arriving: IncomingRequestLimiter,
@@ -139,8 +139,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
                 return Poll::Ready(Ok(Some(self.take(wanted))));
             }
-            // Charge an unauthenticated client to the request budget here too, because a client that sends without a
-            // pause never makes the read wait.
+            // Charge an unauthenticated client's bytes to the request budget before each read. Charging them only when
+            // a read has to wait would miss a client that sends without a pause.
             if is_large
                 && self.is_stranger
                 && let Poll::Ready(error) = self.arriving.poll(self.buffer.len(), cx)
@@ -150,7 +150,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             let missing = wanted - self.buffer.len();
             let (least, most) =
                 if is_large { (0, missing) } else { (READ_BYTES / 2, UNRESERVED_BYTES_MAX) };
-            // Growing in steps would copy a large request several times.
+            // Allocate the rest of a large request at once if its memory is reserved and its first part has arrived.
+            // Growing the buffer in steps would copy the request several times.
             let is_trusted = self.reservation.is_some() && self.buffer.len() >= RESERVED_BYTES_MAX;
             let step = if is_trusted { missing } else { RESERVED_BYTES_MAX.max(self.buffer.len()) };
             self.buffer.reserve(missing.min(step).max(least));
@@ -174,10 +175,11 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         }
     }
 
-    /// Waits for the memory of the request that is arriving.
+    /// Reserves memory for the request that is arriving. Returns `Pending` until enough memory is available.
     fn poll_reserve(&mut self, wanted: usize, cx: &mut Context<'_>) -> Poll<()> {
         if self.reservation.is_none() {
-            // The client's timeout only starts when the node resumes reading.
+            // Stop the timeout for receiving the request while the node waits for memory. The timeout starts again when
+            // the node resumes reading.
             self.arriving.complete();
             let reserving =
                 self.reserving.get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
@@ -187,7 +189,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         Poll::Ready(())
     }
 
-    /// Fails a request of `bytes` that has stalled while others wait for its memory.
+    /// Fails if the client has stalled in the middle of a request while other requests wait for the memory that it has
+    /// reserved. `bytes` is the size of the stalled request.
     fn check_stalled(
         &mut self,
         bytes: usize,

@@ -11,7 +11,7 @@ use duramen_model::Offset;
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// The leader epoch of a client that knows none.
+/// The value that a client sends if it does not know the partition's leader epoch.
 pub const NO_EPOCH: i32 = -1;
 
 impl KafkaSession {
@@ -48,8 +48,8 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
         return Err(Code::NotLeaderOrFollower);
     }
     here.readable().map_err(|error| read_error_code(&error))?;
-    // Skip the epoch check if the client sent no epoch, or if the replica has no term because its actors are down. Its
-    // committed records stay readable in that case.
+    // Skip the epoch check if the client sent no epoch. Also skip it if the replica has no term because its actors are
+    // down, since the committed records of such a replica stay readable.
     let Some(term) = (known_epoch > NO_EPOCH).then(|| here.leads()).flatten() else {
         return Ok(());
     };
@@ -66,8 +66,8 @@ pub async fn confirmed_end(
     time: Duration,
 ) -> Result<Offset, ConfirmLeadershipError> {
     let Some(term) = here.leads() else {
-        // The replica is not an active leader. If it is out of service but is the partition's only replica, no other
-        // leader can exist, so it still provides a read index.
+        // The replica is not an active leader, but try to get a read index anyway. A partition's only replica provides
+        // one even while it is out of service, because no other leader can exist.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
         if here.is_follower() {
             return Err(ConfirmLeadershipError::NotLeader);

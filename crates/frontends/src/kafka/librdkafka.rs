@@ -3,7 +3,10 @@
 //! librdkafka looks up the leader for `query_watermark_offsets` and `offsets_for_times` in its cache of `Metadata`. If
 //! the cached leader is -1, the call fails at once, and nothing renews the entry unless the client also reads that
 //! topic. So one response during an election makes these calls fail for minutes. Kafka seldom causes that, because it
-//! names the old leader until there is a new one. A wrong leader does no harm: its error removes the entry.
+//! names the old leader until there is a new one.
+//!
+//! This module therefore reports some replica as the leader. A wrong leader does no harm, because that node responds
+//! with an error, which makes librdkafka drop the cache entry.
 
 use super::frame::Request;
 use kafka_protocol::messages::metadata_response::{

@@ -1,6 +1,8 @@
-//! Bounds the memory of requests through backpressure. A large request is only read once its announced length has been
-//! reserved, in order of arrival, and it holds the reservation until its response is ready. Meanwhile TCP slows the
-//! client down. Requests of ordinary size have their own pool, so that they never wait behind the largest ones.
+//! Limits the memory that Kafka requests use, through backpressure.
+//!
+//! Before the node reads a large request, it reserves memory for the request's announced length, and holds that memory
+//! until the response is ready. Reservations are granted in order of arrival, and TCP slows down a client that has to
+//! wait. Requests of ordinary size have their own memory pool, so that they never wait behind the largest ones.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,7 +36,7 @@ struct RequestMemoryPool {
     waiters: AtomicUsize,
 }
 
-/// A guard that counts as a waiter for a pool until it is dropped.
+/// A guard that counts one request as waiting for a memory pool, until the guard is dropped.
 struct PoolWaiterGuard(Arc<RequestMemoryPool>);
 
 impl Drop for PoolWaiterGuard {
@@ -44,8 +46,8 @@ impl Drop for PoolWaiterGuard {
 }
 
 impl RequestMemory {
-    /// Creates the pools. The large pool fits two of the largest requests, so that one can arrive while the other is
-    /// stored.
+    /// Creates the memory pools. The pool for large requests fits two requests of the maximum size, so that one can
+    /// arrive while the records of the other are being written.
     pub fn new(request_bytes_max: usize) -> Self {
         let share = |bytes| {
             Arc::new(RequestMemoryPool {
@@ -76,7 +78,7 @@ impl RequestMemory {
         })
     }
 
-    /// Returns whether others are waiting for the pool that serves requests of this size.
+    /// Returns whether any request is waiting for memory from the pool that serves requests of this size.
     pub fn has_waiters(&self, bytes: usize) -> bool {
         self.pool_for(bytes).waiters.load(Ordering::Relaxed) > 0
     }

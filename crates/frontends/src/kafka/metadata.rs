@@ -28,8 +28,8 @@ type TopicLookupResult = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
 /// Responds with all topics, or with those that the client names. A missing topic may be auto-created.
 ///
 /// # Errors
-/// Fails if the node does not know its cluster, or if all topics are requested and it does not know them yet. The
-/// response cannot express that a list is incomplete.
+/// Fails if the node does not know its cluster yet. Also fails if the client requests all topics before the node knows
+/// them all, because the response has no way to mark a list as incomplete.
 pub async fn handle_metadata(
     session: &mut KafkaSession,
     asked: MetadataRequest,
@@ -38,7 +38,8 @@ pub async fn handle_metadata(
     let is_informed = informed.is_ok();
     let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
     let may_create = asked.allow_auto_topic_creation && is_informed;
-    // A node whose disk has stalled does not learn of new topics.
+    // Treat the topic list as possibly outdated while the disk is stalled, because the node then learns of no new
+    // topics.
     let is_informed = is_informed && !session.is_disk_stalled();
     let mut found: Vec<TopicLookupResult> = match named {
         None => {
@@ -68,8 +69,8 @@ pub async fn handle_metadata(
         }
         Err((code, name, id)) => MetadataResponseTopic::default()
             .with_error_code(code.code())
-            // The name is not nullable before version 12. From then on it must be null, because Java would take an
-            // empty string for this id's name.
+            // If the topic's name is unknown, send null, because the Java client would take an empty string for the
+            // name. Versions before 12 do not allow null, so they get the empty string.
             .with_name(name.or_else(|| (session.version < 12).then(StrBytes::new)).map(TopicName))
             .with_topic_id(id),
     });
@@ -80,8 +81,8 @@ pub async fn handle_metadata(
     if described.iter().any(lacks_leader) {
         session.send_elsewhere();
     }
-    // By default, librdkafka's producers and admin clients allow automatic topic creation and its consumers do not, so
-    // that flag identifies a consumer.
+    // Substitute missing leaders only for librdkafka's consumers. They are recognised by not allowing automatic topic
+    // creation, which librdkafka's producers and admin clients allow by default.
     if session.is_librdkafka && !session.has_produced && !asked.allow_auto_topic_creation {
         librdkafka::substitute_missing_leaders(
             &mut described,
@@ -127,8 +128,8 @@ impl KafkaSession {
         self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
     }
 
-    /// Returns whether this node's disk has stalled in a cluster of several nodes, which may then continue without this
-    /// node.
+    /// Returns whether this node's disk has stalled and the cluster has other nodes. Those nodes may then make progress
+    /// without this one.
     pub(super) fn is_disk_stalled(&self) -> bool {
         let topics = &self.app.topics;
         self.app.control.node().is_some_and(|me| topics.condition_of(me).is_disk_stalled)
@@ -243,7 +244,7 @@ fn describe_one(
     };
     let mut in_sync = replicas(&|node| is_there(node) && is_well(node));
     if in_sync.is_empty() {
-        // In Kafka, a partition with a leader always has a replica in sync.
+        // List the leader as in sync, because in Kafka a partition with a leader always has an in-sync replica.
         in_sync.extend(leader.map(BrokerId));
     }
     MetadataResponsePartition::default()
@@ -256,7 +257,7 @@ fn describe_one(
         .with_offline_replicas(replicas(&|node| !is_there(node)))
 }
 
-/// Converts a term to a leader epoch, as it also appears in stored batches.
+/// Converts a Raft term to a Kafka leader epoch. Stored batches carry the same value.
 pub fn epoch(term: Term) -> i32 {
     (term.0 & i32::MAX as u64) as i32
 }

@@ -76,8 +76,10 @@ pub async fn handle_list_offsets(
     ListOffsetsResponse::default().with_topics(topics)
 }
 
-/// Responds with the partition's end offset, whichever epoch is requested, so consumers only detect truncation if their
-/// position is beyond the end. That is correct because consumers only see committed records, which are never replaced.
+/// Handles `OffsetForLeaderEpoch`, with which a consumer checks whether the log was truncated below its position.
+///
+/// The response has the partition's current end offset, whichever epoch is requested. This is sufficient because
+/// consumers only see committed records, and those are never replaced.
 pub async fn handle_offset_for_leader_epoch(
     session: &mut KafkaSession,
     asked: OffsetForLeaderEpochRequest,
@@ -123,7 +125,8 @@ impl KafkaSession {
         leader.map_or(-1, |leader| epoch(leader.term))
     }
 
-    /// Returns the timestamp and offset that `at` refers to.
+    /// Looks up one partition of a `ListOffsets` request, and returns the timestamp and offset found. `at` is either a
+    /// time or a special timestamp such as `LATEST`.
     async fn find_offset(
         &mut self,
         topic: &str,
@@ -175,8 +178,8 @@ fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
     Ok(end.map_or(NONE, |end| (-1, end.0 as i64 - 1)))
 }
 
-/// Finds the first record at or after a time. As in Kafka, markers and aborted records count. A consumer that starts at
-/// one receives the next record that it may see.
+/// Finds the first record at or after a time. As in Kafka, the result may be a transaction marker or an aborted record.
+/// A consumer that starts at such an offset receives the next record that is visible to it.
 async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
     first_from(partition, partition.find_time(at).await?).await
 }

@@ -1,14 +1,16 @@
 //! Computes a client's authorized operations on a topic, a group or the cluster (KIP-430), and checks cluster
-//! permissions. Only a failed check is audited, because listing operations does not attempt them.
+//! permissions. A failed permission check is recorded in the audit log. Computing the authorized operations records
+//! nothing, because the client has not attempted them.
 
 use super::errors::{Code, KafkaError};
 use super::session::KafkaSession;
 use duramen_metadata::access::{ANYONE, Action, Denied, Named, Operation};
 use duramen_model::Proof;
 
-/// The bit of the operation that Kafka brokers use among themselves. No ACL can name it.
+/// The bit for Kafka's `CLUSTER_ACTION` operation, which brokers use among themselves. No ACL here can grant it.
 const CLUSTER_ACTION: i32 = 1 << 9;
-/// A name that no topic begins with, so that only ACLs for all topics match it.
+/// A placeholder topic name for checking a permission on all topics. No valid topic name begins with `?`, so only ACLs
+/// for all topics match it.
 const ANY_TOPIC: &str = "?";
 
 fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
@@ -16,8 +18,8 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
 }
 
 impl KafkaSession {
-    /// Returns whether the client may change nothing, because it is unauthenticated, is on another machine, and access
-    /// control is off.
+    /// Returns whether the client is barred from administrative changes even though access control is off. This applies
+    /// to an unauthenticated client on another machine, unless `anyone_may_act` is set.
     pub fn is_untrusted_remote(&self) -> bool {
         let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;
         is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act
@@ -65,8 +67,8 @@ impl KafkaSession {
         ])
     }
 
-    /// Returns the operations that the group's ACLs allow. Its members and committed offsets may also require
-    /// permissions on their topics.
+    /// Returns the operations that ACLs allow the client on a consumer group, as Kafka's bit set. Access to the group's
+    /// members and committed offsets may additionally require permissions on the topics involved.
     pub(super) fn operations_on_group(&self, group: &str) -> i32 {
         let may = |action| self.auth.permits_named(action, Named::Group, group) == Ok(true);
         let consumes = self.auth.may(Action::Consume, &self.auth.some_object(Action::Consume));

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 /// The byte offset of the producer id in a batch header. The epoch and the base sequence follow it.
 const PRODUCER_AT: usize = 43;
-/// How long a rejected batch holds back later ones. After that, its client has abandoned it or sent it to another
-/// leader.
+/// How long a rejected batch prevents its producer's later batches from setting a new starting sequence number. After
+/// this time, the client is assumed to have abandoned the batch or sent it to another leader.
 const REJECTED_FOR: Duration = Duration::from_secs(60);
-/// The maximum number of producer and partition pairs tracked per connection, which exceeds the number of partitions in
-/// a cluster. Beyond it, no producer on the connection can resume at an arbitrary sequence number.
+/// The maximum number of (producer, partition) pairs that one connection tracks. It exceeds the number of partitions in
+/// a cluster. Once a connection exceeds this limit, none of its producers can resume at an arbitrary sequence number.
 const PIPELINES_MAX: usize = 16_384;
 
 /// Tracks the idempotent batches of one connection, for each producer and partition. Clones share their state.
@@ -39,7 +39,8 @@ type PipelineKey = (u64, i32, i64);
 #[derive(Debug, Default)]
 struct ProducerPipeline {
     unanswered: usize,
-    /// The first rejected batch, and the time at which it stops holding back others.
+    /// The first rejected batch, and the time until which it prevents later batches from setting a new starting
+    /// sequence number.
     rejected: Option<(EpochSequence, Instant)>,
 }
 

@@ -3,7 +3,7 @@
 //! A whole request is proposed as soon as it is read, so that the requests of a connection share flushes. The response
 //! follows once all its records have the durability that their topics require, regardless of the client's `acks`. While
 //! a partition has too many requests in progress, its batches wait and the connection is not read. Batches for the
-//! request's other partitions do not wait for it.
+//! request's other partitions are proposed without waiting for the overloaded one.
 
 use super::brokers::ClientRoute;
 use super::errors::{Code, OK, denial_error_code, topic_error_code};
@@ -170,8 +170,8 @@ async fn propose_all(
     }
 }
 
-/// Applies an injected fault. If the fault closes the connection, no later request is read, because its response would
-/// be lost too.
+/// Applies the first injected fault that matches a `Produce` request. If the fault is going to close the connection,
+/// the node reads no further requests from it, because their responses would be lost too.
 async fn inject(
     session: &mut KafkaSession,
     request: &Request,
@@ -217,7 +217,8 @@ fn read(
     Ok(DecodedProduceRequest { transactional_id, acks, time, topics })
 }
 
-/// Returns a topic's name or id as given in the request. A node that has not yet learned of an id has no name for it.
+/// Returns the bytes with which the request identifies a topic: its name or its id. An id is not resolved to a name,
+/// because this node may not know the id yet.
 fn topic_identifier(topic: &RequestTopicRef) -> &[u8] {
     match topic {
         RequestTopicRef::Named(name) => name.as_bytes(),
@@ -248,7 +249,8 @@ impl KafkaSession {
         }
     }
 
-    /// Sends the coordinator a single request for all partitions in which the producer has no open transaction.
+    /// Enlists in the producer's transaction those partitions in which it has no open transaction yet. A single request
+    /// to the transaction coordinator covers all of them.
     async fn enlist_partitions(
         &mut self,
         id: &str,
@@ -342,7 +344,8 @@ impl KafkaSession {
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
             RequestTopicRef::Named(_) => refusal(denial_error_code(&denied), denied.to_string()),
-            // Use a generic message, because topic ids can be computed and the denial would reveal the topic's name.
+            // Use a generic message, because the detailed one contains the topic's name. A client could otherwise
+            // compute topic ids in order to discover the names.
             RequestTopicRef::Identified(..) => {
                 refusal(denial_error_code(&denied), denial_error_code(&denied).to_string())
             }
@@ -408,8 +411,11 @@ async fn wait_for_ack(
     stored
 }
 
-/// Completes a request with `acks=0`. The only way to report rejected records to its client is to close the connection.
-/// The outcome is only awaited where necessary, such as for a large request, which holds its memory until then.
+/// Completes a request with `acks=0`, which gets no response. Rejected records can only be reported by closing the
+/// connection.
+///
+/// The function waits for the append only where necessary. For example, a large request must keep its memory
+/// reservation until the append has finished.
 async fn complete_without_response(
     topics: Vec<(RequestTopicRef, Vec<PartitionProduceState>)>,
     is_large: bool,

@@ -1,11 +1,13 @@
-//! `InitProducerId`: the id under which a producer numbers its batches, so that each is stored once.
+//! Handles `InitProducerId`, which gives a producer the id that partitions use to deduplicate its batches.
 
 use super::session::KafkaSession;
 use super::transactions;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-/// Generates a producer id from the top 63 bits of a version 4 UUID, 59 of which are random. That makes ids unique in
-/// practice, so nothing has to be stored.
+/// Handles `InitProducerId`. A request with a transactional id goes to the transaction coordinator.
+///
+/// Any other producer gets the top 63 bits of a version 4 UUID as its id. Because 59 of those bits are random, ids are
+/// unique in practice, and the node need not store which ones it has issued.
 pub async fn handle_init_producer_id(
     session: &mut KafkaSession,
     asked: InitProducerIdRequest,

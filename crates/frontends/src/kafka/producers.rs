@@ -10,8 +10,8 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
-/// Once a response has this many producers, further partitions get an error. A request may list the same partition many
-/// times.
+/// Once a response has this many producers, further partitions get an error. The limit is needed because a request
+/// could inflate its response by listing the same partition many times.
 const PRODUCERS_MAX: usize = 200_000;
 
 pub async fn describe(

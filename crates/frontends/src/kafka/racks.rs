@@ -1,6 +1,6 @@
-//! Lets consumers with `client.rack` fetch from a replica in their rack. The leader names a replica that is reachable
-//! and keeps up. That replica serves its committed records, and sends the consumer back if it cannot confirm that it
-//! has all of them.
+//! Lets consumers with `client.rack` fetch from a replica in their rack. The leader redirects such a consumer to a
+//! follower that is reachable and caught up. The follower serves committed records, and sends the consumer back to the
+//! leader if it cannot confirm that it has all committed records.
 
 use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, read_error_code};
@@ -12,14 +12,16 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The maximum number of entries by which a preferred replica may lag. Under load, some entries are always in flight.
+/// The maximum number of Raft entries by which a preferred read replica may lag behind the leader. Some lag must be
+/// allowed, because under load there are always entries in flight.
 const LAG_MAX: u64 = 32;
-/// How often a leader looks for a replica in the rack, and how often that replica confirms that it is not behind.
+/// How often a leader looks for a follower in a consumer's rack, and how often that follower confirms that it is up to
+/// date.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The timeout for a follower's confirmation.
+/// How long a follower may take to confirm that it is up to date before it serves a consumer.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
-/// How long the leader serves a consumer itself after sending it to a replica in its rack, in case the consumer comes
-/// back.
+/// After redirecting a consumer to a follower in its rack, the leader does not redirect it again for this long. If the
+/// consumer comes back in that time, the leader serves it.
 const RETURN_PAUSE: Duration = Duration::from_secs(30);
 /// The maximum number of partitions tracked per connection. When it is exceeded, all are forgotten.
 const REMEMBERED_MAX: usize = 16_384;

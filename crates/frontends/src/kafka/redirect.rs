@@ -1,5 +1,5 @@
-//! Includes a partition's current leader in the response to a client that sent its request to another node (KIP-951).
-//! Without that, clients wait for their next `Metadata` refresh, some of them for seconds.
+//! Includes a partition's current leader in the response to a client that sent its request to the wrong node (KIP-951).
+//! Clients would otherwise wait for their next `Metadata` refresh, which takes seconds in some of them.
 //!
 //! During a leadership transfer the successor is not known yet, so the response waits for it.
 
@@ -9,7 +9,7 @@ use super::metadata::epoch;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use tokio::time::{Instant, timeout_at};
 
-/// A partition's leader, as clients know it.
+/// A partition's leader in Kafka's terms: a broker id and a leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentLeader {
     id: i32,
@@ -25,7 +25,7 @@ impl CurrentLeader {
         answer.end_struct();
     }
 
-    /// Ends a partition's struct, with its leader, if any, as the tagged field `tag`.
+    /// Ends a partition's struct in a response. If `leader` is given, it is written as the tagged field `tag`.
     pub fn end(leader: Option<Self>, answer: &mut Writer, tag: u32) {
         match leader {
             Some(leader) => answer.end_struct_with_tag(tag, |field| leader.write(field)),
@@ -34,7 +34,7 @@ impl CurrentLeader {
     }
 }
 
-/// The leaders that one response refers to.
+/// Collects the leaders to which one response redirects the client, so that the response can include their addresses.
 #[derive(Debug, Default)]
 pub struct LeaderRedirects {
     /// The deadline for waiting for elections, shared by all partitions of the response.
@@ -43,13 +43,14 @@ pub struct LeaderRedirects {
 }
 
 impl LeaderRedirects {
-    /// Creates redirects that never wait for an election. A response with records uses them, because the client's
-    /// permission for the records would not be checked again after a wait.
+    /// Creates an instance that never waits for an election. Use it for a response that contains records, because the
+    /// client could lose its permission to read them during the wait, and the permission is not checked again.
     pub fn without_wait() -> Self {
         Self { until: Some(Instant::now()), ..Self::default() }
     }
 
-    /// Returns a partition's leader, if the client can reach it. The client must have a permission for the partition.
+    /// Returns a partition's leader, if the client can reach that node. The caller must already have checked that the
+    /// client may access the partition.
     pub async fn leader(
         &mut self,
         route: &ClientRoute,
@@ -59,7 +60,7 @@ impl LeaderRedirects {
         let topics = &route.app.topics;
         let partition = u32::try_from(index).ok()?;
         let until = *self.until.get_or_insert_with(|| Instant::now() + ELECTION_WAIT_MAX);
-        // A timeout leaves the leader unknown.
+        // A timeout can be ignored, because the response then simply names no leader.
         let _ = timeout_at(until, topics.until_elected(topic, partition)).await;
         let leader = topics.leader(topic, partition)?;
         let id = broker_id(leader.node);

@@ -15,8 +15,8 @@ pub struct BatchRejection {
     pub message: String,
     /// The delay before a retry, set if the partition is only temporarily overloaded.
     pub room_after: Option<Duration>,
-    /// The offending records. Clients report a different error for records that are not listed. If the list is empty,
-    /// all records get `code`.
+    /// The records that caused the rejection. Clients report `code` for these records, and a different error for the
+    /// rest of the batch. If the list is empty, they report `code` for all records.
     pub faults: Vec<RecordFault>,
     /// Whether the client may write to the partition, but this node does not lead it.
     pub is_misdirected: bool,
@@ -30,7 +30,8 @@ impl BatchRejection {
         Self { code, message, room_after: None, faults: Vec::new(), is_misdirected: false }
     }
 
-    /// Creates an error for a client whose permission has been checked.
+    /// Creates a rejection for a client that is known to have write permission, and may therefore be redirected to the
+    /// partition's leader.
     pub fn of_permitted(code: Code, message: String) -> Self {
         Self { is_misdirected: code == Code::NotLeaderOrFollower, ..Self::new(code, message) }
     }
@@ -50,8 +51,8 @@ impl BatchRejection {
         }
     }
 
-    /// Attaches the record errors that explain the code. As in Kafka, an invalid timestamp among them determines the
-    /// code.
+    /// Attaches those per-record errors that explain this rejection's error code. As in Kafka, the code becomes
+    /// `INVALID_TIMESTAMP` if any of those records has an invalid timestamp.
     pub fn with_record_errors(mut self, mut faults: Vec<RecordFault>) -> Self {
         let is_too_large = self.code == Code::MessageTooLarge;
         faults.retain(|fault| (fault.kind == FaultKind::TooLarge) == is_too_large);

@@ -1,8 +1,9 @@
 //! Handles `SaslHandshake` and `SaslAuthenticate`. A client authenticates with a user's password (SCRAM, `PLAIN`) or
 //! with one of the node's access tokens (`OAUTHBEARER`, or as the password of `PLAIN`).
 //!
-//! After version 0 of the handshake, SASL's messages are *raw tokens*: a length and the message, without a request header
-//! or an error code. Both forms are verified by [`KafkaSession::sign_in`].
+//! A client that uses version 0 of `SaslHandshake` sends its SASL messages as *raw tokens* instead of requests. A raw
+//! token is a length and the message, without a request header or an error code. [`KafkaSession::sign_in`] verifies
+//! the messages in both forms.
 
 use super::errors::{Code, OK};
 use super::fields::FatalRequestError;
@@ -21,9 +22,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The version of `SaslHandshake` after which a client sends raw tokens.
+/// A client that uses this version of `SaslHandshake` sends its SASL messages as raw tokens, without a request header.
 const RAW_HANDSHAKE: i16 = 0;
-/// The longest pause between two checks of a token's expiry. The wall clock can jump, which a timer does not notice.
+/// The longest interval between two checks of whether an access token has expired. A single timer is not enough,
+/// because it would not notice a jump of the wall clock.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The SASL state of a connection.
@@ -32,7 +34,8 @@ pub struct SaslState {
     mechanism: Option<Mechanism>,
     scram: Option<PendingScram>,
     framing: SaslFraming,
-    /// Receives the first authentication whose invalidation must close the connection. See [`until_invalid`].
+    /// Passes the client's authentication to the code that closes the connection once that authentication becomes
+    /// invalid. It is used at most once. See [`until_invalid`].
     pub signed_in: Option<oneshot::Sender<AuthContext>>,
 }
 
@@ -56,10 +59,10 @@ impl SaslState {
     }
 }
 
-/// The node's reply to a message that it has accepted.
+/// The node's reply to a SASL message that it has accepted.
 struct SaslServerMessage {
     message: String,
-    /// The time until the client must re-authenticate, if it is able to.
+    /// The time within which the client must re-authenticate. Only set for credentials that the client can renew.
     lifetime: Option<Duration>,
 }
 
@@ -99,7 +102,8 @@ impl Mechanism {
 
     fn read(self, message: &str) -> Result<PresentedCredentials<'_>, String> {
         match self {
-            // The format is `[authorization id] NUL user name NUL password`. A token identifies the client by itself.
+            // The format is `[authorization id] NUL user name NUL password`. If the password is an access token, the
+            // other fields are ignored, because the token identifies the client.
             Self::Plain => match message.splitn(4, '\0').collect::<Vec<_>>()[..] {
                 [_, _, token, ..] if is_token(token) => Ok(PresentedCredentials::Token(token)),
                 [identity, name, password, ..] if !password.is_empty() => {
@@ -151,7 +155,8 @@ pub async fn handshake(
     session.sasl.mechanism = mechanism;
     session.sasl.scram = None;
     if mechanism.is_none() {
-        // A raw token that the client has already sent must not be read as a request.
+        // Close the connection of a client that uses raw SASL tokens. It may already have sent a token, which must not
+        // be read as a request.
         session.is_ending = is_raw;
         return response.with_error_code(Code::UnsupportedSaslMechanism.code());
     }
@@ -164,7 +169,7 @@ pub async fn handshake(
 /// Handles `SaslAuthenticate` by verifying the SASL message in the request.
 ///
 /// # Errors
-/// The node does not know the users yet.
+/// Fails if the node has not loaded the cluster's users yet.
 pub async fn authenticate(
     session: &mut KafkaSession,
     asked: SaslAuthenticateRequest,
@@ -178,10 +183,10 @@ pub async fn authenticate(
     }
 }
 
-/// Verifies a raw token, and returns the node's token.
+/// Verifies a raw SASL token from the client, and returns the node's reply, also framed as a raw token.
 ///
 /// # Errors
-/// Any failure. Raw tokens have no error code, so it closes the connection.
+/// Every authentication failure is fatal and closes the connection, because a raw token cannot carry an error code.
 pub async fn authenticate_raw(
     session: &mut KafkaSession,
     token: &[u8],
@@ -219,8 +224,8 @@ fn rejection_response(code: Code, message: String) -> SaslAuthenticateResponse {
 }
 
 impl KafkaSession {
-    /// Verifies a message. From then on, the connection acts as the authenticated principal, and any re-authentication
-    /// must be for the same principal.
+    /// Processes one SASL message from the client. Once authentication is complete, the connection acts as the
+    /// authenticated principal, and any re-authentication must be for the same principal.
     async fn sign_in(&mut self, message: &[u8]) -> Result<SaslServerMessage, SignInError> {
         let failed = |reason| SignInError::Rejected(Code::SaslAuthenticationFailed, reason);
         let Some(mechanism) = self.sasl.mechanism else {
@@ -247,8 +252,9 @@ impl KafkaSession {
             self.auth.was_denied("authenticate".into(), reason.clone());
             return Err(failed(reason));
         }
-        // A client with raw tokens cannot renew its access token, so its connection ends when that expires. Others
-        // authenticate again on the same connection, also after it was idle beyond the expiry.
+        // Have the connection closed when these credentials become invalid. This applies to users, and to clients that
+        // send raw SASL tokens, which cannot renew an access token. Other clients with an access token re-authenticate
+        // on the same connection, even if the token expired while they were idle.
         if (auth.is_user() || self.sasl.expects_raw_token())
             && let Some(signed_in) = self.sasl.signed_in.take()
         {
@@ -262,8 +268,11 @@ impl KafkaSession {
         Ok(SaslServerMessage { message, lifetime })
     }
 
-    /// Verifies a message. Returns the authenticated client, or `None` if another message must follow, along with the
-    /// reply. If too many attempts from this address have failed, it waits, because clients treat a rejection as final.
+    /// Verifies the credentials in a SASL message. Returns the client's identity and the reply to send. The identity is
+    /// `None` if the SASL exchange needs another message.
+    ///
+    /// If too many attempts from the client's address have failed, this method waits instead of rejecting the attempt
+    /// at once, because clients treat a rejection as final.
     async fn verify_credentials(
         &mut self,
         shown: &PresentedCredentials<'_>,

@@ -407,8 +407,8 @@ async fn next<S: AsyncRead + Unpin>(
     frames.next().await
 }
 
-/// Resolves when a request must be aborted because the node is shutting down. Joining a group, for example, can take
-/// minutes.
+/// Resolves when a request in progress must be aborted because the node is shutting down. Shutdown cannot wait for all
+/// requests, because some of them, such as `JoinGroup`, can take minutes.
 async fn wait_for_shutdown(drain: Drain) {
     drain.begun().await;
     tokio::time::sleep(FAREWELL).await;
@@ -431,13 +431,14 @@ async fn wait_for_oldest_response(
     let answer = next.answer.as_mut().await;
     let Some(answered) = waiting.pop_front() else { return Ok(ResponseFrame::default()) };
     if answer.is_err() {
-        // Drop the later responses, which the client would match to the wrong requests.
+        // This request gets no response, so drop the later responses too. The client would match them to the wrong
+        // requests.
         waiting.clear();
     }
     finish(answered.call, answer)
 }
 
-/// Records a completed request.
+/// Records the outcome of a completed request in the metrics, and returns its response.
 fn finish(
     call: OpenCall,
     answer: Result<Option<ResponseFrame>, FatalRequestError>,

@@ -44,11 +44,11 @@ pub struct KafkaLimits {
     pub connections_max: usize,
     /// The memory budget shared by the incomplete requests of clients that have yet to authenticate.
     pub request_budget: RequestBudget,
-    /// The largest request.
+    /// The maximum size of a request, in bytes.
     pub request_bytes_max: usize,
     /// The maximum number of outstanding `Produce` requests on one connection.
     pub outstanding_max: usize,
-    /// The timeout for receiving a request, and again for processing it.
+    /// The timeout for receiving a request. Processing the request has a separate timeout of the same length.
     pub request_deadline: Duration,
     /// How long a client may take to read a response.
     pub write_max: Duration,
@@ -121,7 +121,7 @@ pub struct KafkaSession {
     /// The client's address.
     pub peer: SocketAddr,
     pub route: Arc<ClientRoute>,
-    /// The client's identity as established by the connection alone.
+    /// The client's identity before SASL authentication, for example from its TLS certificate.
     pub connection: AuthContext,
     /// The state of SASL authentication.
     pub sasl: SaslState,
@@ -223,8 +223,8 @@ impl KafkaSession {
         }
     }
 
-    /// Returns the error code for a group request that this node cannot authorize yet. Clients either retry here or
-    /// look up the coordinator again.
+    /// Returns the error code for a consumer group request that this node cannot authorize yet. If the node is cut off
+    /// from the cluster, the code makes clients look up the coordinator again. Otherwise it makes them retry here.
     pub(super) fn not_ready_code(&self) -> Code {
         if self.app.topics.is_cut_off() {
             Code::NotCoordinator

@@ -104,7 +104,7 @@ macro_rules! apis {
         };
 
         impl KafkaApiSpec {
-            /// All supported requests, in the order of the protocol's methods.
+            /// All supported requests, in the same order as `PROTOCOL.methods`.
             pub const ALL: &'static [Self] = &[$(Self {
                 key: ApiKey::$key,
                 versions: $versions,
@@ -220,7 +220,7 @@ apis! {
 }
 
 impl KafkaApiSpec {
-    /// Returns the method index and the table row for an API key.
+    /// Returns the table row for an API key, together with its index, which identifies the request type in metrics.
     pub fn find(key: i16) -> Option<(usize, &'static Self)> {
         Self::ALL.iter().enumerate().find(|(_, api)| api.key as i16 == key)
     }

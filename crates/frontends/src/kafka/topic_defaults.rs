@@ -1,4 +1,4 @@
-//! The node's settings that apply to topics without their own.
+//! The node's default values for topic settings.
 
 use std::time::Duration;
 

@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 /// The maximum number of partitions in one response.
 pub const PARTITIONS_MAX: usize = 2_000;
 
-/// Describes the named topics, or all, in the order of their names and from the cursor on.
+/// Returns one page of descriptions of the requested topics, or of all topics if the request names none. Topics are
+/// sorted by name, and the page starts at the request's cursor.
 ///
 /// # Errors
 /// Returns the errors of [`metadata::handle_metadata`].

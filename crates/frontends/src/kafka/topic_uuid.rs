@@ -1,4 +1,4 @@
-//! Ids of topics, as Kafka's newer clients use them in place of names.
+//! Topic UUIDs, which newer Kafka clients use instead of topic names.
 
 use ring::digest::{Context, SHA256};
 

@@ -30,7 +30,7 @@ pub enum RequestTopicRef {
 }
 
 impl RequestTopicRef {
-    /// Reads the topic of a request.
+    /// Reads a topic's name or id from a request.
     pub fn read(
         request: &mut Reader,
         has_id: bool,
@@ -54,7 +54,7 @@ impl RequestTopicRef {
     /// Returns the topic's name.
     ///
     /// # Errors
-    /// Fails if no topic has this id, or it was deleted.
+    /// Fails if the request gave an id that belongs to no existing topic.
     pub fn name(&self) -> Result<&str, Code> {
         match self {
             Self::Named(name) => Ok(name),
@@ -69,7 +69,7 @@ pub type TopicIds = ArcSwap<TopicIdTable>;
 #[derive(Debug, Default)]
 pub struct TopicIdTable {
     topics: BTreeMap<TopicUuid, (Arc<str>, u32)>,
-    /// The catalogue from which the table was built. The table has all of its topics.
+    /// The catalogue from which this table was built. The table has an entry for every topic in that catalogue.
     listed_from: Weak<Catalogue>,
 }
 
@@ -124,8 +124,8 @@ impl KafkaSession {
         }
         self.auth.check(Action::Create, name).map_err(|denied| denial_error_code(&denied))?;
         let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
-        // Reject a topic that is being restored or does not fit here, before the command is appended to the
-        // controller's log.
+        // Reject the topic early if it is being restored, or if the cluster has no room for its partitions. This keeps
+        // a command that is bound to fail out of the controller's log.
         let catalogue = self.app.control.catalogue_with_restoring();
         catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
         catalogue.check_room(partitions).map_err(|no| control_error_code(&no.into()))?;
@@ -139,8 +139,8 @@ impl KafkaSession {
         self.app.topics.topic(name).ok_or(Code::LeaderNotAvailable)
     }
 
-    /// Waits briefly for a new topic to elect its leaders, and returns whether it has them. If not, its clients will
-    /// retry.
+    /// Waits briefly until all partitions of a new topic have a leader, and returns whether they do. A timeout is
+    /// harmless, because clients retry while a partition has no leader.
     pub async fn until_usable(&self, name: &str) -> bool {
         let topics = &self.app.topics;
         let has_leader = |partition: u32| match topics.partition(name, partition) {
@@ -159,7 +159,7 @@ impl KafkaSession {
         self.change_within(command, self.app.limits.request_deadline).await
     }
 
-    /// Like `change`, but with the request's own timeout.
+    /// Changes the catalogue like `change`, but with a timeout from the client's request instead of the port's default.
     pub async fn change_within(
         &self,
         command: Command,

@@ -15,8 +15,8 @@ use kafka_protocol::protocol::Encodable;
 /// The first version of `ApiVersions` whose response lists features.
 const FEATURES_SINCE: i16 = 3;
 
-/// Responds even if the request's message is malformed. For an unsupported version, the response uses version 0 and has
-/// an error, and the client retries.
+/// Handles `ApiVersions`, and responds even if the request's body is malformed. A request in an unsupported version
+/// gets an error response in version 0, after which the client retries with a supported version.
 pub fn handle_api_versions(
     session: &mut KafkaSession,
     request: &Request,

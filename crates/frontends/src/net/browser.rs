@@ -1,12 +1,13 @@
-//! Protects ports without authentication from DNS rebinding. In that attack, a web site serves a page and then points
-//! its own name to the port, so the browser lets the page read the responses. The `Host` of such a request is the
-//! site's name.
+//! Protects ports without authentication from DNS rebinding. In that attack, a web site serves a page and then makes
+//! its own host name resolve to this server, so the browser lets the page read this server's responses. Such a request
+//! can be recognised by its `Host` header, which still has the site's name.
 
 use http::uri::Authority;
 use http::{HeaderMap, header};
 use std::net::IpAddr;
 
-/// Suffixes that never belong to a web site. Browsers resolve the first one themselves, and nodes resolve the second.
+/// Host name suffixes that never belong to a web site. Browsers resolve `.localhost` themselves, and duramen's nodes
+/// resolve `.node.duramen`.
 const PRIVATE_SUFFIXES: [&str; 2] = [".localhost", ".node.duramen"];
 
 /// Returns whether a browser sent the request with a host name that could belong to a web site. `is_own` returns
@@ -31,8 +32,9 @@ pub fn host_name(authority: &str) -> Option<String> {
     Some(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase())
 }
 
-/// Returns whether a browser sent the request. `User-Agent` is checked too, because browsers send no `Origin` when a
-/// page reads from its own site. PowerShell merely imitates a browser's `User-Agent`.
+/// Returns whether a browser sent the request. The `Origin` header alone does not show that, because browsers omit it
+/// when a page reads from its own site, so `User-Agent` is checked too. PowerShell is excluded, because it only
+/// imitates a browser's `User-Agent`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let is_browser = |agent: &[u8]| {
         agent.starts_with(b"Mozilla/") && !String::from_utf8_lossy(agent).contains("PowerShell/")

@@ -1,5 +1,5 @@
-//! Limits the number of open calls on a port, because each holds memory for as long as its client wants. At the limit,
-//! each connection may still open a few, so that clients with few calls are served.
+//! Limits the number of open calls on a port, because a call holds memory for as long as its client keeps it open. Even
+//! at the limit, each connection may open a few calls, so that one client cannot lock out all others.
 
 use duramen_observe::metrics::Counter;
 use duramen_observe::metrics::Snapshot;

@@ -1,6 +1,6 @@
-//! Limits how long a TLS connection may stay open: until its certificate expires, or is
-//! rejected after the node's TLS files have changed. When the node's own certificate or
-//! its CAs change, clients are asked to reconnect within a grace time.
+//! Closes a TLS connection when the client's certificate expires, or is no longer accepted after the node's TLS files
+//! have changed. When the node's own certificate or its CAs change, clients are asked to reconnect within a grace
+//! period.
 
 use super::drain::{Drain, DrainSwitch};
 use super::handshake::Secured;
@@ -23,13 +23,13 @@ pub(super) struct ClientCertificateChain {
     pub generation: Arc<Generation>,
 }
 
-/// Watches one connection.
+/// Watches one TLS connection for certificates that expire or are replaced.
 pub(super) struct CertificateWatch {
     pub secured: Arc<Secured>,
     pub shown: ClientCertificateChain,
     pub peer: SocketAddr,
     pub caller: Caller,
-    /// Asks the client to reconnect.
+    /// The switch that shuts this connection down gracefully, so that the client reconnects.
     pub farewell: DrainSwitch,
     pub logger: Logger,
 }

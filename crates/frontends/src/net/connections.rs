@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 /// A connection that made authorized calls must be idle for this long before it is closed for a new one.
 const IDLE_MIN: Duration = Duration::from_secs(30);
 
-/// Records how a connection is used. Clones share it.
+/// Tracks the activity of one connection, which determines whether it can be evicted. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct ConnectionSlot(Arc<ConnectionUsage>);
 
@@ -60,7 +60,8 @@ impl ConnectionSlot {
         self.0.open.load(Ordering::Relaxed) > 0
     }
 
-    /// Records that response bytes were written. This counts as use if the connection has made authorized calls.
+    /// Records that response bytes were written. This resets the connection's idle time, but only if the connection has
+    /// made an authorized call before.
     pub fn writes(&self) {
         if self.0.used_ms.load(Ordering::Relaxed) > 0 {
             self.0.used_ms.store(self.now_ms(), Ordering::Relaxed);
@@ -91,7 +92,7 @@ pub struct ConnectionCall {
 }
 
 impl ConnectionCall {
-    /// Marks the call as authorized.
+    /// Marks the call as authorized, which protects its connection from eviction while the call is open.
     #[must_use]
     pub fn authorized(mut self) -> Self {
         self.is_authorized = true;
@@ -112,7 +113,7 @@ impl Drop for ConnectionCall {
     }
 }
 
-/// Counts a connection as open until it ends.
+/// A guard that counts a connection as open until the guard is dropped.
 #[derive(Debug)]
 pub(super) struct OpenConnection {
     slot: ConnectionSlot,
@@ -132,8 +133,8 @@ impl Drop for OpenConnection {
 pub(super) enum ConnectionClass {
     /// A connection that any client may use.
     Ordinary,
-    /// A connection beyond the limit, which only other nodes and health probes may use. Its first call shows whether it
-    /// is from one of them.
+    /// A connection beyond the limit, which only other nodes and health probes may use. The connection's first call
+    /// shows whether its client is a node or a probe.
     Reserved,
 }
 
@@ -159,7 +160,7 @@ struct ConnectionTableEntry {
 }
 
 impl ConnectionTable {
-    /// Allows `limit` connections, and `reserved` more for other nodes and probes.
+    /// Creates a table that allows `limit` connections, plus `reserved` connections for other nodes and health probes.
     pub fn new(
         limit: usize,
         reserved: usize,
@@ -190,7 +191,7 @@ impl ConnectionTable {
         None
     }
 
-    /// Whether the process may open enough files for one more connection.
+    /// Returns whether the process has enough file descriptors left for one more connection of this class.
     fn has_files(&self, class: ConnectionClass) -> bool {
         let counters = &self.counters;
         let has_files =

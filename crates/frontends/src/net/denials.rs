@@ -10,7 +10,7 @@ const REASONS: [&str; 6] =
 #[derive(Debug, Default)]
 pub struct Denials {
     rejected: LabeledCounters,
-    /// The number of policies and token keys that could not be used.
+    /// Counts how often the node has loaded an access policy or token keys that it could not use.
     pub unusable_files: Counter,
 }
 

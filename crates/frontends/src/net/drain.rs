@@ -38,7 +38,7 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Creates a switch and the signal that it gives.
+    /// Creates a connected pair: the switch that starts graceful shutdown, and the signal through which tasks see it.
     #[must_use]
     pub fn channel() -> (DrainSwitch, Self) {
         let begun = Arc::new(AtomicBool::new(false));

@@ -12,14 +12,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of clients tracked per partition. A flooding client will be among the first to arrive.
+/// The maximum number of clients tracked per flooded partition. The limit is unlikely to hide the client that causes
+/// the flood, because that client sends so often that it is among the first to be counted.
 const CLIENTS_MAX: usize = 1024;
 
 /// The partitions of a node that are flooded, meaning that they receive far more data than usual.
 #[derive(Debug, Default)]
 pub struct Floods(ArcSwap<Vec<Arc<Flood>>>);
 
-/// The clients of one flooded partition.
+/// Tracks how much each client sends to one flooded partition, and which client is throttled.
 #[derive(Debug)]
 pub struct Flood {
     partition: PartitionName,
@@ -30,7 +31,7 @@ pub struct Flood {
 
 #[derive(Debug, Default)]
 struct FloodClientUsage {
-    /// Bytes by client. `None` is the sum of the requests that other nodes forward.
+    /// The bytes that each client has sent. Requests that other nodes forward are summed under the key `None`.
     bytes: HashMap<Option<QuotaClient>, u64>,
     throttled: Option<(QuotaClient, TokenBucket)>,
 }
@@ -64,7 +65,8 @@ impl Floods {
 }
 
 impl Flood {
-    /// Counts a request. Returns how long its client must pause after it.
+    /// Adds a request's bytes to its client's usage. Returns how long the client must then pause, which is zero unless
+    /// the client is being throttled.
     pub fn count(&self, client: &AuthContext, bytes: usize) -> Duration {
         let client = client.quota_client().map(|(client, _)| client);
         let now = self.clock.monotonic();
@@ -82,7 +84,7 @@ impl Flood {
         Duration::ZERO
     }
 
-    /// Counts a request, unless its client must still pause.
+    /// Admits a request and counts its bytes, unless its client is throttled and must still pause.
     ///
     /// # Errors
     /// Returns the remaining pause if the client is throttled.
@@ -104,7 +106,7 @@ impl Flood {
         Some((client.clone()?, *bytes as f32 / seconds))
     }
 
-    /// Limits a client for as long as the flood lasts.
+    /// Limits the rate at which a client may write to this partition, for as long as the partition is flooded.
     pub fn throttle(&self, client: QuotaClient, bytes_per_second: u32) {
         let options =
             TokenBucketOptions { capacity: bytes_per_second, refill_per_second: bytes_per_second };

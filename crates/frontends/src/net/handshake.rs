@@ -38,14 +38,15 @@ pub const HANDSHAKES_MAX: usize = 512;
 const HANDSHAKES_SHORT_MAX: usize = 16;
 /// The maximum number of clients that have completed the handshake and wait to be served. Beyond it, accepting pauses.
 const PENDING_CLIENTS_MAX: usize = 64;
-/// The rate limit for log entries about failures.
+/// The rate limit for log entries about failed handshakes.
 const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 30, refill_per_second: 1 };
 /// The first byte of a TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 22;
 /// The number of unsent bytes that TLS buffers for a client before a write waits.
 const WRITE_BUFFER: usize = 64 << 10;
 
-/// The maximum number of bytes still read from a rejected client, so that it receives the reason.
+/// The maximum number of bytes to read and discard from a rejected client. Closing a socket with unread bytes resets
+/// the connection, and the client would then lose the reason for the rejection.
 const REST_MAX: usize = 64 << 10;
 /// The maximum time spent reading from a rejected client.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
@@ -103,11 +104,12 @@ impl DetachedTlsClient {
         Ok(Self { tcp: tcp.into_std()?, tls, peer, caller, shown })
     }
 
-    /// Moves the connection to the runtime of the caller.
+    /// Registers the connection's socket with the current thread's runtime.
     pub fn attach_to_runtime(self) -> io::Result<TlsClient> {
         let Self { tcp, tls, peer, caller, shown } = self;
         let tcp = ReadAhead::new(TcpStream::from_std(tcp)?);
-        // tokio-rustls has no other way to take a connection whose handshake is done.
+        // Start a new accept, and swap in the established TLS state. tokio-rustls has no other way to wrap a connection
+        // whose handshake is already complete.
         let acceptor = TlsAcceptor::from(shown.generation.server(""));
         let done = acceptor.accept_with(tcp, |fresh| *fresh = tls).now_or_never();
         let stream = done.unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))?;
@@ -131,10 +133,10 @@ pub(super) struct TlsListener {
 }
 
 impl TlsListener {
-    /// Accepts connections at these sockets, which must be non-blocking.
+    /// Starts the handshake thread, which accepts connections on `sockets`. The sockets must be non-blocking.
     ///
     /// # Errors
-    /// When the thread or its runtime cannot be started.
+    /// Fails if the thread or its runtime cannot be started.
     pub fn open(
         sockets: Vec<std::net::TcpListener>,
         secured: Arc<Secured>,
@@ -171,7 +173,7 @@ impl TlsListener {
     }
 }
 
-/// The handshakes of a port.
+/// Accepts the connections of a TLS port, and runs their handshakes on the handshake thread.
 struct HandshakeRunner {
     secured: Arc<Secured>,
     log: Arc<HandshakeLog>,
@@ -265,7 +267,8 @@ impl HandshakeRunner {
             counters.handshakes_failed.one();
             log.log_failure(peer, &failed);
             if let Some(stream) = left {
-                // The result does not matter: the client has received the reason, or does not read it.
+                // Ignore an error or a timeout. By then the client has either received the reason for its
+                // rejection, or is not reading.
                 let _ = tokio::time::timeout(FAREWELL_MAX, close_gracefully(stream)).await;
             }
             None
@@ -346,7 +349,8 @@ async fn perform_handshake(
     let generation = secured.tls.now();
     let accepting = TlsAcceptor::from(generation.server(secured.alpn))
         .accept_with(stream, |connection| connection.set_buffer_limit(Some(WRITE_BUFFER)));
-    // Boxed: a handshake needs much more memory than a connection, and would enlarge all futures around it.
+    // Box the handshake future, because it is much larger than an established connection and would enlarge every
+    // future that contains it.
     let accepted = Box::pin(accepting.into_fallible()).await;
     let stream = accepted.map_err(|(error, stream)| {
         HandshakeFailure::Reported(failed_handshake(&error), Some(stream))

@@ -32,10 +32,11 @@ const BACKLOG: i32 = 4096;
 /// Opens a socket that listens at this address.
 ///
 /// # Errors
-/// When the address is in use, or does not belong to this machine.
+/// Fails if the address is in use, or does not belong to this machine.
 pub fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
-    // On macOS and the BSDs, `SO_REUSEADDR` lets `127.0.0.1:9092` be bound beside another program's `*:9092`, and the
-    // narrower address then takes that program's connections.
+    // Outside Linux, check first that no other program serves this address. On macOS and the BSDs, `SO_REUSEADDR`
+    // allows binding `127.0.0.1:9092` while another program listens on `*:9092`, and the node would steal its
+    // connections.
     if !cfg!(target_os = "linux") && is_served(addr) {
         return Err(rustix::io::Errno::ADDRINUSE.into());
     }
@@ -44,7 +45,8 @@ pub fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket)
 }
 
-/// How long [`is_served`] waits. This machine accepts or refuses a connection at once, unless a firewall drops it.
+/// The connect timeout of [`is_served`]. It can be short, because a connection to the local machine is accepted or
+/// refused at once, unless a firewall drops it.
 const PROBE_MAX: Duration = Duration::from_millis(200);
 
 /// Whether a program on this machine accepts connections at the address. Blocks briefly.
@@ -54,7 +56,8 @@ fn is_served(mut addr: SocketAddr) -> bool {
         IpAddr::V6(ip) if ip.is_unspecified() => addr.set_ip(Ipv6Addr::LOCALHOST.into()),
         _ => {}
     }
-    // A mistyped address must not lead to a connection to another machine.
+    // Probe only addresses of this machine, which are those that can be bound, so that a mistyped address never causes
+    // a connection to another machine.
     let is_local = || std::net::UdpSocket::bind((addr.ip(), 0)).is_ok();
     addr.port() != 0
         && is_local()
@@ -88,7 +91,7 @@ pub struct ConnectionCounters {
     pub handshakes_crowded: Counter,
     /// Connections that were closed to make room for newer ones.
     pub crowded: Counter,
-    /// New connections for which the process had too few open files left.
+    /// Counts the connections that arrived while the process was short of file descriptors.
     pub short_of_files: Counter,
     /// How often accepting a connection failed.
     pub not_accepted: Counter,
@@ -108,18 +111,21 @@ impl std::fmt::Debug for ExtraConnectionsFn {
 }
 
 impl ConnectionCounters {
-    /// Creates the counters of a port that shares the process's file descriptor limit, and stops accepting before that
-    /// limit is reached. A port that serves health probes may get closer to the limit.
+    /// Creates the counters for a port that shares the process's file descriptors, tracked by `files`, with other
+    /// ports. The port stops accepting before the descriptors run out. If it serves health probes, it may get closer to
+    /// the limit than other ports.
     pub fn sharing(files: &Arc<OpenFiles>, is_for_probes: bool) -> Self {
         Self { files: Arc::clone(files), is_for_probes, ..Self::default() }
     }
 
-    /// Lets the port accept as many additional connections as `extra` returns. It is only called at the limit.
+    /// Lets the port exceed `connections_max` by the number that `extra` returns. The callback is only called once the
+    /// port has reached `connections_max`.
     pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
         self.extra.get_or_init(|| ExtraConnectionsFn(Box::new(extra)));
     }
 
-    /// Distributes the port's connections over these shards. Otherwise they stay on the acceptor's runtime.
+    /// Distributes the port's connections over these shard threads. Without this call, all connections run on the
+    /// acceptor's runtime.
     pub fn deal_to(&self, shards: &Arc<ShardPool>) {
         self.shards.get_or_init(|| Arc::clone(shards));
     }
@@ -129,7 +135,8 @@ impl ConnectionCounters {
         self.extra.get().map_or(0, |ExtraConnectionsFn(extra)| extra())
     }
 
-    /// Returns whether enough file descriptors are left for one more connection. `is_kept` means a reserved connection.
+    /// Returns whether enough file descriptors are left for one more connection. `is_kept` says whether it is one of
+    /// the connections reserved for other nodes and health probes.
     pub(super) fn has_files(&self, is_kept: bool, now: Duration) -> bool {
         let claim = match (self.is_for_probes, is_kept) {
             (true, true) => FileClaim::Probe,
@@ -200,12 +207,12 @@ pub struct Admitted {
 /// Accepts connections until graceful shutdown begins.
 #[derive(Debug)]
 pub struct Listener {
-    /// The bound sockets. Their connections share one table.
+    /// The listening sockets. Their connections all count against the same limit.
     pub sockets: Vec<std::net::TcpListener>,
     /// How many connections may be open; see [`super::connections`].
     pub connections_max: usize,
-    /// The number of additional connections reserved for other nodes and health probes. A connection's first call shows
-    /// whether it is from one of them.
+    /// The number of connections beyond `connections_max` that are reserved for other nodes and health probes. A
+    /// connection's first call shows whether its client is a node or a probe.
     pub kept: usize,
     /// How long open connections may take to finish after graceful shutdown has begun.
     pub grace: Duration,
@@ -426,7 +433,7 @@ type ConnectionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 type ServeConnectionFn<'a> = &'a dyn Fn(Admitted) -> ConnectionFuture;
 
 impl ActiveConnections {
-    /// Starts to serve a connection on the current runtime. `lives` is dropped when it ends.
+    /// Spawns the task that serves a connection on the current runtime. `lives` is dropped when the connection closes.
     fn begin(
         &mut self,
         slot: ConnectionSlot,
@@ -499,7 +506,8 @@ impl ConnectionSource {
     }
 }
 
-/// Returns the accepted connection. Pauses after an error such as "too many open files".
+/// Returns the connection from a successful `accept`. After an error such as "too many open files", pauses so that the
+/// accept loop does not spin, and returns `None`.
 pub(super) async fn handle_accept_result(
     found: io::Result<(TcpStream, SocketAddr)>,
     counters: &ConnectionCounters,

@@ -1,11 +1,11 @@
-//! Per-thread state. Tasks and connections to other nodes run on the thread that started them. If threads shared them,
-//! a hung thread would block all others, including the thread that replaces it.
+//! Gives each thread its own copy of state that holds tasks or connections to other nodes. Those run on the thread that
+//! started them, so if they were shared, one hung thread would block all other threads, including its replacement.
 
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
 thread_local! {
-    /// Identifies this thread, and lives as long as it does.
+    /// A token whose address identifies this thread. It is dropped when the thread exits.
     static THREAD: Arc<()> = Arc::default();
 }
 

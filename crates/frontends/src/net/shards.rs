@@ -11,10 +11,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long a new connection waits for a shard to respond or to start, before it tries another one.
+/// How long the acceptor waits for a shard thread to respond or to start, before it tries another thread for a new
+/// connection.
 const ANSWER_MAX: Duration = Duration::from_millis(100);
 
-/// The shards of a node, shared by all its ports.
+/// The shard threads of a node, over which all its ports distribute their connections.
 pub struct ShardPool {
     home: Arc<ShardRuntimeLease>,
     /// The shard threads other than shard 0, which runs the acceptors.
@@ -27,17 +28,19 @@ pub struct ShardPool {
 
 struct PooledShard {
     lease: watch::Sender<Option<Arc<ShardRuntimeLease>>>,
-    /// Whether the shard thread has not been started yet. A new connection only waits for a thread's first start.
+    /// Whether the shard thread has never been started. A new connection waits for a thread's first start, but not for
+    /// a restart.
     is_unused: AtomicBool,
 }
 
-/// A shard's runtime, and the connections on it.
+/// The registration of a shard thread's runtime with the pool. It also counts the connections on that runtime.
 #[derive(Debug, Default)]
 pub(super) struct ShardRuntimeLease {
     /// The shard's runtime, or `None` for the acceptor's own.
     runtime: Option<Handle>,
     connections: AtomicUsize,
-    /// The time since which the shard has been unresponsive, once that exceeds [`ANSWER_MAX`].
+    /// The time at which the shard thread stopped responding. It is set only once the thread has been unresponsive for
+    /// longer than [`ANSWER_MAX`].
     silent_since: parking_lot::Mutex<Option<Instant>>,
     has_ended: AtomicBool,
 }
@@ -50,7 +53,7 @@ pub struct Lent {
     lease: Arc<ShardRuntimeLease>,
 }
 
-/// Counts one connection on a shard until it is dropped.
+/// A guard that counts one connection towards a shard thread's load until the guard is dropped.
 #[derive(Debug)]
 pub(super) struct ShardAssignment(Arc<ShardRuntimeLease>);
 
@@ -64,8 +67,8 @@ pub struct ShardConnections {
 }
 
 impl ShardPool {
-    /// Creates a pool of `count` shards. `start` is called with a shard's number when it is first needed, and that
-    /// shard then calls [`ShardPool::lend`].
+    /// Creates a pool of `count` shard threads. When a thread is first needed, the pool calls `start` with its number.
+    /// The started thread must then register its runtime with [`ShardPool::lend`].
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
         let shard =
             |_| PooledShard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
@@ -102,12 +105,12 @@ impl ShardPool {
         (0..=self.others.len()).map(of).collect()
     }
 
-    /// Places a connection immediately if there is only one shard.
+    /// Assigns a new connection to the only shard thread, without waiting. Returns `None` if there are several threads.
     pub(super) fn assign_if_single_shard(&self) -> Option<ShardAssignment> {
         self.others.is_empty().then(|| ShardAssignment::on(Arc::clone(&self.home)))
     }
 
-    /// Places a connection on the responsive shard with the fewest connections.
+    /// Assigns a new connection to the responsive shard thread that has the fewest connections.
     pub(super) async fn assign(&self) -> ShardAssignment {
         let mut passed_over = Vec::new();
         loop {
@@ -139,9 +142,11 @@ impl ShardPool {
         }
     }
 
-    /// Returns the shard with the fewest connections. Ties go to a running shard, and are then broken at random. With
-    /// round-robin, clients that each open an idle and a busy connection would put all the busy ones on the same
-    /// shards.
+    /// Returns the shard thread with the fewest connections. On a tie, a running thread is preferred to one that has
+    /// not started, and the choice among running threads is random.
+    ///
+    /// Round-robin would balance badly: if each client opens one idle and one busy connection, all the busy connections
+    /// would end up on the same threads.
     fn least_loaded(&self, passed_over: &[usize]) -> usize {
         let mut chance = Chance::new(self.draws.fetch_add(1, Ordering::Relaxed));
         let numbers = (0..=self.others.len()).filter(|number| !passed_over.contains(number));
@@ -152,7 +157,8 @@ impl ShardPool {
                     self.others[number - 1].is_unused.load(Ordering::Acquire).then_some((0, true))
                 }
             };
-            // Unused shards start in order, so that simultaneous connections start no more shards than they need.
+            // Choose among unstarted threads by number instead of at random, so that connections that arrive together
+            // pick the same thread rather than each starting another.
             rank.map(|(open, is_new)| {
                 (open, is_new, if is_new { 0 } else { chance.next_u64() }, number)
             })
@@ -201,7 +207,8 @@ impl ShardRuntimeLease {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the shard's thread runs a task in time. If not, it counts as unresponsive until it does.
+    /// Checks that the shard thread is responsive by running an empty task on it. If the task does not run within
+    /// `ANSWER_MAX`, returns `false`, and the thread counts as unresponsive until it runs tasks again.
     async fn probe(self: &Arc<Self>) -> bool {
         let Some(runtime) = &self.runtime else { return true };
         let asked = Instant::now();
@@ -230,12 +237,13 @@ impl ShardAssignment {
         Self(lease)
     }
 
-    /// Returns the shard's runtime, unless it is the acceptor's own.
+    /// Returns the runtime of the assigned shard thread, or `None` if the connection stays on the acceptor's thread.
     pub fn runtime(&self) -> Option<Handle> {
         self.0.runtime.clone()
     }
 
-    /// Returns the shard's lease, unless it is the acceptor's own shard.
+    /// Returns the assigned shard thread's registration with the pool, or `None` if the connection stays on the
+    /// acceptor's thread.
     pub fn lease(&self) -> Option<Arc<ShardRuntimeLease>> {
         self.0.runtime.is_some().then(|| Arc::clone(&self.0))
     }

@@ -1,7 +1,8 @@
-//! Rate-limits failed authentication attempts: a burst of failures is allowed, and then one per second. Each source
-//! address has that allowance for each of a few names, plus one shared by all other names. So a client with an outdated
-//! password only slows itself down. The table is bounded, but filling it from other addresses does not clear a source
-//! that has failed often.
+//! Rate-limits failed authentication attempts. A burst of failures is allowed, and after that one per second.
+//!
+//! Each source address has a separate limit for each of a few user names or tokens, and one limit that all further
+//! names share. A client with an outdated password therefore slows down only itself. The number of tracked addresses is
+//! bounded, but an attacker cannot reset the limit of an address with many failures by filling the table from others.
 
 use duramen_guards::{TokenBucket, TokenBucketOptions};
 use std::collections::HashMap;
@@ -9,14 +10,14 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// The maximum number of failing sources that are tracked.
+/// The maximum number of source addresses whose failed authentication attempts are tracked.
 pub const SOURCES_MAX: usize = 4096;
 /// The maximum number of user names or tokens per source address whose failed attempts are limited separately.
 const NAMES_MAX: usize = 8;
 /// The rate limit on failed authentication attempts: the size of a burst, and the number of attempts regained per
 /// second.
 const FAILURES: TokenBucketOptions = TokenBucketOptions { capacity: 20, refill_per_second: 1 };
-/// The part of an IPv6 address that identifies one customer's network: the upper half.
+/// The mask for the upper 64 bits of an IPv6 address, which identify one customer's network.
 const NETWORK: u128 = !0 << 64;
 
 #[derive(Debug, Default)]
@@ -34,7 +35,8 @@ struct SourceFailureBuckets {
     others: TokenBucket,
 }
 
-/// Returns the source of an address: the IPv4 address, even if it is IPv6-mapped, or else the /64 IPv6 network.
+/// Returns the address under which a client is rate-limited. For IPv4, including IPv4-mapped IPv6, this is the IPv4
+/// address itself. For IPv6, it is the /64 network.
 pub(super) fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & NETWORK).into(),
@@ -61,7 +63,7 @@ impl SourceFailureBuckets {
         self.bucket_for(name).allow(now);
     }
 
-    /// Returns the number of attempts that have not been regained yet.
+    /// Returns how many failed attempts still count against this source address, summed over all its token buckets.
     fn used(&mut self, now: Duration) -> f64 {
         let of_names: f64 = self.names.iter_mut().map(|(_, bucket)| used(bucket, now)).sum();
         of_names + used(&mut self.others, now)
@@ -91,7 +93,8 @@ impl AuthFailureLimiter {
         self.failures.entry(source).or_insert_with(none).count(name, now);
     }
 
-    /// Forgets all sources that have not failed for a while. If there are none, forgets the one that failed least.
+    /// Makes room for another source address by removing all addresses whose token buckets have refilled. If the table
+    /// is still full, removes the address with the fewest recent failures.
     fn make_room(&mut self, now: Duration) {
         self.failures.retain(|_, failures| failures.used(now) > 0.0);
         if self.failures.len() < SOURCES_MAX {
@@ -152,7 +155,7 @@ mod tests {
         assert!(later.is_zero(), "one comes back each second");
     }
 
-    /// Returns how many of these attempts are admitted, if all of them fail.
+    /// Makes one failing authentication attempt for each name, and returns how many of them the limiter admits.
     fn heard(
         sources: &mut AuthFailureLimiter,
         names: impl Iterator<Item = usize>,
@@ -200,7 +203,7 @@ mod tests {
         assert_eq!(sources.tracked_count(), SOURCES_MAX);
         assert_eq!(sources.evicted_count() as usize, SOURCES_MAX + 1);
         assert!(!is_heard(&mut sources, "192.0.2.1"));
-        // The other sources have all their attempts back, so they are forgotten.
+        // Two seconds later, the token buckets of the other addresses have refilled, so those addresses are removed.
         let later = NOW + Duration::from_secs(2);
         sources.record_failure("192.0.2.99".parse().unwrap(), None, later);
         assert_eq!(sources.tracked_count(), 2);

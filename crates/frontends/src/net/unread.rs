@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 const TIME_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of bytes drained from a request.
 const BYTES_MAX: usize = 64 << 20;
-/// How many requests are drained at a time. Beyond that, the rest of a request is left to its connection.
+/// The maximum number of request bodies that are drained concurrently. Any further body is dropped unread.
 const REQUESTS_MAX: usize = 1024;
 
 static PERMITS: Semaphore = Semaphore::const_new(REQUESTS_MAX);
@@ -73,7 +73,7 @@ impl Body for DrainOnDrop {
 impl Drop for DrainOnDrop {
     fn drop(&mut self) {
         let unread = self.body.take().filter(|body| !self.is_endless && !body.is_end_stream());
-        // Without a runtime the process is exiting, and no client waits for a response.
+        // Skip draining if there is no runtime, because the process is then exiting and will send no response.
         let (Some(mut body), Ok(runtime)) = (unread, Handle::try_current()) else { return };
         let Ok(permit) = PERMITS.try_acquire() else { return };
         runtime.spawn(tokio::time::timeout(TIME_MAX, async move {

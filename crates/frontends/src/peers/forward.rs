@@ -1,5 +1,6 @@
-//! Forwards append requests to the node that leads their partition. A forwarded request is marked,
-//! and is not forwarded again. One stream to each node carries the requests of one thread's clients, in order.
+//! Forwards append requests to the node that leads their partition. A forwarded request is marked, so that it is not
+//! forwarded again. Each thread has one stream to each leader, which carries the requests of that thread's clients in
+//! order.
 
 use super::links::{CONNECT_MAX, NodeLinks};
 use crate::net::per_thread::PerThread;
@@ -21,14 +22,14 @@ use tonic::Streaming;
 
 /// The maximum size of all forwarded requests in flight, across all clients and nodes, in KiB.
 const IN_FLIGHT_KIB_MAX: usize = 64 << 10;
-/// The minimum size that a request is counted as, in KiB.
+/// Each forwarded request counts at least this many KiB towards `IN_FLIGHT_KIB_MAX`.
 const REQUEST_KIB_MIN: u32 = 16;
 /// The maximum number of outstanding requests to one node.
 const OUTSTANDING_MAX: usize = 256;
 /// A connection without requests is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// The time after which a connection is closed if its node responds to pings but to none of the outstanding requests.
-/// Those requests hold capacity that requests to other leaders need.
+/// How long a leader may leave all forwarded requests without a response before its connection is closed, even if it
+/// still responds to pings. Closing the connection frees in-flight capacity for requests to other leaders.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// The retry delay after a forwarding error.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -64,7 +65,7 @@ struct QueuedForwardRequest {
 }
 
 impl Forwarder {
-    /// Forwards requests of at most `request_bytes_max` bytes.
+    /// Creates a forwarder for requests of at most `request_bytes_max` bytes.
     pub fn new(request_bytes_max: usize, links: NodeLinks) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX));
         Self(Arc::new(Inner { streams: PerThread::default(), in_flight, request_bytes_max, links }))
@@ -74,7 +75,7 @@ impl Forwarder {
     /// Never waits. Must be called on a thread with a runtime.
     ///
     /// # Errors
-    /// Fails if too much is in flight, in which case nothing is stored.
+    /// Fails if too many forwarded bytes are already in flight. No record is stored in that case.
     #[allow(
         clippy::disallowed_methods,
         reason = "the next request replaces a stream that has ended"
@@ -88,7 +89,7 @@ impl Forwarder {
     ) -> Result<PendingAck, ProduceError> {
         let bytes = prost::Message::encoded_len(&request);
         let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).saturating_add(1);
-        // A request larger than the whole limit is forwarded alone.
+        // Cap the charge at the in-flight limit, so that a larger request can still be forwarded on its own.
         let kib = kib.max(REQUEST_KIB_MIN).min(IN_FLIGHT_KIB_MAX as u32);
         let permit = Arc::clone(&self.0.in_flight).try_acquire_many_owned(kib);
         let Ok(permit) = permit else {
@@ -108,11 +109,12 @@ impl Forwarder {
         {
             match stream.jobs.send(job) {
                 Ok(()) => return Ok(pending),
-                // The connection had ended: it was idle, or the node went away.
+                // The stream has closed, because it was idle or the leader became unreachable. Take the request
+                // back, to send it on a new stream.
                 Err(mpsc::error::SendError(unsent)) => job = unsent,
             }
         }
-        // Each job holds a permit of the semaphore, which bounds this queue.
+        // The channel needs no bound of its own, because each queued request holds a permit of `in_flight`.
         let (jobs, queue) = mpsc::unbounded_channel();
         let address = leader.rpc_addr.clone();
         // Sending cannot fail, because the receiver was just created and still exists.
@@ -169,7 +171,7 @@ async fn run_stream(
             }
         }
     }
-    // From here on, the next request opens a new connection.
+    // Close the queue, so that the next request opens a new connection, and fail the requests that were never sent.
     jobs.close();
     while let Some(QueuedForwardRequest { answer, partition, .. }) = jobs.recv().await {
         let message = format!(
@@ -192,7 +194,7 @@ async fn open(address: &str, inner: &Inner) -> Result<OpenProduceStream, String>
     Ok((outgoing, responses))
 }
 
-/// Converts a leader's response back into the result that the leader's front end had.
+/// Converts the leader's response to a forwarded append into an acknowledgement or an error.
 fn outcome(response: pb::ProduceResponse) -> Result<Ack, ProduceError> {
     if let Some(error) = response.error {
         return Err(produce_error(error));

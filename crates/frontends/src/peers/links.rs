@@ -36,11 +36,11 @@ pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Calls fail once their node has not responded to pings for this long. The timeout is longer than for Raft messages,
 /// which are safe to resend, because a false alarm here leaves clients with appends whose outcome is unknown.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// The maximum number of calls per connection. It is half the default `rpc.streams_max`, which the other node may be
-/// using.
+/// The maximum number of concurrent calls per connection. It is half the default of `rpc.streams_max`, because the
+/// other node may use that default even if this node has a higher setting.
 const CALLS_PER_CONNECTION_MAX: u32 = 64;
 
-/// A connection, opened by its first call. Each open call holds a reference, and so does the list.
+/// A pooled connection, which its first call opens. The pool holds one reference, and each open call holds another.
 type Connection = Arc<OnceCell<Channel>>;
 
 /// The error of a call to another node.
@@ -91,9 +91,9 @@ struct Inner {
 }
 
 impl NodeLinks {
-    /// Creates a pool that connects over TLS if `tls` is given. Other nodes trust the client names in requests because
-    /// of this node's certificate or `proof`. They are assumed to serve `streams_max` calls per connection, as this
-    /// node does.
+    /// Creates a pool that connects over TLS if `tls` is given. This node authenticates with its certificate or with
+    /// `proof`, which makes other nodes trust the client names in its requests. `streams_max` is this node's limit on
+    /// calls per connection, and other nodes are assumed to have the same limit.
     pub fn new(tls: Option<ClientTls>, proof: PeerProof, streams_max: u32) -> Self {
         // Use only half of the limit, because the other node keeps counting a cancelled call a little longer than this
         // node does.
@@ -101,9 +101,9 @@ impl NodeLinks {
         Self(Arc::new(Inner { channels: PerThread::default(), tls, proof, calls_per_connection }))
     }
 
-    /// Makes a call without retries, on behalf of `client` or as the node's [`OWN`]. `send` receives a connection and
-    /// the request, marked as forwarded. If the node does not respond within `time`, the next call opens a new
-    /// connection.
+    /// Calls another node once, without retries. `client` names the client on whose behalf the call is made, or is
+    /// [`OWN`] for this node's own calls. `send` receives a connection and the request, marked as forwarded. If the
+    /// other node does not respond within `time`, the next call opens a new connection.
     ///
     /// # Errors
     /// [`CallError`].
@@ -117,7 +117,8 @@ impl NodeLinks {
     ) -> Result<A, CallError> {
         let connection = self.connection_with_room(address);
         let connecting = connection.get_or_try_init(|| self.connect(address));
-        // Calls that share a connection take turns trying to open it, so each needs its own timeout.
+        // Apply the timeout to the whole wait. Calls that share a connection try to open it one after another, so this
+        // call may first have to wait for the attempts of others.
         let channel = timeout(CONNECT_MAX, connecting).await;
         let channel = channel.unwrap_or_else(|_| Err(timeout_message(CONNECT_MAX))).cloned();
         let channel =
@@ -128,7 +129,7 @@ impl NodeLinks {
         request.metadata_mut().insert_bin(ON_BEHALF_OF, name);
         let reason = match timeout(time, send(channel, request)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            // Only a status created by the transport has a source error.
+            // Tell a transport failure from an error that the other node sent: only the former has a source error.
             Ok(Err(status)) => match status.source().map(with_causes) {
                 Some(cause) => cause,
                 None => return Err(CallError::Refused { address: address.into(), status }),
@@ -140,8 +141,8 @@ impl NodeLinks {
         Err(CallError::Unanswered { address: address.into(), reason })
     }
 
-    /// Like [`NodeLinks::call`], for a request that is safe to retry. If its connection breaks, for example because the
-    /// other node no longer knows it, the request is sent once more on a new connection within the remaining time.
+    /// Like [`NodeLinks::call`], for a request that is safe to retry. If the connection breaks, for example because the
+    /// other node has already dropped it, the request is sent once more on a new connection within the remaining time.
     ///
     /// # Errors
     /// [`CallError`].
@@ -197,7 +198,7 @@ fn timeout_message(time: Duration) -> String {
     format!("no response within {time:.1?}")
 }
 
-/// Whether another node forwarded the requests of the call with these headers to this one.
+/// Returns whether a call's headers mark it as forwarded by another node.
 pub(crate) fn is_forwarded(headers: &http::HeaderMap) -> bool {
     headers.contains_key(FORWARDED)
 }
@@ -215,7 +216,8 @@ pub(crate) fn with_topic_id<Q>(mut request: Request<Q>, id: u32) -> Request<Q> {
     request
 }
 
-/// Returns the topic id of a forwarded call. Clients and nodes of version 0.3 send none.
+/// Returns the topic id of a forwarded call. Returns `None` for a call directly from a client, and for a call from a
+/// node of version 0.3, which sends no id.
 pub(crate) fn forwarded_topic_id(headers: &tonic::metadata::MetadataMap) -> Option<u32> {
     if !headers.contains_key(FORWARDED) {
         return None;

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The timeout of a call to another node.
 pub const CALL_MAX: Duration = Duration::from_secs(5);
 
-/// Another node of this cluster.
+/// A client for calls to one other node of this cluster.
 #[derive(Debug)]
 pub struct RemoteNodeClient<'l> {
     pub links: &'l NodeLinks,

@@ -1,4 +1,4 @@
-//! Requests about single messages, and lists of those that are delayed or leased.
+//! Handles the work queue's requests that get, delete or redrive a single message, or list delayed or leased messages.
 
 use super::convert::{limit, message_id, wire_delivery};
 use super::shard::QueueRequestScope;
@@ -10,8 +10,8 @@ use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
 use duramen_model::released_texts::MESSAGE;
 
-/// The maximum number of empty results from queue shards that one list request reads through. After that, the client
-/// continues from the returned cursor.
+/// The maximum number of shard queries that one `ListMessages` request makes while the results are empty. It then
+/// responds with a cursor, from which the client continues.
 const LIST_STEPS_MAX: usize = 32;
 
 impl QueueRouter {
@@ -113,7 +113,8 @@ impl QueueRouter {
         Ok(pb::ListMessagesResponse { messages, next: next.map(position) })
     }
 
-    /// Resolves the message that a request names and its namespace, and checks that the client may consume there.
+    /// Looks up the namespace and the message that a request refers to, and checks that the client may consume from
+    /// that namespace.
     async fn find_message(
         &self,
         request: &pb::MessageRequest,

@@ -1,24 +1,26 @@
 //! Decides which shards a dequeue queries and waits for when some shards respond slowly.
 //!
-//! An unresponsive shard must not delay the others, so it is skipped. A slow shard must still deliver its messages, so
-//! an occasional dequeue of each queue waits for it, as does every dequeue for which the other shards have nothing.
+//! An unresponsive queue shard must not delay deliveries from the others, so it is skipped. The messages of a shard
+//! that is merely slow must still be delivered. A dequeue therefore waits for a slow shard in two cases: at regular
+//! intervals for each queue, and whenever the other shards have no messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A shard that responds this much later than the others is skipped.
+/// A dequeue stops waiting for a queue shard whose response is this much later than those of the other shards.
 pub(super) const LATE_AFTER: Duration = Duration::from_millis(250);
 /// The timeout for a shard's response.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The timeout for a slow shard's response, as a multiple of its last response time.
 const PATIENCE: u32 = 2;
-/// The interval between dequeues that wait for a slow shard, as a multiple of its response time. Such a dequeue takes
-/// two round trips: one to query the shard's next messages, and one to lease them.
+/// How often a dequeue waits for a slow queue shard: once per this many of the shard's response times. Such a dequeue
+/// itself takes two response times, one to query the shard's next messages and one to lease them.
 const TURN_AFTER: u32 = 4;
-/// The maximum number of queues for which the next dequeue that waits for a slow shard is scheduled. Beyond it, the
-/// schedule is cleared, so the next dequeue of every queue waits for the shard.
+/// The maximum number of queues in a slow shard's `turns`, the schedule of when each queue next waits for that shard.
+/// If the limit is exceeded, the schedule is cleared, and the next dequeue of every queue waits for the shard.
 const TURNS_MAX: usize = 1024;
-/// A slow shard is forgotten if it is not queried for this long, as happens in a deleted namespace.
+/// The tracker forgets a slow shard that has not been queried for this long, for example because its namespace was
+/// deleted.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// A namespace's id and one of its shards.
@@ -33,8 +35,9 @@ enum ShardDelayState {
         took: Duration,
         /// The time until which new messages go to other shards.
         avoided_until: Duration,
-        /// For each queue, the time at which a dequeue next waits for the shard. It is kept per queue so that an idle
-        /// queue does not take the turns of a busy one. A missing entry means that the next dequeue waits.
+        /// For each queue, the time at which a dequeue next waits for this slow shard. If a queue has no entry, its
+        /// next dequeue waits. With a single time for all queues, polls of an idle queue could keep a busy queue from
+        /// ever reading the shard.
         turns: BTreeMap<String, Duration>,
     },
 }
@@ -48,8 +51,8 @@ pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, ShardDelayState>);
 pub(super) enum OfferQueryPurpose {
     /// A dequeue, which only waits for a slow shard at scheduled intervals.
     Dequeue,
-    /// A peek, which waits for every slow shard. It delivers nothing, so it does not postpone the next dequeue that
-    /// waits for such a shard.
+    /// A peek, which always waits for slow shards. Because a peek delivers no messages, it leaves the schedule on which
+    /// dequeues wait for those shards unchanged.
     Peek,
 }
 
@@ -99,7 +102,7 @@ impl SlowShardTracker {
         plan
     }
 
-    /// Whether new messages should rather go to another shard.
+    /// Returns whether a queue shard is overdue or was recently slow, so that new messages should go to another shard.
     pub fn is_late(&self, shard: NamespaceShardId, now: Duration) -> bool {
         self.0.get(&shard).is_some_and(|late| match late {
             ShardDelayState::Overdue => true,
@@ -129,8 +132,8 @@ impl SlowShardTracker {
         }
     }
 
-    /// Records that a skipped or slow shard has failed to respond. The next request treats it like any other shard, and
-    /// may find a new leader.
+    /// Forgets that a shard was skipped or slow, after a request to it has failed. The next request then queries the
+    /// shard normally, because it may have a new leader.
     pub fn record_failure(&mut self, shard: NamespaceShardId) {
         self.0.remove(&shard);
     }

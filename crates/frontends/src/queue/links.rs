@@ -1,4 +1,4 @@
-//! Forwards requests to the node that leads a shard.
+//! Forwards work queue requests to the node that leads their queue shard.
 
 use crate::peers::links::{NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
@@ -12,10 +12,12 @@ use tonic::{Code, Request, Response, Status};
 
 /// The metadata key for the shard that a forwarded request is for.
 const SHARD: &str = "duramen-shard";
-/// The maximum message size in bytes. It leaves room for the names and keys of messages in addition to their payloads.
+/// The maximum size of a gRPC message in a forwarded call, in bytes. It leaves room for the queue names and keys that
+/// accompany the payloads.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Returns the shard that a forwarded request is for. Nodes of version 0.2 send none, and only know the first shard.
+/// Returns the queue shard that a forwarded request is for. The default is shard 0, because nodes of version 0.2 know
+/// only that shard and do not send the header.
 pub fn requested_shard(headers: &tonic::metadata::MetadataMap) -> u32 {
     let shard = headers.get(SHARD).and_then(|shard| shard.to_str().ok()?.parse::<u8>().ok());
     shard.map_or(0, u32::from)

@@ -1,9 +1,9 @@
-//! Dequeues from a namespace with several shards. It asks each shard what it would deliver next, and then leases the
-//! best of those messages. Nothing is leased in advance, so if this node crashes, it only holds up the messages that it
-//! was delivering.
+//! Dequeues from a namespace with several queue shards. A dequeue asks each shard what it would deliver next, and then
+//! leases the messages that come first in the merged order. Nothing is leased in advance, so a crash of this node
+//! delays only the messages that it was delivering.
 //!
-//! While a queue is empty, its requests wait in line. Only the first one watches the shards, so a new message wakes one
-//! request on each node, however many workers are waiting.
+//! While a queue is empty, its dequeue requests wait in line, and only the first of them watches the shards. A new
+//! message therefore wakes one request on each node, however many workers are waiting.
 
 use super::QueueRouter;
 use super::convert::{millis, parse_settlement};
@@ -37,7 +37,7 @@ const OVERTAKEN_MAX: u32 = 3;
 
 type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
 
-/// The state shared by the requests of a front end.
+/// The state that one thread's requests share in order to use namespaces with several queue shards.
 #[derive(Debug, Default)]
 pub struct ShardMergeState {
     draws: AtomicU64,
@@ -55,8 +55,8 @@ struct WaitList {
 }
 
 impl ShardMergeState {
-    /// Picks one of `shards` at random. With round-robin, clients with a regular pattern would always hit the same
-    /// shard.
+    /// Picks one of `shards` queue shards at random. Round-robin is avoided because clients that send requests in a
+    /// regular pattern could then always get the same shard.
     pub(super) fn random_shard(&self, shards: usize) -> usize {
         Chance::new(self.draws.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
@@ -74,7 +74,8 @@ impl ShardMergeState {
 }
 
 impl QueueRouter {
-    /// Leases the next messages across all shards, waiting for one until the monotonic time `until`.
+    /// Leases a queue's next messages across all its shards. If the queue is empty, waits for a message until the
+    /// monotonic time `until`.
     pub(super) async fn dequeue_merged(
         &self,
         mut scope: QueueRequestScope,
@@ -86,8 +87,8 @@ impl QueueRouter {
             let (mut order, away) = self
                 .poll_shards(OfferQueryPurpose::Dequeue, &scope, &request.queue, request.limit)
                 .await?;
-            // Report an unreachable shard only to callers that do not wait, which would otherwise conclude that the
-            // queue is empty. A waiting worker only learns that nothing arrived in time.
+            // If a shard is unreachable, fail a request that does not wait, because its caller would take an empty
+            // response to mean an empty queue. For a request that waits, an empty response only means a timeout.
             if order.is_empty()
                 && request.wait_ms == 0
                 && let Some(error) = away
@@ -159,8 +160,8 @@ impl QueueRouter {
         }
     }
 
-    /// Starts a long poll on each queue shard, which wakes the first waiting request when the shard has a message. A
-    /// poll that is still running is reused by the next waiting request.
+    /// Starts a long poll on each queue shard that is not being polled yet. A poll wakes the first request in
+    /// `wait_list` when its shard has a message. Polls outlive the request that started them, and serve the next one.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     fn watch(&self, scope: &QueueRequestScope, queue: &str, wait_list: &Arc<WaitList>) {
         let mut watched = wait_list.watched.lock();
@@ -208,7 +209,8 @@ impl QueueRouter {
     }
 }
 
-/// Takes each shard's share of the messages. A failure is only reported if no other shard delivers.
+/// Calls `take` to fetch from each queue shard the number of messages that `order` assigns to it, and merges the
+/// results. A shard's failure is only reported if no other shard returns a message.
 async fn gather<'r>(
     scope: &QueueRequestScope,
     order: &ShardDeliveryOrder,

@@ -97,7 +97,7 @@ pub struct QueueRouter {
     pub quotas: Quotas,
     /// The maximum time that a request may wait.
     pub wait_max: Duration,
-    /// Ends the wait for messages when the node stops.
+    /// The shutdown signal, which makes requests stop waiting for messages.
     pub drain: Drain,
     /// Records how long traced messages have waited.
     pub tracer: Arc<Tracer>,
@@ -108,7 +108,8 @@ pub struct QueueRouter {
 }
 
 impl QueueRouter {
-    /// Looks up a namespace for a client. A client without the permission does not learn whether it exists.
+    /// Looks up a namespace, and checks that the client may perform `action` on it. A client without that permission
+    /// does not learn whether the namespace exists.
     async fn find(
         &self,
         asked: &str,
@@ -125,7 +126,8 @@ impl QueueRouter {
         client.scope(action, found?)
     }
 
-    /// Looks something up in the catalogue. `None` only if it is still missing after this node has caught up.
+    /// Runs the catalogue lookup `find`. If it finds nothing, brings this node's catalogue up to date and runs it
+    /// again.
     async fn find_after_catch_up<T>(
         &self,
         find: impl Fn() -> Option<T>,
@@ -247,7 +249,8 @@ impl QueueRouter {
             messages = self.dequeue_at(&scope, shard, request.clone()).await?;
         }
         if messages.is_empty() {
-            // The wait on a single shard ends early if the namespace gains more shards.
+            // Check the shard count again, because a dequeue from a single shard returns early when the namespace
+            // gains shards. In that case, continue on all shards.
             self.refresh(&mut scope)?;
             if scope.only_shard().is_none() {
                 messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
@@ -304,7 +307,7 @@ impl QueueRouter {
         let mut settling = Vec::new();
         for (places, messages) in by_shard.into_values() {
             let id = messages[0].id;
-            // Messages of a deleted namespace are gone.
+            // If the namespace has been deleted, its messages no longer exist, so there is nothing to settle.
             let Some(namespace) = self.queue.namespace_of(id) else { continue };
             let scope = client.scope(Action::Consume, namespace)?;
             let all = &request.messages;

@@ -16,10 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A shard's number, with the messages that it would deliver next or the error of asking for them.
+/// A queue shard's number, and the result of querying it for the messages that it would deliver next.
 type ShardOfferResult = (u32, Result<pb::ShardOffer, Refusal>);
 
-/// Applies a timeout to a request to one shard, so that an unresponsive shard does not block a request to several.
+/// Applies a timeout to a call to one queue shard, so that an unresponsive shard cannot block a request that involves
+/// several shards.
 pub(super) async fn with_shard_timeout<T>(
     asking: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
@@ -44,8 +45,8 @@ impl QueueRouter {
         })
     }
 
-    /// Determines which shards have the next messages. Also returns an error value if some shards did not respond, and
-    /// fails if none did.
+    /// Queries the queue shards, and returns the order in which to take the next messages from them. If only some
+    /// shards fail to respond, an error is returned alongside that order. If no shard responds, the call fails.
     pub(super) async fn poll_shards(
         &self,
         purpose: OfferQueryPurpose,

@@ -1,17 +1,19 @@
 //! The order in which the shards of a namespace deliver a queue's messages.
 //!
 //! The shards are visited round-robin, so that the messages of one fairness key (such as a tenant) cannot starve those
-//! of another. If a shard's next messages all have the same key, or no key, its turn goes to whichever shard with that
-//! key has the highest-priority message. Without fairness keys, the result is a merge by priority.
+//! of another. Several shards may each offer only messages of the same fairness key, or only messages without a key.
+//! Whenever it is the turn of one of those shards, the one among them with the highest-priority message delivers.
+//! Without fairness keys, the result is therefore a merge by priority.
 
 use duramen_client::wire::pb::duramen::v1::ShardOffer;
 
-/// For each message to deliver, the shard that has it.
+/// The order in which a dequeue takes messages from queue shards, as one shard number for each message.
 #[derive(Debug, Default)]
 pub struct ShardDeliveryOrder(Vec<usize>);
 
 impl ShardDeliveryOrder {
-    /// Computes the order. `offers` has an entry for each shard, and `first` is the shard that has the first turn.
+    /// Computes the delivery order of up to `limit` messages. `offers` describes each shard's next messages, and the
+    /// round-robin starts at shard `first`.
     pub fn of(offers: &[ShardOffer], first: usize, limit: usize) -> Self {
         let limit = limit.min(offers.iter().map(|offer| offer.ranks.len()).sum());
         let mut left: Vec<&[i64]> = offers.iter().map(|offer| &offer.ranks[..]).collect();
@@ -39,7 +41,8 @@ impl ShardDeliveryOrder {
         self.0.iter().filter(|known| **known == shard as usize).count() as u32
     }
 
-    /// Merges the shards' messages in this order. A shard may have delivered less than its share.
+    /// Merges the shards' messages into the delivery order. If a shard returned fewer messages than planned, its
+    /// remaining positions are skipped.
     pub fn arrange<M>(&self, by_shard: Vec<Vec<M>>) -> Vec<M> {
         let mut by_shard: Vec<_> = by_shard.into_iter().map(Vec::into_iter).collect();
         self.0.iter().filter_map(|shard| by_shard[*shard].next()).collect()

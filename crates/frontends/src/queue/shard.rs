@@ -37,7 +37,7 @@ impl QueueRequestScope {
 }
 
 impl QueueRouter {
-    /// Refreshes the namespace's current shards.
+    /// Reloads the namespace in `scope`, because its number of queue shards may have changed.
     pub(super) fn refresh(&self, scope: &mut QueueRequestScope) -> Result<(), Refusal> {
         scope.namespace = self.queue.namespace(scope.namespace.name.as_str())?;
         Ok(())
@@ -59,7 +59,7 @@ impl QueueRouter {
         let links = if scope.forwarded_to.is_none() { self.links.as_ref() } else { None };
         match links {
             Some(links) => {
-                // The leader may wait as long as this node would.
+                // The timeout must exceed `wait_max`, because the leader may itself hold the request for that long.
                 let time = 2 * self.wait_max;
                 let queue = &*self.queue;
                 Ok(Some(ShardLink {
@@ -177,7 +177,8 @@ impl QueueRouter {
         Ok(pb::ShardOffer { ranks, fairness_key })
     }
 
-    /// Settles messages at a shard. `as_asked` returns the same messages in the form needed for forwarding.
+    /// Settles messages on one queue shard. If another node leads the shard, `as_asked` is called to get the same
+    /// messages as protobuf for forwarding.
     pub(super) async fn settle_at(
         &self,
         scope: &QueueRequestScope,

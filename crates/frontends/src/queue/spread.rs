@@ -1,4 +1,4 @@
-//! Spreads new messages over the shards of a namespace, and adds up what the shards hold.
+//! Distributes new messages over the queue shards of a namespace, and sums the shards' queue statistics.
 
 use super::QueueRouter;
 use super::offers::with_shard_timeout;
@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use tonic::Code;
 
 impl QueueRouter {
-    /// Enqueues messages across shards. A message with a unique key goes to that key's shard. All others go to a single
-    /// shard and are stored last, so that a request that failed halfway can be retried without storing anything twice.
+    /// Enqueues messages across queue shards. A message with a unique key goes to that key's shard, which deduplicates
+    /// it. Messages without a unique key cannot be deduplicated, so they are stored last, all on one shard. A request
+    /// that failed halfway can therefore be retried without storing anything twice.
     pub(super) async fn enqueue_spread(
         &self,
         scope: &QueueRequestScope,
@@ -72,7 +73,7 @@ impl QueueRouter {
         Err(full.unwrap_or_else(|| QueueError::Busy.into()))
     }
 
-    /// Sums up the queues of all shards that respond. Fails if none does.
+    /// Returns the statistics of each queue, summed over all shards that respond. Fails if no shard responds.
     pub(super) async fn describe_all(
         &self,
         scope: &QueueRequestScope,

@@ -53,7 +53,8 @@ impl QueueRouter {
             let limit = credit;
             let request = pb::DequeueRequest { limit, ..request.clone() };
             let mut sending = pin!(self.send_next(&request, &mut client, answers));
-            // A dequeue in progress is not dropped when more credit arrives, because it may have leased messages.
+            // Keep polling the same dequeue when the worker grants more credit. Cancelling it could strand messages
+            // that it has already leased.
             credit -= loop {
                 tokio::select! {
                     biased;

@@ -10,11 +10,12 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-/// The reasons that describe the responding node itself, and so do not apply to the node that forwarded the request.
+/// The error reasons that describe the state of the responding node. A forwarding node must not pass them on, because
+/// its client would take them to describe the forwarding node.
 const OF_THAT_NODE: [&str; 2] = [NOT_LEADER, "STOPPING"];
 
 impl Refusal {
-    /// Converts the status returned by the leader that a call was forwarded to.
+    /// Converts the gRPC status with which a leader rejected a forwarded call into the error for this node's client.
     pub fn of_leader(status: Status) -> Self {
         let code = status.code();
         let message = status.message();
@@ -88,8 +89,8 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
         (Code::Unavailable, "QUARANTINED" | "") if retry_after_ms == 0 => {
             ProduceError::Quarantined { message }
         }
-        // All remaining errors are retriable, including that of a topic that the leader does not know yet or no longer
-        // knows.
+        // Treat all other errors as retriable. That includes an unknown topic, which the leader may not have learned of
+        // yet, or may already have removed.
         _ => ProduceError::Restarting { message, retry_after },
     }
 }

@@ -59,7 +59,7 @@ pub struct Refusal {
     /// The specific case within `reason`, where programs need to distinguish several.
     detailed_reason: Option<DetailedReason>,
     definite: bool,
-    /// The leader that accepts the request.
+    /// The leader to which the client should send the request instead, if known.
     pub leader: Option<LeaderHint>,
     /// The reason an idempotent producer's batch is out of sequence.
     fault: Option<SequenceFault>,
@@ -81,16 +81,18 @@ impl Refusal {
         }
     }
 
-    /// Sets the detailed reason. The message must contain that reason's fragment from `released_texts`, because older
-    /// clients recognise the error by its text.
+    /// Sets the detailed reason. The error's message must contain the text that `released_texts` defines for that
+    /// reason, because older clients recognise the error by its text.
     #[must_use]
     pub fn because(self, reason: DetailedReason) -> Self {
         Self { detailed_reason: Some(reason), ..self }
     }
 
-    /// Infers the detailed reason from the message, for public error types that cannot gain a field for it without
-    /// breaking compatibility. `Forbidden` is never a candidate, because its text cannot be distinguished from a
-    /// missing permission for a name that contains `": "`.
+    /// Sets the detailed reason to the one among `candidates` whose text the message matches. This is for public error
+    /// types that cannot gain a field for the reason without breaking compatibility.
+    ///
+    /// Never pass `Forbidden` as a candidate. Its message looks the same as a `MissingPermission` message about a name
+    /// that contains `": "`.
     fn infer_detailed_reason(self, candidates: &[DetailedReason]) -> Self {
         Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }
@@ -152,7 +154,8 @@ impl Refusal {
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
-    /// Creates the error for an action that did not start before its deadline. The action is still carried out.
+    /// Creates the error for an administrative action that has not started by the request's deadline. The action is not
+    /// cancelled, and runs later.
     pub fn action_deadline() -> Self {
         let message = "the deadline passed before the action started; see `duramen ps`";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
@@ -173,13 +176,13 @@ impl Refusal {
         Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
     }
 
-    /// Creates the `log.v1` form of the error that this node is not the leader.
+    /// Creates the "not the leader" error in the form that clients of the `log.v1` API expect.
     pub fn log_v1_not_leader() -> Self {
         Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
     }
 
-    /// Creates the error for a request that is not forwarded although another node is its leader or coordinator. The
-    /// message names that node.
+    /// Creates the error that redirects a client to the leader or coordinator, for a request that this node does not
+    /// forward. `message` must name the other node.
     pub fn elsewhere(leader: LeaderHint, message: String) -> Self {
         Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
     }

@@ -1,5 +1,5 @@
-//! Checks statuses between releases: released programs must recognise the errors of this node, and this node must pass
-//! on those of older nodes.
+//! Tests that gRPC errors stay compatible between releases. Released programs must recognise this node's errors, and
+//! this node must pass on the errors of older nodes.
 
 use super::Refusal;
 use duramen_api::append::AppendError;
@@ -49,7 +49,7 @@ fn released_programs_recognise_errors_about_records() {
     let invalid = |error: ProduceError, reason, matcher: ReleasedMatcher| {
         check(error, Code::InvalidArgument, "INVALID", reason, matcher);
     };
-    // Nodes have matched these texts since 765f2046.
+    // Since commit 765f2046, nodes recognise these errors by their text, so the text must not change.
     invalid(ProduceError::invalid_timestamp("old"), DetailedReason::InvalidTimestamp, |message| {
         message.starts_with("a record's timestamp is out of range: ")
     });
@@ -58,13 +58,13 @@ fn released_programs_recognise_errors_about_records() {
         DetailedReason::TransactionConflict,
         |message| message.starts_with("the batch conflicts with a transaction: "),
     );
-    // The client has matched this text since 765f2046.
+    // Since commit 765f2046, the client recognises this error by its text, so the text must not change.
     let message = released_texts::IN_OBJECT_STORE.into();
     let in_store = ReadError::Unavailable { message, retry_after: Duration::from_secs(1) };
     check(in_store, Code::Unavailable, "UNAVAILABLE", DetailedReason::InObjectStore, |message| {
         message.contains("the partition's old records are in the object store")
     });
-    // The command line has matched this text since c6aee65.
+    // Since commit c6aee65, the CLI recognises this error by its text, so the text must not change.
     let unknown = TopicError::unknown_topic("orders", std::iter::once("log"));
     check(unknown, Code::NotFound, "UNKNOWN_TOPIC", DetailedReason::UnknownTopic, |message| {
         message.starts_with("there is no topic")
@@ -79,7 +79,7 @@ fn released_programs_recognise_denials() {
         object: "log".into(),
         reason: reason.map(Into::into),
     };
-    // The command line has matched these texts since c6aee65.
+    // Since commit c6aee65, the CLI recognises these errors by their text, so the text must not change.
     let denied = Code::PermissionDenied;
     check(forbidden(None), denied, "DENIED", DetailedReason::MissingPermission, |message| {
         message.split_once(" not permitted to ").is_some_and(|(_, asked)| !asked.contains(": "))
@@ -100,7 +100,7 @@ fn released_programs_recognise_denials() {
 
 #[test]
 fn released_programs_recognise_errors_of_groups_and_the_queue() {
-    // The command line has matched these texts since 3a22a1c.
+    // Since commit 3a22a1c, the CLI recognises these errors by their text, so the text must not change.
     let unknown = GroupError::UnknownGroup;
     check(unknown, Code::NotFound, "UNKNOWN_GROUP", DetailedReason::UnknownGroup, |message| {
         message.contains("no such group")
@@ -114,7 +114,7 @@ fn released_programs_recognise_errors_of_groups_and_the_queue() {
     check(unknown, Code::NotFound, "UNKNOWN_NAMESPACE", reason, |message| {
         message.contains("no such namespace")
     });
-    // The Python package has matched this text since 765f2046.
+    // Since commit 765f2046, the Python package recognises this error by its text, so the text must not change.
     assert!(QueueError::NameTaken.to_string().starts_with("there is a topic of this name"));
 }
 

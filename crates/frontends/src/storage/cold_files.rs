@@ -15,7 +15,8 @@ const REPORT_MAX: Duration = Duration::from_secs(2);
 const PART_MAX: Duration = Duration::from_secs(20);
 
 impl RemoteNodeClient<'_> {
-    /// Returns the compaction status of the node's replicas of a topic. `start` also requests a compaction run.
+    /// Returns the compaction status of the other node's replicas of a topic. If `start` is set, also requests a
+    /// compaction run on each of them.
     pub async fn compaction(
         &self,
         (name, id): (&TopicName, TopicId),

@@ -8,8 +8,8 @@ use duramen_model::{GroupId, TopicId, TopicName};
 use futures_util::future::BoxFuture;
 use std::fmt;
 
-/// Reports on compaction, and reads cold files. Callable from any thread. With `start`, a method first requests a
-/// compaction run on each replica that it reports.
+/// Reports the compaction status of replicas, and reads their cold files. It can be called from any thread. If a
+/// method's `start` argument is set, the method first requests a compaction run on each replica that it reports.
 pub trait CompactionApi: Send + Sync + fmt::Debug {
     /// Returns the compaction status of a topic's replicas on this node.
     fn here(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction>;
@@ -22,7 +22,8 @@ pub trait CompactionApi: Send + Sync + fmt::Debug {
         start: bool,
     ) -> BoxFuture<'a, Vec<pb::ReplicaCompaction>>;
 
-    /// Reads a chunk of a cold file of the group's replica on this node. The result is empty at the end of the file.
+    /// Reads a chunk of a cold file from this node's replica of the Raft group `group`. The result is empty at the end
+    /// of the file.
     fn read_cold(
         &self,
         group: GroupId,

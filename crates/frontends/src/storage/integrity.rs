@@ -6,13 +6,17 @@ use futures_util::future::BoxFuture;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// Reports on integrity checks. Callable from any thread. `groups` is a range of raw group ids. With `start`, a method
-/// first requests a check of each replica that it reports.
+/// Reports the status of the integrity checks of replicas' files. It can be called from any thread.
+///
+/// In both methods, `groups` selects the replicas by a range of Raft group ids. If `start` is set, the method first
+/// requests a new check of each selected replica.
 pub trait IntegrityApi: Send + Sync + fmt::Debug {
-    /// Returns the check status of these groups' replicas on this node. The caller fills in the names.
+    /// Returns the integrity check status of this node's replicas of the given Raft groups. The name fields of the
+    /// results are left for the caller to fill in.
     fn here(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck>;
 
-    /// Returns the check status of these groups' replicas on any node, or the error that prevented reading it.
+    /// Returns the integrity check status of the replicas that `node` has of the given Raft groups, or the error that
+    /// prevented reading it.
     fn at(
         &self,
         node: NodeId,

@@ -1,5 +1,5 @@
-//! Transactions as protobuf messages, for both ends of the calls between nodes: `peer_calls.rs` makes these calls,
-//! and `peer_service.rs` receives them. The requests of Kafka's clients are in `kafka/transactions/`.
+//! Converts transaction types to and from protobuf, for calls between nodes. `peer_calls.rs` makes these calls, and
+//! `peer_service.rs` receives them. The requests of Kafka clients are in `kafka/transactions/`.
 
 mod peer_calls;
 pub(crate) mod peer_service;
@@ -124,7 +124,7 @@ pub fn description_from_pb(sent: pb::Transaction) -> Option<TransactionDescripti
     })
 }
 
-/// Records an operator's abort in the audit log.
+/// Records in the audit log that an operator aborted a transaction, or tried to.
 pub fn audit_abort(auth: &AuthContext, id: &str, refusal: Option<&Refusal>) {
     let id = &id[..id.floor_char_boundary(ID_BYTES_MAX)];
     let outcome = refusal.map_or("done", Refusal::message).to_owned();

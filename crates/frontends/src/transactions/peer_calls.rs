@@ -38,8 +38,8 @@ impl RemoteNodeClient<'_> {
         enlisted_from_pb(answer.await.map_err(|_| TransactionError::Loading)?)
     }
 
-    /// Sends a marker to the participants on the other node. Returns an error for each participant that may not have
-    /// stored it.
+    /// Sends a transaction's commit or abort marker to its participants on the other node. The result has one entry per
+    /// participant: `None` if it stored the marker, or an error if it may not have.
     pub async fn send_marker(
         &self,
         marker: Marker,
@@ -104,7 +104,8 @@ impl RemoteNodeClient<'_> {
     }
 }
 
-/// Converts a failed call to a retriable error, unless the other node denied access to this one.
+/// Converts a failed call to a transaction error. The result is `NodeDenied` if the other node denied this node access,
+/// and otherwise the retriable `Loading`.
 fn to_transaction_error(error: &CallError) -> TransactionError {
     match error.code() {
         Some(Code::PermissionDenied | Code::Unauthenticated) => TransactionError::NodeDenied,

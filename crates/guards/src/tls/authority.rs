@@ -1,5 +1,5 @@
-//! A small certificate authority. It creates its own certificate, those of
-//! nodes and clients, and the list of revoked ones. Keys are ECDSA on P-256.
+//! A small certificate authority (CA). It creates its own certificate, certificates for nodes and clients, and
+//! certificate revocation lists. Keys are ECDSA on P-256.
 //!
 //! Revocation lists are matched to a CA by its name (RFC 5280, section 6.3.3), so each CA has a unique name.
 
@@ -42,13 +42,13 @@ pub enum IssueError {
     /// rcgen failed to generate the certificate, key or list.
     #[error("it cannot be generated: {0}")]
     Made(#[from] rcgen::Error),
-    /// The name is not allowed: it might not be read back unchanged.
+    /// The owner's name is not allowed, because it might not be read back unchanged from the certificate.
     #[error("\"{}\" is not a valid name: expected letters, digits, '.', '_', '-' and '@', at most 64", .0.escape_debug())]
     Name(String),
     /// The certificate belongs to a CA, which a revocation list cannot revoke.
     #[error("{}: it is the certificate of a CA; nothing was changed", .0.display())]
     OfACa(PathBuf),
-    /// Only the CA that signed a certificate can revoke it.
+    /// The certificate cannot be revoked by this CA, because another CA signed it.
     #[error(
         "{}: it was not signed by this CA ({ca}), but by {issuer}; nothing was changed",
         file.display()
@@ -91,7 +91,8 @@ impl std::str::FromStr for Host {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // A certificate cannot hold the final dot of a fully qualified name, and is valid for that name without it.
+        // Strip the trailing dot of a fully qualified name. A certificate cannot contain the dot, and matches the name
+        // without it.
         let text = text.strip_suffix('.').unwrap_or(text);
         if let Ok(address) = text.trim_matches(['[', ']']).parse() {
             return Ok(Self::Address(address));
@@ -124,7 +125,7 @@ pub enum CertificateOwner {
     },
 }
 
-/// Whether a certificate made here may have this name.
+/// Returns whether `name` is a valid node or client name for a certificate that this CA issues.
 pub fn is_name(name: &str) -> bool {
     let allowed = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-' | b'@');
     (1..=64).contains(&name.len()) && name.bytes().all(allowed) && !matches!(name, "." | "..")
@@ -146,7 +147,7 @@ impl Authority {
     /// Creates a CA. Its common name is `name` followed by a prefix of its key's hash.
     ///
     /// # Errors
-    /// The system provides no random numbers.
+    /// Fails if no key can be generated because the operating system provides no random numbers.
     pub fn new(name: &str, now: Timestamp, days: u32) -> Result<(Self, Issued), IssueError> {
         let key = KeyPair::generate()?;
         let mut params = validity(now, days);
@@ -177,7 +178,8 @@ impl Authority {
         let pair = KeyPair::from_pem(&String::from_utf8_lossy(&pem)).map_err(|_| {
             TlsError::content(key.0, "it does not hold a private key (PKCS 8) in PEM")
         })?;
-        // During a CA rotation, the file contains both the old and the new CA, in any order.
+        // Search for the certificate that matches the key. During a CA rotation, the file contains both the old and the
+        // new CA, in any order.
         for certificate in &chain {
             let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
                 .map_err(|error| TlsError::content(cert.0, error))?;
@@ -238,8 +240,9 @@ impl Authority {
         Ok(Issued { certificate, key: key.serialize_pem() })
     }
 
-    /// Creates the revocation list, as PEM. It has all entries of this CA's lists in `before`,
-    /// and the given certificates. Lists of other CAs in `before` follow it unchanged.
+    /// Revokes `certificates`, and returns the new content of the revocation list file as PEM. `before` holds the
+    /// existing files. This CA's new list keeps all entries of its earlier lists, and is followed by the unchanged
+    /// lists of other CAs.
     ///
     /// # Errors
     /// A file has unexpected content, or a certificate was not issued by this CA.
@@ -307,7 +310,7 @@ struct ExistingRevocationLists {
     revoked: BTreeMap<Vec<u8>, Timestamp>,
     /// The highest CRL number among this CA's revocation lists.
     number: u128,
-    /// The newest list of each other CA, with its number, by the name of the CA.
+    /// Maps the name of each other CA to the CRL number and content of its newest revocation list.
     others: BTreeMap<String, (u128, CertificateRevocationListDer<'static>)>,
 }
 

@@ -92,8 +92,8 @@ pub(super) fn server_verifier(
     builder.build().map_err(|error| error.to_string())
 }
 
-/// Rejects CAs that have the same name but different keys. Revocation lists are matched by name, so all certificates of
-/// one of these CAs would be rejected.
+/// Fails if two CAs have the same name but different keys. Revocation lists are matched to a CA by name, so one of the
+/// two would be given the other's list, and all its certificates would be rejected.
 fn check_names_differ(file: &Path, authorities: &[CertificateDer<'_>]) -> Result<(), TlsError> {
     let mut keys = BTreeMap::new();
     for authority in authorities {
@@ -233,9 +233,11 @@ impl Credentials {
         !self.crls.is_empty()
     }
 
-    /// Checks that each revocation list in `before` is still present, or has been replaced by a newer list of the same
-    /// CA. A list may be removed together with its CA. Intermediate CAs are not named in the CA file, so their lists
-    /// may only be removed when all CAs in that file are new.
+    /// Checks that replacing the credentials `before` with these loses no revocations. Each earlier revocation list
+    /// must still be present, or be replaced by a newer list from the same CA.
+    ///
+    /// A list may be removed together with its CA. Because the CA file does not name intermediate CAs, their lists may
+    /// only be removed when every CA in that file has been replaced.
     ///
     /// # Errors
     /// Returns a description of the list that is missing or older.
@@ -334,7 +336,8 @@ impl Credentials {
         faults
     }
 
-    /// The CAs that have expired, except those with a valid certificate of the same name.
+    /// Returns the trusted CAs that have expired. A CA is omitted if it has been renewed, meaning that a CA certificate
+    /// with the same subject is still valid.
     pub fn expired_authorities(&self, now: Timestamp) -> Vec<ExpiredAuthority> {
         let read = self.authorities.iter().filter_map(|authority| describe(authority).ok());
         let (valid, expired): (Vec<_>, Vec<_>) = read.partition(|ca| now < ca.not_after);
@@ -350,13 +353,13 @@ impl Credentials {
             .collect()
     }
 
-    /// Whether both have the same certificate and the same CAs. Revocation lists are not compared.
+    /// Returns whether `other` has the same certificate chain and CAs. Revocation lists are not compared.
     pub(super) fn has_same_certificates(&self, other: &Self) -> bool {
         self.chain() == other.chain() && self.authorities == other.authorities
     }
 
-    /// Builds a verifier of client certificates. If they are optional, a client may present none, but an invalid one is
-    /// still rejected.
+    /// Builds a verifier of client certificates. If `is_optional` is set, it accepts a client without a certificate,
+    /// but still rejects an invalid certificate.
     pub(super) fn client_verifier(
         &self,
         is_optional: bool,
@@ -442,7 +445,7 @@ impl ClientTls {
     /// Creates a fixed configuration for a short-lived program. The files are never reloaded.
     ///
     /// # Errors
-    /// The error of rustls.
+    /// Returns the error message of rustls if it rejects the credentials.
     pub fn new(credentials: &Credentials) -> Result<Self, String> {
         credentials.client(&credentials.server_verifier()?).map(Self::fixed)
     }
@@ -470,9 +473,10 @@ impl ClientTls {
         self.config.load_full()
     }
 
-    /// Returns a future that resolves to the reason once a connected server's certificate is no longer accepted. That
-    /// happens when the certificate expires, or when this node's reloaded files revoke it or no longer trust its CA.
-    /// The future never resolves for a configuration whose files are not reloaded. It keeps its own copy of `shown`.
+    /// Watches the certificate chain `shown` of a connected server. The returned future resolves, with the reason, when
+    /// the certificate expires, or when this node's reloaded files revoke it or no longer trust its CA.
+    ///
+    /// The future does not borrow `shown`. It never resolves for a configuration whose files are not reloaded.
     pub fn no_more(
         &self,
         name: ServerName<'static>,

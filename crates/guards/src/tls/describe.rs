@@ -85,8 +85,8 @@ impl fmt::Display for ExpiredAuthority {
     }
 }
 
-/// Returns the reason that a certificate is rejected on both sides of a connection regardless of its CA, if there is
-/// one.
+/// Checks for a defect that makes a certificate unusable for both clients and servers, whichever CA signed it. Returns
+/// a description of the defect, or `None` if there is none.
 pub fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, read) = X509Certificate::from_der(certificate).ok()?;
     // Self-signed X.509 version 1 certificates are allowed, because they can still serve as a CA.
@@ -94,7 +94,7 @@ pub fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
     is_unfit.then(|| format!("it is {VERSION_1}"))
 }
 
-/// The certificates of a PEM file, in its order.
+/// Reads all certificates from a PEM file, in the order in which they appear.
 ///
 /// # Errors
 /// The file cannot be read, or contains no certificate.
@@ -102,7 +102,7 @@ pub fn certificates_in(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsE
     parse_pem_sections((file, &read(file)?), "a certificate")
 }
 
-/// Reads a certificate.
+/// Parses a certificate into a human-readable description.
 ///
 /// # Errors
 /// The bytes are not a certificate.
@@ -186,7 +186,7 @@ pub struct RevokedList {
     pub serials: BTreeMap<Vec<u8>, Timestamp>,
 }
 
-/// The lists of revoked certificates of a PEM file, in its order.
+/// Reads all certificate revocation lists from a PEM file, in the order in which they appear.
 ///
 /// # Errors
 /// The file cannot be read, or contains no revocation list.

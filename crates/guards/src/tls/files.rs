@@ -53,7 +53,8 @@ pub struct TlsFiles {
     pub crl_required: bool,
 }
 
-/// The metadata that shows that a file has changed, or that a symbolic link has a new target.
+/// The file metadata that is compared in order to detect that a file has changed, or that a symbolic link has a new
+/// target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileStamp {
     device: u64,
@@ -64,7 +65,7 @@ pub struct FileStamp {
 }
 
 impl FileStamp {
-    /// Returns the file's stamp, or `None` if the file does not exist. Blocks briefly.
+    /// Reads the file's metadata, or returns `None` if the file does not exist. This does blocking file I/O.
     pub fn of(file: &Path) -> Option<Self> {
         std::fs::metadata(file).ok().map(|meta| Self {
             device: meta.dev(),
@@ -77,8 +78,8 @@ impl FileStamp {
 }
 
 impl TlsFiles {
-    /// The files in a directory as `duramen tls` writes them: `ca.pem`, `NAME.pem`,
-    /// `NAME-key.pem` and, if it exists, `crl.pem`. `name` is `node` or `client`.
+    /// Returns the paths that `duramen tls` uses in `dir`: `ca.pem`, `NAME.pem`, `NAME-key.pem` and the optional
+    /// `crl.pem`. `NAME` stands for `name`, which is `node` or `client`.
     pub fn in_dir(dir: &Path, name: &str) -> Self {
         Self {
             ca: dir.join("ca.pem"),
@@ -89,7 +90,7 @@ impl TlsFiles {
         }
     }
 
-    /// Reads and checks the files. Blocks briefly.
+    /// Reads the files, and checks that they form valid credentials. This does blocking file I/O.
     ///
     /// # Errors
     /// A file cannot be used. The error names the file and the reason.
@@ -102,7 +103,8 @@ impl TlsFiles {
         Credentials::read((&self.ca, &ca), (&self.cert, &cert), (&self.key, &key), crl)
     }
 
-    /// The file of revocation lists with its content, if there is one.
+    /// Reads the revocation list file, and returns its path and content. Returns `None` if no such file is configured,
+    /// or if it is optional and does not exist.
     fn read_crl(&self) -> Result<Option<(&Path, Vec<u8>)>, TlsError> {
         let Some(file) = self.crl.as_deref() else { return Ok(None) };
         let bytes = if self.crl_required { Some(read(file)?) } else { read_if_present(file)? };
@@ -122,7 +124,8 @@ impl TlsFiles {
         self.crl.as_deref().unwrap_or(&self.ca)
     }
 
-    /// Returns a warning with a remedy if users other than the owner can access the key file. Blocks briefly.
+    /// Checks the permissions of the private key file. If users other than its owner have access, returns a warning
+    /// that says how to fix that. This does blocking file I/O.
     pub fn open_key(&self) -> Option<String> {
         let mode = std::fs::metadata(&self.key).ok()?.permissions().mode() & 0o777;
         let key = self.key.display();

@@ -1,4 +1,4 @@
-//! The owner of a certificate.
+//! Determines which client or node a certificate belongs to.
 //!
 //! A client is named by the URI `duramen://NAME` among a certificate's subject alternative names, and a node by
 //! `duramen://peer/NODENAME`. A node's certificate permits calls between nodes, but no client requests unless it also
@@ -13,7 +13,7 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 pub(super) const CLIENT: &str = "duramen://";
 /// The prefix of a node's URI.
 pub(super) const PEER: &str = "duramen://peer/";
-/// The longest name taken from a certificate.
+/// The maximum length of a client or node name in a certificate, in bytes.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The client and the node that a certificate names in its `duramen://` URIs or its common name.
@@ -25,13 +25,13 @@ pub struct Identity {
     pub peer: Option<Arc<str>>,
 }
 
-/// The reason that a certificate's owner cannot be determined. The certificate may still be genuine.
+/// The reason that a certificate's owner cannot be determined. It says nothing about whether the signature is valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// The certificate cannot be parsed.
     #[error("its certificate cannot be read: {0}")]
     Unreadable(String),
-    /// The certificate has several names of one kind.
+    /// The certificate has several names of the same kind, such as two client URIs.
     #[error("its certificate has more than one {0}; it is unclear which one counts")]
     Ambiguous(&'static str),
     /// A name is empty, too long, or has control characters that could mislead.
@@ -45,7 +45,7 @@ impl Identity {
     /// Reads the owner of a certificate.
     ///
     /// # Errors
-    /// The owner is unclear.
+    /// Fails if the certificate cannot be parsed, or if its names are ambiguous or invalid.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let unreadable =
             |error: &dyn std::fmt::Display| IdentityError::Unreadable(error.to_string());

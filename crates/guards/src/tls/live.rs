@@ -1,5 +1,5 @@
-//! The certificates of a running node. They are read at the start, and
-//! again when their files change. Files that cannot be used change nothing.
+//! The certificates of a running node. They are loaded at startup, and reloaded when their files change. If the changed
+//! files are invalid, the node keeps its current certificates.
 
 use super::authority::list_as_pem;
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
@@ -36,7 +36,8 @@ impl Generation {
         dialed: Option<Credentials>,
         files: &NodeFiles,
     ) -> Result<Self, TlsError> {
-        // The files were checked when they were read. An error here means that the provider lacks what TLS needs.
+        // The files were validated when they were read, so an error here means that the crypto provider lacks
+        // something that TLS needs.
         let unusable = |what: String| TlsError::content(&files.served.cert, what);
         let verifier =
             served.client_verifier(files.is_client_certificate_optional).map_err(unusable)?;
@@ -106,7 +107,7 @@ impl Generation {
         verified.map(|_| ()).map_err(|error| in_words(&error))
     }
 
-    /// Whether new connections get the same certificate and CAs as with `before`.
+    /// Returns whether this generation uses the same certificate and CAs for incoming connections as `before`.
     pub fn serves_as(&self, before: &Self) -> bool {
         self.served.has_same_certificates(&before.served)
     }
@@ -139,10 +140,10 @@ pub enum Reloaded {
     Changed,
 }
 
-/// Problems that do not prevent loading the certificates. Each message names its file.
+/// Problems in certificate and key files that were loaded successfully. Each message names the affected file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Faults {
-    /// The reasons why other nodes, and clients with the same CAs, would not connect to this node.
+    /// The reasons why other nodes, and clients that trust the same CAs, would reject this node's server certificate.
     pub served: Vec<String>,
     /// The reasons why other nodes would reject connections from this node.
     pub dialed: Vec<String>,
@@ -161,7 +162,8 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Loads the files. `dialed` has the files for connections to other nodes, if they differ. Blocks briefly.
+    /// Loads a node's TLS files. `served` has the files for incoming connections. They are also used for connections to
+    /// other nodes, unless `dialed` gives separate files. This does blocking file I/O.
     ///
     /// # Errors
     /// A file cannot be used. The error names the file and the reason.
@@ -181,7 +183,7 @@ impl Tls {
         Self::open_node(NodeFiles { is_client_certificate_optional: true, ..files })
     }
 
-    /// Like [`Tls::open`], with all the files that a node can have.
+    /// Loads a node's TLS files like [`Tls::open`], including the additional revocation list files in `files`.
     ///
     /// # Errors
     /// A file cannot be used. The error names the file and the reason.
@@ -210,8 +212,10 @@ impl Tls {
         ClientTls::renewed(Arc::clone(&self.client), self.watch())
     }
 
-    /// Returns the problems of the current certificates at `now`, as seen by other nodes with the same settings. Those
-    /// nodes verify this node's server certificate with their client credentials, and vice versa. Blocks briefly.
+    /// Returns the problems of the current certificates at `now`, such as reasons for other nodes to reject them.
+    ///
+    /// The other nodes are assumed to have the same settings. The certificate for incoming connections is therefore
+    /// verified against the CAs for outgoing connections, and vice versa. This does blocking file I/O.
     pub fn faults(&self, now: Timestamp) -> Faults {
         let generation = self.now();
         let NodeFiles { served, dialed, .. } = &self.files;
@@ -249,7 +253,8 @@ impl Tls {
     /// Reloads the files if they have changed, or if `anyway` is set. Blocks briefly.
     ///
     /// # Errors
-    /// The files cannot be used, and the current credentials stay active. The error is reported once for each change.
+    /// Fails if the files are invalid, in which case the current credentials stay active. The error is returned once
+    /// for each change of the files.
     pub fn reload(&self, anyway: bool) -> Result<Reloaded, TlsError> {
         let mut seen = self.seen.lock();
         let stamps = self.files.stamps();
@@ -271,10 +276,12 @@ impl Tls {
     }
 
     /// Like [`Tls::reload`], but keeps the current certificate and CAs if other nodes would reject this node with the
-    /// new files. New revocations are always applied. `peers` is `None` for a single node.
+    /// new files. New revocations are always applied. `peers` has the name and host by which other nodes know this
+    /// node, and is `None` if there are no other nodes.
     ///
     /// # Errors
-    /// The files were not applied, or only in part. The error is reported once for each change.
+    /// Fails if some or all of the changed files were not applied. The error is returned once for each change of the
+    /// files.
     #[doc(hidden)]
     pub fn reload_node(
         &self,

@@ -1,10 +1,10 @@
 //! TLS: the certificates of nodes and clients, the CAs that they trust, and the owners of certificates.
 //!
-//! PEM files are loaded into rustls configurations. These name ring as the crypto provider, because rustls panics if a
-//! program contains two providers and names none. TLS 1.3 and 1.2 are supported. Sessions are never resumed, by ticket
-//! or by id, so that resumption cannot bypass a revocation.
+//! PEM files are loaded into rustls configurations. Each configuration explicitly selects `ring` as its crypto
+//! provider, because rustls would otherwise panic in a program that contains two providers. TLS 1.3 and 1.2 are
+//! supported. Sessions are never resumed, by ticket or by id, so that resumption cannot bypass a revocation.
 //!
-//! URIs among the alternative names of a certificate name its owner ([`Identity`]).
+//! A certificate's owner is given by the URIs in its subject alternative names; see [`Identity`].
 
 mod authority;
 mod credentials;

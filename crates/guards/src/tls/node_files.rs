@@ -1,4 +1,4 @@
-//! Reads the TLS files of a node, and decides how much of a change it may apply.
+//! Reads the TLS files of a node. When they change, decides which of the changes are safe to apply.
 //!
 //! A node never switches to a certificate or to CAs if it knows that other nodes would then reject it. A node never
 //! drops an active revocation, and applies new revocations even while it rejects changes to the other files.
@@ -86,9 +86,10 @@ impl NodeFiles {
         with_more_lists(files, credentials, second)
     }
 
-    /// Adds the revocation lists saved in the node's last run, unless current lists supersede them. If a CA's list was
-    /// overwritten by an older list, or by another CA's list, the saved copy prevents a restart from undoing the
-    /// revocations. If no current list exists at all, the saved lists are not restored.
+    /// Adds the revocation lists that were saved in the node's last run, so that a restart does not undo revocations
+    /// after a CA's list was overwritten by an older list or by another CA's list.
+    ///
+    /// A saved list is skipped if a current list supersedes it. If there are no current lists at all, nothing is added.
     fn restore_saved_lists(
         &self,
         files: &TlsFiles,
@@ -102,7 +103,8 @@ impl NodeFiles {
         with_more_lists(files, credentials, lost)
     }
 
-    /// Reloads the files, and returns the largest subset that is safe to apply. `peers` is `None` for a single node.
+    /// Reloads the files, and returns credentials with as many of the changes as are safe to apply. `peers` has the
+    /// name and host by which other nodes know this node, and is `None` if there are no other nodes.
     pub(super) fn update(
         &self,
         in_force: &Generation,
@@ -135,7 +137,8 @@ impl NodeFiles {
         }
     }
 
-    /// Reloads the files in `scope`. Also returns an error if an active revocation list had to be kept.
+    /// Reloads the files in `scope`. If the new files lack an active revocation list, that list stays active, and an
+    /// error to report is returned along with the new credentials.
     fn reread(
         &self,
         in_force: &Generation,
@@ -169,7 +172,7 @@ impl NodeFiles {
     }
 
     /// Returns the reasons why peers with the same CAs would reject a node with these credentials. Each check has a
-    /// fixed position in the array.
+    /// fixed position in the array, so that the results for old and new credentials can be compared check by check.
     fn peer_rejection_reasons(
         &self,
         generation: &Generation,
@@ -216,8 +219,8 @@ fn with_more_lists(
     credentials.with_trust(files, credentials.authorities().to_vec(), crls)
 }
 
-/// Keeps the currently active revocation lists that the reloaded credentials (`read`) lack or have only in an older
-/// version, so that no revocation is undone. Also returns an error to report about those lists.
+/// Prevents a reload from undoing revocations. If an active revocation list is missing from the reloaded credentials
+/// `read`, or is older there, the active list is added to them. Also returns any error to report about such a list.
 fn keep_lists_in_force(
     files: &TlsFiles,
     read: Credentials,
@@ -227,8 +230,8 @@ fn keep_lists_in_force(
     let lost = revocation::not_superseded(in_force.crls(), read.crls());
     let mut known = revocation::subjects(read.authorities());
     known.extend(revocation::issuers(read.crls()));
-    // The revocation list of a CA that was removed earlier is no longer needed. Such a list cannot be told apart from
-    // an intermediate CA's list, so it is kept without reporting a problem.
+    // A missing list with an unknown issuer may belong to a CA that was removed earlier, so do not report it as a
+    // problem. Keep the list anyway, because it could equally belong to an intermediate CA.
     let is_harmless = read.has_crl() && revocation::issuers(&lost).is_disjoint(&known);
     let problem = (!is_harmless).then(|| lost_list(files, &what));
     Ok((with_more_lists(files, read, lost)?, problem))

@@ -44,8 +44,8 @@ pub fn in_words(error: &Error) -> String {
     }
 }
 
-/// Whether a retry would fail as well, because one end rejects the other's certificate or
-/// protocol. Errors that may be temporary, at either end or on the network, do not count.
+/// Returns whether a TLS error is permanent, because one end rejects the other's certificate or protocol. Returns
+/// `false` for errors that a retry might overcome, whether they arise at either end or on the network.
 pub fn is_final(error: &Error) -> bool {
     use AlertDescription as A;
     matches!(
@@ -112,13 +112,14 @@ fn host(presented: &str) -> Option<&str> {
     dns.or(ip)
 }
 
-/// The prefixes that mark the description of a TLS alert received from the peer. No other description may start with
-/// them, because `is_told_by_other` matches on them.
+/// The prefix for describing a TLS alert with which the peer refused the connection. Only descriptions of the peer's
+/// alerts may start with it, because `is_told_by_other` matches on it.
 const REFUSES: &str = "it refuses the connection";
+/// The prefix for describing any other TLS alert from the peer. `is_told_by_other` matches on this prefix too.
 const ENDED: &str = "it ended the handshake";
 
-/// Returns whether a description from [`in_words`] is of an error that the peer reported. The check uses the text,
-/// because the HTTP/2 layer keeps nothing else of the error.
+/// Returns whether a description from [`in_words`] describes a TLS alert that the peer sent, rather than an error found
+/// locally. The check has to use the text, because the HTTP/2 layer preserves only an error's message.
 pub fn is_told_by_other(words: &str) -> bool {
     words.starts_with(REFUSES) || words.starts_with(ENDED)
 }

@@ -17,7 +17,7 @@ pub(super) fn parse(file: (&Path, &[u8])) -> Result<Vec<Crl>, TlsError> {
     parse_pem_sections(file, "a list of revoked certificates").map(newest_first)
 }
 
-/// Reads the lists of a file that need not exist.
+/// Reads the revocation lists from an optional file. The result is empty if `file` is `None` or does not exist.
 pub(super) fn read_optional(file: Option<&Path>) -> Result<Vec<Crl>, TlsError> {
     let Some(file) = file else { return Ok(Vec::new()) };
     match read_if_present(file)? {
@@ -26,15 +26,16 @@ pub(super) fn read_optional(file: Option<&Path>) -> Result<Vec<Crl>, TlsError> {
     }
 }
 
-/// Sorts lists for a verifier, which uses the first list of each CA.
+/// Sorts revocation lists newest first, because a verifier uses only the first list that it finds for each CA.
 pub(super) fn newest_first(mut crls: Vec<Crl>) -> Vec<Crl> {
     crls.sort_by_cached_key(|crl| Reverse(number(crl)));
     crls.dedup();
     crls
 }
 
-/// Returns whether a trusted CA has no revocation list, such as a new CA that has not revoked anything. In that case,
-/// certificates that no list covers are accepted. If every CA has a list, they are rejected.
+/// Returns whether any trusted CA has no revocation list, such as a new CA that has not revoked anything. If so,
+/// verifiers accept certificates whose revocation status is unknown. If every CA has a list, verifiers reject such
+/// certificates.
 pub(super) fn has_unlisted_ca(authorities: &[CertificateDer<'_>], crls: &[Crl]) -> bool {
     !subjects(authorities).is_subset(&issuers(crls))
 }

@@ -1,4 +1,5 @@
-//! TLS for a client that verifies the node, and proves its own name by a password or a token.
+//! TLS for a client that has no certificate. The client verifies the node's certificate, and authenticates with a
+//! password or a token.
 
 use super::credentials::{ClientTls, parse_pem_sections, provider, roots_of, server_verifier};
 use super::files::{TlsError, TlsFiles, read};
@@ -9,7 +10,8 @@ use std::sync::Arc;
 
 impl ClientTls {
     /// Creates a configuration without a client certificate, for nodes with `tls.client_certificates = "optional"`.
-    /// Reads only the CAs and the revocation lists of `files`, once. Blocks briefly.
+    /// Only the CAs and the revocation lists in `files` are read, and they are never reloaded. This does blocking file
+    /// I/O.
     ///
     /// # Errors
     /// A file cannot be used. The error names the file and the reason.

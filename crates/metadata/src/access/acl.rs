@@ -1,8 +1,9 @@
 //! Kafka ACLs, each of which names an operation on a topic, a group, a transactional id or the cluster. They are stored
 //! as the client sent them, and this module derives their effect.
 //!
-//! In a policy's text, a Kafka ACL is written as `p, alice, group:shop-*, Read, allow`. It is stored as a [`Rule`] for
-//! all actions with the object `Read group:shop-*`, because that type is in the stable API and cannot gain fields.
+//! In a policy's text, a Kafka ACL is written as `p, alice, group:shop-*, Read, allow`. It is stored as a [`Rule`],
+//! which is in the stable API and so cannot gain a field for the operation. The operation goes into the rule's object
+//! instead: the example becomes a rule for all actions on the object `Read group:shop-*`.
 
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
@@ -17,7 +18,7 @@ pub(super) const CLUSTER: &str = "cluster:*";
 /// The maximum length of a group name or a transactional id in an ACL.
 const NAME_BYTES_MAX: usize = 255;
 
-/// A kind of resource that is open to every client until an ACL matches its name.
+/// A kind of resource whose names are open by default: every client may use a name until an ACL matches that name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Named {
     /// A consumer group.
@@ -104,7 +105,8 @@ impl Operation {
         Self::ALL.iter().find(|(operation, _)| *operation == self).map_or("", |(_, name)| name)
     }
 
-    /// Parses Kafka's name for an operation, ignoring case, or the name of the equivalent action.
+    /// Parses an operation from its Kafka name, ignoring case. The duramen actions `consume`, `produce` and `*` are
+    /// accepted as aliases of `Read`, `Write` and `All`.
     fn read(text: &str) -> Option<Self> {
         let text = match text {
             ANYONE => "All",
@@ -121,7 +123,7 @@ impl Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KafkaAcl<'r> {
     pub resource: Resource,
-    /// A name, a prefix and `*`, or `*` for all names.
+    /// The resource names that the ACL matches: an exact name, a prefix followed by `*`, or `*` alone for all names.
     pub pattern: &'r str,
     pub operation: Operation,
 }
@@ -254,7 +256,8 @@ impl Rule {
             KafkaAcl { resource, pattern, operation }.rule(subject, effect)
         } else {
             let action = action.parse().map_err(|()| unknown(&Action::ALL.map(Action::name)))?;
-            // Reject the stored form of a Kafka ACL, which is not a valid object in a policy's text.
+            // Reject objects such as `Read group:shop`. That is how Kafka ACLs are stored internally, but it is not
+            // valid in a policy's text.
             super::policy::check_object(object)?;
             Self { subject: subject.to_owned(), object: object.to_owned(), action, effect }
         };

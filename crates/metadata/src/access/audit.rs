@@ -1,5 +1,5 @@
-//! The hash chain of the audit log. Each line holds its own hash and that of the line before,
-//! so that changed, removed or inserted lines are detected. Lines are stored elsewhere.
+//! The hash chain of the audit log. Each line holds its own hash and the previous line's hash, so that changed, removed
+//! or inserted lines are detected. This module only builds and verifies lines, and does not store them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -29,12 +29,12 @@ pub struct AuditNote {
 pub struct AuditCounts {
     /// The number of stored lines.
     pub written: u64,
-    /// Events that did not fit the queue or could not be stored.
+    /// The number of events that were dropped, because the queue was full or because storing them failed.
     pub lost: u64,
 }
 
-/// Records audit events without ever waiting. Events that do not fit are counted, and the audit log itself reports that
-/// count.
+/// Records audit events without ever blocking the caller. If its queue is full, events are dropped, and the number of
+/// dropped events is itself written to the audit log.
 pub trait AuditSink: Send + Sync + std::fmt::Debug {
     /// Records an event.
     fn note(&self, note: AuditNote);
@@ -63,7 +63,7 @@ pub struct AuditEntry {
     pub what: String,
     /// The outcome of the event.
     pub outcome: String,
-    /// The number of occurrences. Repeats within a short time share one line.
+    /// How many times the event occurred. Repeats of an event within a short time share one line.
     pub times: u64,
     /// The hash of the previous line of the audit log.
     pub previous: String,

@@ -27,7 +27,7 @@ pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError
     let mut found = Vec::new();
     for (at, line) in lines_of(text).enumerate() {
         let line = line.trim();
-        // A spreadsheet quotes a comment with a comma in it.
+        // A comment may also start with `"#`, because spreadsheets put quotes around a comment that contains a comma.
         let is_comment = line.starts_with('#') || line.starts_with("\"#");
         if is_comment || line.chars().all(|c| c.is_whitespace() || SEPARATORS.contains(&c)) {
             continue;
@@ -56,7 +56,7 @@ pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError
 /// `csv` crate is unsuitable because it accepts a quote only directly after a comma, whereas casbin's files have a
 /// space there.
 fn fields(line: &str) -> Option<Vec<String>> {
-    // The first field is `p` or `g`, so the separator is what follows it.
+    // Detect the separator from the first one in the line. That is reliable because the first field is just `p` or `g`.
     let separator = match line.find(SEPARATORS).map(|at| &line[at..]) {
         Some(rest) if rest.trim_start().starts_with(';') => ';',
         Some(rest) if rest.starts_with('\t') && !rest.trim_start().starts_with(',') => '\t',
@@ -84,7 +84,8 @@ fn fields(line: &str) -> Option<Vec<String>> {
     Some(fields)
 }
 
-/// Returns a quoted field up to its closing quote, and the remaining text. A quote inside the field is doubled.
+/// Parses a quoted field from `text`, which starts after the opening quote. Returns the field and the text after its
+/// closing quote. Two consecutive quotes in the field stand for one literal quote.
 fn quoted(mut text: &str) -> Option<(String, &str)> {
     let mut field = String::new();
     loop {

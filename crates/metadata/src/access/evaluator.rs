@@ -3,9 +3,9 @@
 //! model and policy files, such as proglog's, are evaluated by casbin. A property test checks that the two evaluators
 //! agree.
 //!
-//! casbin permits some invalid requests, and panics on others: an empty policy matches an empty
-//! request, an unknown effect panics, and a line with too few fields is an error only when it is
-//! reached. All of this is rejected before casbin is called, and an error of casbin is a denial.
+//! casbin mishandles some invalid input: an empty policy matches an empty request, an unknown effect causes a panic,
+//! and a line with too few fields is only reported when evaluation reaches it. This module rejects all such input
+//! before it calls casbin, and treats any error from casbin as a denial.
 
 use super::acl::{KafkaAcl, Named, Resource, matches};
 use super::action::{Action, Actions};
@@ -27,7 +27,8 @@ const EFFECTS: [&str; 3] = [
 const MODEL_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of cached casbin decisions. The cache is cleared when it is full.
 const REMEMBERED_MAX: usize = 4 << 10;
-/// The maximum number of words and symbols in a matcher. The matcher of proglog has 28.
+/// The maximum number of words and symbols in the matcher expression of a casbin model. For comparison, proglog's
+/// matcher has 28.
 const MATCHER_PARTS_MAX: usize = 200;
 /// The maximum nesting depth of brackets in a matcher.
 const MATCHER_DEPTH_MAX: usize = 16;
@@ -68,7 +69,8 @@ struct NamedResourceAcl {
 pub struct Files {
     enforcer: Box<Enforcer>,
     is_empty: bool,
-    /// Cached decisions by subject and action. As in proglog, the object of every request is `*`.
+    /// Cached decisions by subject and action. The key needs no object, because every request is evaluated with the
+    /// object `*`, as in proglog.
     remembered: Mutex<HashMap<(Box<str>, Action), bool>>,
 }
 
@@ -133,7 +135,7 @@ impl Evaluator {
     /// Creates an evaluator for a model and a policy in casbin's own formats. The object of every request is `*`.
     ///
     /// # Errors
-    /// Returns [`BrokenPolicy`] if the model or the policy is not fully understood.
+    /// Returns [`BrokenPolicy`] if any part of the model or the policy is invalid or unsupported.
     pub fn of_files(model: &str, policy: &str) -> Result<Self, BrokenPolicy> {
         if model.len() > MODEL_BYTES_MAX {
             return Err(BrokenPolicy("the model is too long".into()));
@@ -195,8 +197,8 @@ impl Evaluator {
         }
     }
 
-    /// Returns whether the policy permits the subject to perform `action` on a group or a transactional id. A policy
-    /// from casbin files always permits that.
+    /// Returns whether the policy permits the subject to perform `action` on a consumer group or a transactional id. A
+    /// policy from casbin files does not restrict these resources, so the result is then always `true`.
     pub fn permits_named(&self, subject: &str, action: Action, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return true };
         let roles = index.roles.get(subject).map(Vec::as_slice).unwrap_or_default();
@@ -219,7 +221,8 @@ impl Evaluator {
         !is_reserved || is_given || self.permits(subject, Action::Admin, ANYONE)
     }
 
-    /// Returns whether an allow ACL matches this name. If so, only clients with such an ACL may use the name.
+    /// Returns whether a consumer group or transactional id is reserved, meaning that an allow ACL matches its name. A
+    /// reserved name is no longer open to every client.
     pub fn reserves(&self, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return false };
         let mut allowing = index.named.iter().filter(|rule| rule.effect == Effect::Allow);
@@ -234,7 +237,8 @@ impl Evaluator {
         objects.find(|object| self.permits(subject, action, object))
     }
 
-    /// Returns the object that this policy actually evaluates, which is `*` for casbin's files.
+    /// Returns the object against which a request for `object` is evaluated. A policy from casbin files evaluates every
+    /// request against `*`, while the cluster's own policy uses `object` itself.
     pub(crate) fn object_of<'o>(&self, object: &'o str) -> &'o str {
         if matches!(self, Self::Files(_)) { ANYONE } else { object }
     }
@@ -288,7 +292,8 @@ impl Files {
     }
 }
 
-/// Whether a matcher is safe to evaluate: casbin's engine supports loops, and has no limit for nested expressions.
+/// Returns whether a matcher expression is small and simple enough to evaluate safely. The check is needed because
+/// casbin's expression engine allows loops and unlimited nesting, which could hang or crash the process.
 fn is_bounded(matcher: &str) -> bool {
     let mut parts = 0;
     let mut depth = 0_usize;

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 /// The maximum number of decisions that one stream caches.
 const DECISIONS_MAX: usize = 8;
 
-/// The text that [`Gate::basis`] returns while access control is off. `duramen acl on` compares responses with this
-/// text, including those of older nodes.
+/// The text that [`Gate::basis`] returns while access control is off. It must not change, because `duramen acl on`
+/// compares it with the responses of nodes, which may run older versions.
 pub const OPEN_TO_ALL: &str = "everybody may do everything";
 
 /// The state of one policy.
@@ -34,7 +34,7 @@ pub enum PolicyState {
     Unknown(String),
 }
 
-/// The policies in force on a node. Each of them must permit a request.
+/// The policies in force on a node. A request is allowed only if all of them permit it.
 #[derive(Debug, Default)]
 pub struct Policies {
     /// The policy of the cluster.
@@ -43,7 +43,7 @@ pub struct Policies {
     pub generation: u64,
     /// The policy from this node's local casbin files.
     pub files: PolicyState,
-    /// Subjects to which the node's settings permit everything, even if a policy cannot be used.
+    /// The administrators named in the node's settings. They have all permissions, even while a policy is unusable.
     pub admins: BTreeSet<String>,
 }
 
@@ -68,13 +68,13 @@ pub enum Denied {
         /// The problem with the policy, if that caused the denial.
         reason: Option<String>,
     },
-    /// The request is for clients, but the certificate identifies only a node.
+    /// Only clients may make this request, but the caller's certificate identifies only a node.
     #[error(
         "the certificate is a node's, and does not identify a client; use a client's (duramen tls \
          client NAME), or one that is both (duramen tls node NAME --client)"
     )]
     OnlyNode,
-    /// The request is for nodes, and the certificate is not a node's.
+    /// Only nodes may make this request, and the caller's certificate is not a node's.
     #[error(
         "only nodes may call this, and the certificate is that of {subject}, not a node's: it must \
          contain duramen://peer/NAME (duramen tls node NAME)"
@@ -89,7 +89,7 @@ pub enum Denied {
         /// The delay before the caller may retry.
         retry_after: std::time::Duration,
     },
-    /// This node cannot decide yet.
+    /// This node cannot authorize the request yet, for example because it does not know the current access policy.
     #[error("this node does not know yet what {subject} may do: {reason}; try again")]
     NotKnownYet {
         /// The caller, escaped for display.
@@ -105,7 +105,8 @@ impl Denied {
         Self::Unauthenticated("no transport security being used".into())
     }
 
-    /// Rewords the denial as proglog would. That server has only one log, so the object is `*`.
+    /// Rewords the denial for clients of proglog's API by replacing its object with `*`. proglog has a single log, so
+    /// its errors never name a topic.
     #[must_use]
     pub fn of_the_book(mut self) -> Self {
         if let Self::Forbidden { object, .. } = &mut self {
@@ -146,8 +147,9 @@ pub fn truncate_object(object: &str) -> &str {
     &object[..object.floor_char_boundary(TOPIC_BYTES_MAX)]
 }
 
-/// The permission that an action needs. For the audit topic that is `observe` to read it and `admin`
-/// to create it. Clients never write, alter or delete it (`None`), whatever the policy says.
+/// Returns the action and object to check against the policy, which differ from the requested ones only for the audit
+/// topic. Reading that topic requires `observe`, and creating it requires `admin`. Returns `None` for writing, altering
+/// or deleting it, which no policy can allow.
 fn required_permission(action: Action, object: &str) -> Option<(Action, &str)> {
     match action {
         _ if object != AUDIT_TOPIC => Some((action, object)),
@@ -240,8 +242,8 @@ impl Gate {
         self.0.state.load().policies.has_admin(subject)
     }
 
-    /// Describes the basis on which this node authorizes requests. `on` and `generation` are taken from the cluster's
-    /// newest policy.
+    /// Returns a human-readable description of which policies this node applies to requests. `on` and `generation` come
+    /// from the cluster's newest policy, and say whether it is enabled and what its generation is.
     pub fn basis(&self, on: bool, generation: u64) -> String {
         let state = self.0.state.load();
         let policies = &state.policies;
@@ -253,7 +255,8 @@ impl Gate {
             (None, Some(reason)) => format!("everything is denied: {reason}"),
             (None, None) => match (&policies.cluster, &policies.files) {
                 (PolicyState::Off, _) => "the policy in its own files decides".into(),
-                // If the generations differ, this node has simply not applied the newest policy yet.
+                // The node enforces a policy that the cluster has turned off. Attribute that to `access.enabled` only
+                // if the generations match, because otherwise the node has just not applied the newest policy yet.
                 (_, PolicyState::Off) if !on && policies.generation == generation => {
                     "the policy decides anyway (access.enabled)".into()
                 }
@@ -307,8 +310,9 @@ impl Gate {
         let state = self.0.state.load();
         let judged = required_permission(action, object);
         if state.is_open {
-            // Deny writes to the audit topic even while access control is off. The request may be forwarded to a node
-            // that has it on, which would mistake a request without a subject for one of this node's audit entries.
+            // Deny writes to the audit topic even while access control is off here. The request could be forwarded to a
+            // leader that has access control on, and that leader would accept it as one of this node's own audit
+            // entries because it has no subject.
             let is_note = judged.is_none() && action == Action::Produce;
             return if is_note { Err(denied_to_all(caller, action)) } else { Ok(()) };
         }
@@ -349,7 +353,8 @@ impl Gate {
         Err(state.denied(caller, action, &named.object(name)))
     }
 
-    /// Like [`Evaluator::reserves`], but returns `false` unless the cluster's policy is in force.
+    /// Returns whether an allow ACL matches a consumer group or transactional id; see [`Evaluator::reserves`]. The
+    /// result is always `false` while the cluster's policy is not in force.
     pub fn reserves(&self, named: Named, name: &str) -> bool {
         let cluster = &self.0.state.load().policies.cluster;
         matches!(cluster, PolicyState::InForce(rules) if rules.reserves(named, name))
@@ -407,8 +412,8 @@ impl AuthorizerState {
         })
     }
 
-    /// Returns the denial for anonymous callers. If this node does not yet know whether authentication is required, the
-    /// error says so instead, because the request may be permitted a moment later.
+    /// Returns the error for an anonymous caller. While this node does not know whether authentication is required, the
+    /// error is the retriable `NotKnownYet`, because the same request may be permitted a moment later.
     fn denied_to_anonymous(&self) -> Denied {
         self.unknown().map_or_else(Denied::nobody, |reason| Denied::NotKnownYet {
             subject: Caller::nobody().to_string(),
@@ -431,8 +436,8 @@ impl AuthorizerState {
     }
 }
 
-/// A cache of the permissions most recently granted to one stream. While the policies are unchanged, repeating a check
-/// only compares a number and a few names.
+/// A cache of the permissions most recently granted to one stream. While the policies are unchanged, a repeated check
+/// is served from the cache without evaluating them.
 #[derive(Debug)]
 pub struct DecisionCache {
     gate: Gate,

@@ -11,7 +11,8 @@ use std::fmt;
 
 /// The maximum total number of ACLs and role assignments in one policy.
 pub const RULES_MAX: usize = 1_000;
-/// The prefix of all role names. No subject may begin with it, so that no certificate can carry a role's name.
+/// The prefix of all role names. A subject's name may not begin with it, so that a client cannot obtain a role's
+/// permissions with a certificate in that role's name.
 pub const ROLE_PREFIX: &str = "role:";
 /// The wildcard. As a subject it matches every authenticated name, and as an object it matches every object.
 pub const ANYONE: &str = "*";
@@ -37,7 +38,7 @@ impl Effect {
     }
 }
 
-/// An ACL rule, which allows or denies actions on an object to a subject.
+/// An ACL rule, which allows a subject to perform actions on an object, or forbids that.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
@@ -80,7 +81,7 @@ pub struct Policy {
 pub struct PolicyError(pub(super) String);
 
 impl PolicyError {
-    /// Returns who must handle the error, which is the author of the policy.
+    /// Returns how to handle this error. It is always reported to the caller, who wrote the invalid policy.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
@@ -91,7 +92,8 @@ pub fn is_subject(name: &str) -> bool {
     is_name(name) && is_field(name)
 }
 
-/// Like [`is_subject`], but for casbin's files. Their fields can be quoted, so `Doe, Jane` is a valid name there.
+/// Returns whether `name` is a valid subject in an operator's casbin files. This is less strict than [`is_subject`],
+/// because those files can quote their fields, so a name such as `Doe, Jane` is valid there.
 pub(super) fn is_name(name: &str) -> bool {
     (1..=SUBJECT_BYTES_MAX).contains(&name.len())
         && name != ANYONE
@@ -249,7 +251,7 @@ impl Policy {
     /// Runs [`Rule::check_applies`] on all rules.
     ///
     /// # Errors
-    /// [`PolicyError`]: the first rule that never applies.
+    /// Returns a [`PolicyError`] for the first rule that can never apply to a request.
     pub fn check_applies(&self) -> Result<(), PolicyError> {
         self.rules.iter().try_for_each(Rule::check_applies)
     }
@@ -281,7 +283,8 @@ impl Policy {
         !speaking.is_empty() && speaking.iter().all(|rule| rule.effect == Effect::Allow)
     }
 
-    /// Returns whether any subject can still change the policy, whether or not the policy names that subject.
+    /// Returns whether at least one subject has the `admin` permission, and could therefore still change the policy.
+    /// That includes subjects that only have the permission through an ACL for `*`.
     pub fn has_admin(&self) -> bool {
         let decides = |rule: &&Rule| rule.applies_to(Action::Admin, ANYONE);
         let deciding: Vec<&Rule> = self.rules.iter().filter(decides).collect();

@@ -6,7 +6,7 @@ use duramen_model::Caller;
 use duramen_model::released_texts::NO_ACL;
 use serde::{Deserialize, Serialize};
 
-/// Access control of a cluster.
+/// The cluster's replicated access control state: the policy, and whether it is enforced.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Access {
     /// A counter that increases with every change.
@@ -46,16 +46,18 @@ impl AccessChange {
     }
 }
 
-/// The client that requested a command. The node that received the request has authorized it against the policy that it
-/// knew. When the command is applied, it is authorized again against the policy at that position in the log. Commands
-/// that nodes issue themselves, or that a node's own settings permit, are recorded without a client.
+/// The client that requested a catalogue command, recorded so that the command can be authorized again when it is
+/// applied. The node that received the request checked it against the policy that the node knew then. The second check
+/// uses the policy at the command's position in the controller's log.
+///
+/// No client is recorded for commands that nodes issue themselves, or that a node's own settings permit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OnBehalf {
     /// The authenticated name, if any.
     pub subject: Option<String>,
     /// Whether the command is authorized against the policy even while access control is off for the cluster. This is
-    /// set if the node that received the request enforces the policy regardless.
+    /// set if the node that received the request is configured to always enforce the policy.
     #[serde(default)]
     pub always: bool,
 }

@@ -1,12 +1,12 @@
-//! Fires the fault for a request. `Produce` and `Fetch` call [`KafkaSession::inject`] themselves; other requests reach it
-//! through [`super::wrap()`].
+//! Applies an injected fault to a request. The handlers of `Produce` and `Fetch` call [`KafkaSession::inject`]
+//! themselves. For other requests, [`super::wrap()`] calls it.
 
 use super::rule::{KafkaFaultEffect, RequestKind};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::FatalRequestError;
 use crate::kafka::session::KafkaSession;
 
-/// The effects of a fault that the request's handler still has to apply. The default has none.
+/// The effects of an injected fault that the request's handler still has to apply. The default value has no effect.
 #[derive(Debug, Default)]
 pub struct InjectedFaultEffects {
     pub has_fired: bool,

@@ -41,7 +41,8 @@ struct KafkaFaultTable {
 }
 
 impl KafkaFaults {
-    /// Creates the fault table of a node that accepts faults. The default value rejects them.
+    /// Creates the fault table of a node that allows fault injection. In contrast, `KafkaFaults::default()` rejects
+    /// every attempt to inject a fault.
     pub fn allowed(logger: Logger) -> Self {
         let (faults, is_armed) = Default::default();
         Self(Some(Arc::new(KafkaFaultTable { faults, is_armed, logger })))

@@ -5,7 +5,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicName;
 use std::time::Duration;
 
-/// The maximum delay of a request.
+/// The longest time for which a fault may delay a request.
 const DELAY_MAX: Duration = Duration::from_secs(600);
 /// The maximum length of a fault's client id, in bytes.
 const CLIENT_ID_BYTES_MAX: usize = 1024;
@@ -93,7 +93,7 @@ impl KafkaFaultEffect {
 }
 
 impl KafkaFaultRule {
-    /// Validates and converts a fault. The error describes what is wrong with it.
+    /// Validates a fault from an API request, and converts it to a rule. The error says why the fault is invalid.
     pub fn read(asked: pb::KafkaFault) -> Result<Self, String> {
         let kind = RequestKind::read(&asked.request)?;
         let effect = KafkaFaultEffect::read(&asked)?;

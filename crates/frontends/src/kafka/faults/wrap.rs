@@ -22,10 +22,10 @@ use kafka_protocol::messages::{
 /// The ordinary handler of a request.
 type Handler<Q, R> = for<'s> fn(&'s mut KafkaSession, Q) -> BoxFuture<'s, R>;
 
-/// Calls a request's handler under the first fault that applies to the request.
+/// Handles a request with `handler`, and applies the first injected fault that matches the request.
 ///
 /// # Errors
-/// The fault closes the connection, before or after the handler has run.
+/// Fails if the fault closes the connection, which can happen before or after the handler has run.
 pub async fn wrap<Q: FaultTarget<R>, R>(
     session: &mut KafkaSession,
     request: Q,
@@ -44,7 +44,7 @@ pub async fn wrap<Q: FaultTarget<R>, R>(
 
 /// A request that faults can apply to. `R` is its response.
 pub trait FaultTarget<R>: Sized {
-    /// The kind of request that a fault must name.
+    /// The request kind that a fault must target in order to apply to this request.
     const KIND: RequestKind;
 
     /// Returns whether the request includes the named topic, so that a fault limited to that topic applies.
@@ -52,8 +52,8 @@ pub trait FaultTarget<R>: Sized {
         false
     }
 
-    /// Returns the response with the injected error, and the remainder of the request, to which the error does not
-    /// apply.
+    /// Fails the parts of the request that the injected error applies to. Returns the error response for those parts,
+    /// and the remainder of the request, if any, which still has to be handled.
     fn fail(self, code: Code, injected: &InjectedFaultEffects) -> (R, Option<Self>);
 
     /// Merges the injected errors into the response to the remainder of the request. A request without topics has no

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval at which a fetch reads all its partitions, even unchanged ones. The checks for fetching from a replica
-/// in the consumer's rack depend on time rather than on changes.
+/// The interval at which a fetch reads all its partitions, even unchanged ones. This repeats the checks that decide
+/// whether a replica in the consumer's rack should serve the fetch, because their result depends on elapsed time.
 const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
@@ -29,7 +29,7 @@ pub struct FetchedPartitions {
     slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
     /// The slots of the partitions that must be read before the next response. May contain duplicates and free slots.
     due: Vec<u32>,
-    /// The slots that the response to the current request may have to report.
+    /// The slots of the partitions that may have to be included in the response to the current request.
     answered: Vec<u32>,
     next_rank: u64,
     /// The generation of the access policy under which the partitions were read.
@@ -56,7 +56,8 @@ pub struct FetchPartitionState {
     /// The partition's priority. Lower ranks are read first, and so get room in the response first.
     rank: u64,
     is_answered: bool,
-    /// The topic's name and the reader registered with the replica, once the replica has been found.
+    /// The topic's name, and the reader that this fetch has registered with the partition's local replica. `None` until
+    /// that replica has been found.
     pub attached: Option<(Arc<str>, Reader)>,
     pub ends: FetchPartitionOffsets,
     /// The offsets last reported to the client.
@@ -163,7 +164,7 @@ impl FetchedPartitions {
         }
     }
 
-    /// Adds or updates the given partitions, and removes the forgotten ones.
+    /// Applies an incremental fetch: adds or updates the partitions in `topics`, and removes those in `forgotten`.
     pub fn update(
         &mut self,
         topics: &[(TopicKey, Vec<PartitionFetchParams>)],
@@ -215,8 +216,8 @@ impl FetchedPartitions {
         self.free.push(slot);
     }
 
-    /// Begins a request. All partitions are marked to be read if the request's parameters have changed, or if
-    /// `READ_ALL_INTERVAL` has elapsed.
+    /// Prepares the list for a new request. All partitions are marked to be read if the parameters differ from those of
+    /// the previous request, or if `READ_ALL_INTERVAL` has elapsed.
     pub fn begin(&mut self, terms: FetchParams, now: Instant) {
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
         if self.terms != terms || now >= read_all_at {
@@ -305,7 +306,8 @@ impl FetchedPartitions {
         self.sort(&mut answered);
         for slot in answered.drain(..) {
             let Some(part) = &mut self.parts[slot as usize] else { continue };
-            // Only the client advances its fetch offset. If it does not, it receives the same records again.
+            // Go back to the offset that the client requested, because only the client may advance its fetch offset.
+            // A client that does not advance the offset receives the same records again.
             let found =
                 std::mem::replace(&mut part.found, FetchReadResult::empty(part.wanted.offset));
             if found.must_be_sent() || found.has_more || part.attached.is_none() {

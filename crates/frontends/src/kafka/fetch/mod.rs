@@ -92,7 +92,8 @@ pub async fn handle_fetch(
 }
 
 impl KafkaSession {
-    /// Applies an injected fault. In a fetch session, a request also covers the topics that it does not list again.
+    /// Applies the first injected fault that matches this fetch. Faults are matched against all topics in `listing`,
+    /// because an incremental request also fetches the topics of its session that it does not name.
     async fn inject_fetch(
         &mut self,
         request: &Request,
@@ -111,7 +112,7 @@ impl KafkaSession {
         }
     }
 
-    /// Reads and waits until the response can be sent.
+    /// Reads the partitions, and waits for more records, until the response is ready to be sent or `wait` has elapsed.
     async fn read_until_ready(
         &mut self,
         listing: &mut FetchedPartitions,

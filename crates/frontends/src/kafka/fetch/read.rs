@@ -1,4 +1,4 @@
-//! Reads those partitions of a Kafka fetch that are new to it or have changed.
+//! Reads the partitions of a Kafka fetch that were just added to the fetch, or have changed since they were last read.
 
 use super::listing::{
     FetchParams, FetchPartitionOffsets, FetchPartitionState, FetchReadResult, FetchedPartitions,
@@ -17,7 +17,7 @@ use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of reads of one partition that find only aborted batches before the response is sent.
+/// A fetch stops reading a partition after this many reads that found only aborted batches.
 const EMPTY_READS_MAX: u32 = 16;
 /// The response counts as full after this many batches were read but did not fit.
 const MISFITS_MAX: u32 = 4;
@@ -26,13 +26,14 @@ const MISFITS_MAX: u32 = 4;
 #[derive(Debug, Default)]
 pub struct FetchResponseProgress {
     pub bytes: usize,
-    /// The number of partition reads.
+    /// How many times a partition has been read for this response.
     pub reads: u64,
     pub redirects: LeaderRedirects,
     bytes_min: usize,
     bytes_max: usize,
     misfits: u32,
-    /// Whether to respond without waiting, because waiting would only delay an error or a partition's backlog.
+    /// Whether to respond without waiting for more records. This is the case after an error or a redirect, or if a
+    /// partition already has further records for the next fetch.
     is_urgent: bool,
 }
 
@@ -119,7 +120,8 @@ impl KafkaSession {
             }
         }
         let here = self.local_replica(&name, index)?;
-        // The replica may belong to an earlier or a later topic with the same name. An id of 0 means unknown.
+        // Compare the topic ids, because the local replica may belong to an earlier or a later topic with the same
+        // name. An id of 0 means that the replica's topic id is unknown.
         let number_here = || self.app.topics.topic_id(&name, index.cast_unsigned());
         if number.is_some_and(|number| ![0, number].contains(&number_here())) {
             return Err(Code::NotLeaderOrFollower);
@@ -144,9 +146,9 @@ impl KafkaSession {
             if code != Code::OffsetOutOfRange || is_confirmed {
                 return Err(code);
             }
-            // Confirm leadership first, because an out-of-range error makes consumers reset their offset, which may be
-            // valid on a newer leader. The replica may run on another thread, and may have stepped down and truncated
-            // its log since it was checked.
+            // Confirm leadership before reporting that the offset is out of range. That error makes consumers reset
+            // their offset, although the offset may be valid on a newer leader. The earlier leadership check is not
+            // enough, because the replica may since have stepped down and truncated its log on another thread.
             let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
             confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
             is_confirmed = true;
@@ -208,8 +210,8 @@ async fn read_batches(
         // progress.
         let is_first = progress.bytes == 0;
         let room = progress.remaining_bytes().min(wanted.bytes_max.saturating_sub(found.bytes));
-        // If the previous read returned more bytes than now remain, it stopped at its limit. The next batch would then
-        // be read only to find that it does not fit, so stop here.
+        // If the previous read returned more bytes than there is still room for, assume that it stopped at its size
+        // limit. Stop here, to avoid reading the next batch only to find that it does not fit.
         if !is_first && (room == 0 || room < last_bytes) || empty_reads == EMPTY_READS_MAX {
             break;
         }
@@ -246,9 +248,10 @@ async fn read_batches(
     Ok(())
 }
 
-/// Moves the client on to `next` by sending a transaction marker, when there is no batch before `next` to send. A
-/// response without batches would not advance the client's position, and KafkaJS does not skip an empty batch. Every
-/// client skips a marker.
+/// Advances the client's position to `found.next` when there is no batch to send before that offset.
+///
+/// The function sends a made-up transaction marker, because every client skips a marker. A response without batches
+/// would not advance the position, and KafkaJS does not skip an empty batch.
 fn skip_hole(
     FetchPartitionState { wanted, found, .. }: &mut FetchPartitionState,
     progress: &mut FetchResponseProgress,

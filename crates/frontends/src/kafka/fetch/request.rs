@@ -20,9 +20,9 @@ const IDS_SINCE: i16 = 13;
 
 /// The session id in requests and responses without a session.
 pub const NO_SESSION: i32 = 0;
-/// The epoch of a request that lists all its partitions and asks for a session.
+/// The session epoch with which a full fetch requests a new fetch session.
 pub const OPENING_EPOCH: i32 = 0;
-/// The epoch of a request that lists all its partitions and wants no session.
+/// The session epoch with which a full fetch declares that it wants no fetch session.
 pub const CLOSING_EPOCH: i32 = -1;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct FetchRequest {
     pub session_epoch: i32,
     pub has_ids: bool,
     pub topics: Vec<(TopicKey, Vec<PartitionFetchParams>)>,
-    /// The partitions that leave the session.
+    /// The partitions that the client removes from its fetch session.
     pub forgotten: Vec<(TopicKey, Vec<i32>)>,
     pub rack: Option<Box<str>>,
 }
@@ -112,7 +112,7 @@ impl PartitionFetchParams {
     fn read(message: &mut Reader, version: i16) -> Result<Self, FatalRequestError> {
         let index = message.i32()?;
         let epoch = if version >= 9 { message.i32()? } else { NO_EPOCH };
-        // A negative offset is beyond every log, and so out of range.
+        // The cast turns a negative offset into one beyond the end of any log, so it is reported as out of range.
         let offset = Offset(message.i64()?.cast_unsigned());
         if version >= 12 {
             message.i32()?;

@@ -52,7 +52,7 @@ pub fn write(
         .with_outcome(failed.map_or(Outcome::Ok, outcome_of))
 }
 
-/// Encodes the error response for a request that does not validly continue a session.
+/// Encodes the response for a fetch session error, such as an unknown session id or a wrong session epoch.
 pub fn write_error(
     request: &Request,
     is_flexible: bool,

@@ -1,7 +1,8 @@
 //! Fetch sessions (KIP-227), and the limits on the state that connections cache between fetches.
 //!
-//! A session belongs to its connection, which has at most one. For a client without a session, a long partition list is
-//! cached too, so that only the partitions that have changed since its last request are read.
+//! Each connection has at most one session, which no other connection can use. If a client fetches many partitions
+//! without a session, the node caches its partition list anyway, in order to read only the partitions that have changed
+//! since the client's last request.
 
 use super::listing::FetchedPartitions;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
@@ -20,8 +21,8 @@ const KEPT_PARTITIONS_MAX: usize = 250_000;
 const SESSION_PARTITIONS_MAX: usize = 32_768;
 /// The maximum length of a topic name. A request with a longer name is not cached.
 const NAME_BYTES_MAX: usize = 255;
-/// The minimum number of partitions for caching a request without a session. With fewer, reading them all is just as
-/// cheap.
+/// A request without a fetch session is cached only if it has at least this many partitions. With fewer, reading all of
+/// them for each request is as cheap as caching.
 const KEPT_PARTITIONS_MIN: usize = 16;
 /// The idle time after which a cached fetch is evicted if another connection needs the room.
 pub const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -50,7 +51,7 @@ struct IdleFetchRegistry {
     next_eviction: Option<Instant>,
 }
 
-/// A number of partitions charged to the budget, and released on drop.
+/// One connection's share of the fetch cache budget, counted in partitions. The share is released on drop.
 #[derive(Debug)]
 struct FetchCacheCharge {
     budget: Arc<FetchCacheBudget>,
@@ -197,7 +198,8 @@ impl ConnectionFetchCache {
     /// Begins a request from `principal`, and returns the partitions to fetch.
     ///
     /// # Errors
-    /// The request does not continue the connection's session. Its client then lists all partitions again.
+    /// Fails if an incremental request does not match the connection's fetch session. The client then falls back to a
+    /// full fetch.
     pub(super) fn begin(
         &self,
         cache: &FetchCache,

@@ -1,4 +1,4 @@
-//! Lists, describes and deletes groups.
+//! Handles Kafka's `ListGroups`, `DescribeGroups` and `DeleteGroups` requests.
 
 use super::{GroupRequestContext, OK, client_host, code, result_code};
 use crate::groups::{describe, visible};
@@ -20,7 +20,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The state of a group that does not exist.
+/// The state name that Kafka reports for a consumer group that does not exist.
 const DEAD: &str = "Dead";
 
 /// Lists the groups that this node coordinates, optionally filtered by state and type.
@@ -76,7 +76,7 @@ pub async fn describe_groups<C: GroupRequestContext>(
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
-/// Removes from the members' subscriptions and assignments the topics that the client may not consume.
+/// Hides the topics that the client may not consume, by removing them from the members' subscriptions and assignments.
 fn hide_topics<C: GroupRequestContext>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
     if !from.may_consume(None)? {
         for member in &mut group.members {

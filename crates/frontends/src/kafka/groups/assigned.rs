@@ -24,13 +24,15 @@ use uuid::Uuid;
 /// The member type that `ConsumerGroupDescribe` reports for a member that uses the KIP-848 protocol.
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
+/// Handles `ConsumerGroupHeartbeat`, with which a member joins, stays in or leaves a consumer group. The response
+/// carries the member's assignment.
 pub async fn consumer_heartbeat(
     from: &mut KafkaSession,
     asked: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let newest_topic = from.app.control.catalogue().last_topic;
-    // Drop invalid names, which cannot match any topic. Clients learn of the error from `Metadata`.
+    // Drop invalid topic names from the subscription, because they cannot match any topic. Clients learn from
+    // `Metadata` that such a name is invalid.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
     let beat = ConsumerHeartbeat {
@@ -203,8 +205,8 @@ fn consumer_code(error: &ConsumerError) -> Code {
         ConsumerError::InvalidPattern(_) => Code::InvalidRegularExpression,
         ConsumerError::Full => code(&GroupError::GroupFull),
         ConsumerError::Classic | ConsumerError::Share => Code::GroupIdNotFound,
-        // `INVALID_REQUEST` is also used while the cluster's upgrade is unfinished, because for `UNSUPPORTED_VERSION`
-        // clients would show their own text instead of the node's message.
+        // This arm includes requests that fail because the cluster's upgrade is unfinished. They do not get
+        // `UNSUPPORTED_VERSION`, because clients would then show their own text instead of the node's message.
         _ => Code::InvalidRequest,
     }
 }

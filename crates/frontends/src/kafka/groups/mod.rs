@@ -44,7 +44,7 @@ const LEAVE_HAS_MEMBERS: i16 = 3;
 /// The first version of `FindCoordinator` that can look up several coordinators at once.
 pub(super) const FIND_HAS_KEYS: i16 = 4;
 
-/// The view of a connection that the group request handlers need.
+/// The information and operations that the handlers of consumer group requests need from a client's connection.
 pub trait GroupRequestContext {
     /// Returns the group coordinator.
     fn groups(&self) -> &dyn GroupsApi;
@@ -56,23 +56,24 @@ pub trait GroupRequestContext {
     fn host(&self) -> String;
     /// Returns the broker id, host and port of a node, if the client can reach it.
     fn broker(&self, node: NodeId) -> Option<(i32, String, i32)>;
-    /// Notes that the current response names no leader or coordinator. A node that is cut off from the cluster will
-    /// never learn of one, and clients only try another node when their connection closes. Such a node therefore closes
-    /// the connection after the response.
+    /// Makes the client try another node if this node is cut off from the cluster. Call it when the current response
+    /// cannot name a leader or coordinator, because a node that is cut off will never learn of one.
+    ///
+    /// Such a node closes the connection after the response, since nothing else makes clients switch nodes.
     fn send_elsewhere(&mut self);
     /// Returns the client's permissions, for the coordinator to check.
     fn asker(&self) -> CallerPermissions;
     /// Checks that the client may read a topic, and therefore commit offsets for it.
     fn check_consume(&self, topic: &str) -> Result<(), Code>;
-    /// Returns whether the client may read this topic, or any topic if `None`. A denial is not audited. Fails if the
-    /// node cannot decide yet.
+    /// Returns whether the client may read `topic`, or at least one topic if `topic` is `None`. A denial is not
+    /// recorded in the audit log. Fails if the node cannot check permissions yet.
     fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code>;
     /// Returns the client's authorized operations on a group, as Kafka's bit set.
     fn group_operations(&self, group: &str) -> i32;
     /// Checks that the partition exists.
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
 
-    /// Sends a request to a group on the client's behalf.
+    /// Sends a request to the coordinator of a consumer group, with the client's permissions.
     fn ask(&self, group: &str, request: GroupRequest) -> GroupFuture<GroupResponse> {
         self.groups().ask(group, request, self.asker())
     }
@@ -112,7 +113,8 @@ pub async fn find_coordinator<C: GroupRequestContext>(
     coordinators_response(found, has_keys)
 }
 
-/// Builds the response with either a list of coordinators or a single one, depending on the version.
+/// Builds a `FindCoordinator` response. It lists all coordinators if the request's version can look up several keys
+/// (`has_keys`), and otherwise holds a single coordinator.
 pub fn coordinators_response(
     mut found: Vec<Coordinator>,
     has_keys: bool,
@@ -130,7 +132,7 @@ pub fn coordinators_response(
         .with_port(found.port)
 }
 
-/// Joins a group, and responds when its next generation begins.
+/// Handles `JoinGroup`. The response is sent when the consumer group's next generation begins.
 pub async fn join<C: GroupRequestContext>(
     from: &mut C,
     asked: JoinGroupRequest,
@@ -190,7 +192,7 @@ fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-/// Responds with the member's assignment once the leader has provided it.
+/// Handles `SyncGroup`. Responds with the member's assignment once the consumer group's leader has provided it.
 pub async fn sync<C: GroupRequestContext>(
     from: &mut C,
     asked: SyncGroupRequest,
@@ -271,7 +273,8 @@ fn text(text: Option<StrBytes>) -> Option<String> {
     text.map(|text| text.to_string())
 }
 
-/// Formats a member's host with a leading slash, as Kafka does. Tools strip the first character.
+/// Formats a member's host with a leading slash, as Kafka does. The slash is needed because tools strip the first
+/// character of the host.
 pub fn client_host(host: &str) -> StrBytes {
     format!("/{host}").into()
 }
@@ -280,7 +283,7 @@ fn millis(millis: i32) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// Copies bytes that the group will store, so that it does not retain the whole request buffer.
+/// Copies bytes from a request for the consumer group to store. A slice would keep the whole request buffer in memory.
 fn copy_payload(bytes: &Bytes) -> Payload {
     Payload(Bytes::copy_from_slice(bytes))
 }
@@ -290,7 +293,7 @@ fn result_code(answer: &Result<GroupResponse, GroupError>) -> i16 {
     answer.as_ref().map_or_else(|error| code(error).code(), |_| OK)
 }
 
-/// Returns the error code for a result that is not the expected response.
+/// Returns the Kafka error code for a coordinator call that failed, or that returned the wrong type of response.
 fn rejection_code(answer: &Result<GroupResponse, GroupError>) -> Code {
     answer.as_ref().map_or_else(code, |_| Code::UnknownServerError)
 }

@@ -68,7 +68,8 @@ pub async fn commit<C: GroupRequestContext>(
     if !positions.is_empty() {
         let commit = CommitOffsets { by: (generation >= 0).then(|| by.clone()), positions };
         let mut code = result_code(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
-        // A stale member epoch has its own error code, after which clients stay in their group.
+        // `ILLEGAL_GENERATION` may mean that a KIP-848 member has a stale epoch. Report that case with its own
+        // error code, which lets the client stay in its consumer group.
         if code == Code::IllegalGeneration.code() && from.version() >= COMMIT_HAS_EPOCH {
             code =
                 check_epoch(from, &asked.group_id, by).await.map_or_else(|no| no.code(), |()| code);
@@ -175,8 +176,11 @@ pub async fn fetch<C: GroupRequestContext>(
     response.with_groups(groups)
 }
 
-/// Like [`fetch_group`], but with `is_stable`, an offset that is pending in an unfinished transaction gets a retriable
-/// error. Pending offsets are queried first, so that a transaction that ends in between is not missed.
+/// Fetches committed offsets like [`fetch_group`]. If `is_stable` is set, a partition gets a retriable error while an
+/// unfinished transaction has an offset pending for it.
+///
+/// The pending offsets are queried before the committed ones, so that a transaction that ends between the two queries
+/// is not missed.
 async fn fetch_stable<C: GroupRequestContext>(
     from: &mut C,
     group: &str,
@@ -244,7 +248,7 @@ async fn fetch_group<C: GroupRequestContext>(
     (OK, topics.collect())
 }
 
-/// Extracts the committed offsets from a group's response.
+/// Extracts the committed offsets from the group coordinator's response.
 fn extract_offsets(
     answer: Result<GroupResponse, GroupError>,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Code> {

@@ -324,7 +324,7 @@ fn flat(read: &kafka_protocol::messages::OffsetFetchResponse) -> CommittedOffset
     old.chain(new).collect()
 }
 
-/// Builds a request for these partitions, or for all that have a committed offset.
+/// Builds an `OffsetFetch` request for the `named` partitions, or for all partitions if `named` is `None`.
 fn fetch_request(version: i16, named: Option<&[(&'static str, &[i32])]>) -> OffsetFetchRequest {
     let request = OffsetFetchRequest::default();
     if version >= 8 {

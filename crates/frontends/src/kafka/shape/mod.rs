@@ -110,7 +110,8 @@ impl Field {
         (self.first_version..=self.last_version).contains(&version)
     }
 
-    /// Adds the field's name to an error in its value. Nested fields give the innermost name first.
+    /// Appends the field's name to an error that occurred while checking the field. For nested fields, the message
+    /// lists the innermost name first.
     fn add_to_error(&self, error: &FatalRequestError) -> FatalRequestError {
         FatalRequestError::Invalid(format!("{error}, in `{}`", self.name))
     }

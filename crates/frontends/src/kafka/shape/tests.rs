@@ -7,7 +7,8 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-/// The requests that are read with [`Reader`] alone, or not at all, and therefore need no shape.
+/// The requests that need no declared field layout, because `kafka-protocol` does not decode them. Their bodies are
+/// either read with [`Reader`] or ignored.
 const READ_BY_HAND: [ApiKey; 6] = [
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -26,7 +27,8 @@ fn write_sample(fields: &[Field], version: i16, writer: &mut Writer) {
 }
 
 fn write_value(value_type: WireFieldType, version: i16, writer: &mut Writer) {
-    // A decoder that takes one of these bytes for a length runs past the end of the request.
+    // The filler is large so that a layout mismatch fails the test: a decoder that mistakes the filler for a length
+    // runs past the end of the request.
     const FILLER: u8 = 0x7e;
     match value_type {
         WireFieldType::Bool => writer.bytes(&[1]),

@@ -6,8 +6,9 @@
 //! └─────┴─ none locked ─▶ wait for a partition, for the object store, or for the coordinator
 //! ```
 //!
-//! A lock counts as a delivery, and the member must acknowledge before it expires. So a fetch does all its waiting,
-//! including for a quota, before it locks records, and it releases the lock of every record that it does not send.
+//! Locking a record counts as a delivery attempt, and the member must acknowledge the record before the lock expires. A
+//! fetch therefore does all its waiting, including for a quota, before it locks records. It also releases the lock of
+//! every record that it does not send.
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
@@ -43,19 +44,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The maximum size of a response in bytes, unless it has only one batch.
+/// The maximum size of a `ShareFetch` response, in bytes. A single larger batch is still sent.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of round trips to the share coordinator after a fetch's wait has elapsed. Extra round trips are
 /// needed to skip offsets without records, and to find the start of a group that begins at a timestamp.
 const LATE_EXCHANGES_MAX: u32 = 4;
-/// Reading locked records may take the lock duration divided by this number. After that time, the locks are released.
+/// The timeout for reading locked records is the lock duration divided by this number. If the read takes longer, the
+/// fetch releases the locks.
 const READ_SHARE_OF_LOCK: u32 = 3;
-/// While a fetch holds locks on records, the search for a group's time-based start offset in other partitions may take
-/// the lock duration divided by this number.
+/// The timeout for looking up a share group's start offsets by timestamp is the lock duration divided by this number.
+/// The timeout applies only while the fetch already holds locks on records of other partitions.
 const SEARCH_SHARE_OF_LOCK: u32 = 10;
-/// How long one fetch waits for the client's quota. Acknowledgements on the same connection wait behind it.
+/// The longest time that a share fetch waits when its client is over quota. It is short because acknowledgements on the
+/// same connection queue behind the fetch.
 const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
-/// The longest throttle time in a response. Some clients hold their acknowledgements back for that time.
+/// The longest throttle time that a response reports. It is short because some clients delay their acknowledgements
+/// while they are throttled.
 const THROTTLE_MAX: Duration = Duration::from_millis(100);
 
 /// The state of a `ShareFetch` or `ShareAcknowledge` request in progress.
@@ -160,7 +164,8 @@ impl KafkaSession {
         Ok((terms, parts))
     }
 
-    /// Ends the sessions that this connection has opened, so that their records go to other members at once.
+    /// Ends the share sessions that this connection has opened, so that other members can acquire their locked records
+    /// at once.
     pub(in crate::kafka) async fn end_share_sessions(&mut self) {
         self.release_unsent().await;
         let ended = self.shares.end().into_iter();
@@ -169,8 +174,8 @@ impl KafkaSession {
         closed.collect::<FuturesUnordered<_>>().count().await;
     }
 
-    /// Releases the locks on records that earlier fetches may have acquired but did not send, because they lost contact
-    /// with the coordinator.
+    /// Releases records that earlier fetches may have locked but never sent to the client. Such locks remain when a
+    /// fetch loses contact with the share coordinator.
     async fn release_unsent(&mut self) {
         while let Some((group, exchange)) = self.shares.unsent().front() {
             let relayed =
@@ -209,7 +214,8 @@ impl KafkaSession {
         self.shares.pause_for_quota(pause.min(self.app.limits.request_deadline));
     }
 
-    /// Returns the partitions of the session, plus those that the request acknowledges.
+    /// Creates the state for each partition of a request: those in its share session, and those for which it has
+    /// acknowledgements.
     fn share_partition_states(
         &mut self,
         asked: &mut ShareRequest,
@@ -314,7 +320,8 @@ impl KafkaSession {
         noted.collect()
     }
 
-    /// Acquires records, reads them and waits, until the response can be sent.
+    /// Locks and reads records for a share fetch. If none are available, waits and tries again until the response is
+    /// due.
     async fn acquire_and_read(
         &mut self,
         fetch: &mut ShareFetchState<'_>,
@@ -330,8 +337,8 @@ impl KafkaSession {
             let search_max = fetch.terms.lock / SEARCH_SHARE_OF_LOCK;
             let search = self.find_start_offsets(fetch, &led, &outcomes);
             let has_begun = if has_locked {
-                // Limit the search for start offsets, because it may wait for the object store while the locks expire.
-                // Its downloads continue after the timeout, so a later fetch completes it.
+                // Put a timeout on the search for start offsets, because the locks already held could expire while it
+                // waits for the object store. The downloads continue, so a later fetch can complete the search.
                 timeout(search_max, search).await.unwrap_or(false)
             } else {
                 search.await
@@ -346,8 +353,8 @@ impl KafkaSession {
             if fetch.parts.iter().any(is_ready) || late > LATE_EXCHANGES_MAX || led.is_empty() {
                 return;
             }
-            // A request does not lock again the records that it has released, but it still waits so that its client
-            // does not spin.
+            // If this request has locked records and released them again, it returns instead of locking them a second
+            // time. It still waits first, so that the client does not retry in a tight loop.
             if !(has_begun || has_passed)
                 && (late > 0
                     || !self.wait_for_share_records(fetch, led, &outcomes, until).await
@@ -391,7 +398,7 @@ impl KafkaSession {
     ) -> Result<LeaderPartitionOffer, Code> {
         let here = self.local_replica(of.name.as_str(), of.partition.cast_signed())?;
         check_leads(&here, NO_EPOCH)?;
-        // The replica may belong to an earlier or a later topic of this name.
+        // Compare the topic ids, because the replica may belong to an earlier or a later topic with the same name.
         let number = self.app.topics.topic_id(of.name.as_str(), of.partition);
         if number != of.topic.0 {
             return Err(Code::NotLeaderOrFollower);
@@ -411,7 +418,8 @@ impl KafkaSession {
         Ok(LeaderPartitionOffer { part, here, offer, changes, disk_start, load_failure: None })
     }
 
-    /// Looks up the start offsets of a group that starts at a time. Returns whether any lookup was needed.
+    /// Looks up the start offsets of a share group that is configured to start at a timestamp. Returns whether any
+    /// partition needed a lookup.
     async fn find_start_offsets(
         &self,
         fetch: &mut ShareFetchState<'_>,
@@ -488,7 +496,8 @@ impl KafkaSession {
         }
         let mut all_found = match in_time {
             Some(all_found) => all_found,
-            // If the read were dropped, each fetch would leave another thread waiting for a stalled disk.
+            // Wait for the read even though it has timed out. If fetches abandoned their reads, each would leave one
+            // more thread blocked on a stalled disk.
             None => reading.await,
         };
         let has_holes = all_found.iter().any(|found| !found.holes.is_empty());

@@ -19,12 +19,14 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
+/// Handles `ShareGroupHeartbeat`, with which a member joins, stays in or leaves a share group. The response carries the
+/// member's assignment.
 pub async fn heartbeat(
     from: &mut KafkaSession,
     asked: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    // Drop invalid names, which cannot match any topic. Clients learn of the error from `Metadata`.
+    // Drop invalid topic names from the subscription, because they cannot match any topic. Clients learn from
+    // `Metadata` that such a name is invalid.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
     let request = ShareRequest::Heartbeat(ShareHeartbeat {

@@ -57,8 +57,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl KafkaSession {
-    /// Sends a request to a group's coordinator, and retries for as long as an election may take. Also returns whether
-    /// an earlier attempt may have taken effect.
+    /// Sends a request to a share group's coordinator, and retries long enough for a new coordinator to be elected.
+    /// Returns the result of the last attempt, and whether an earlier attempt may have taken effect.
     pub async fn relay(
         &self,
         group: &str,
@@ -77,7 +77,7 @@ impl KafkaSession {
         }
     }
 
-    /// Checks the ACLs for a group.
+    /// Checks that the ACLs allow the client to perform `action` on a share group.
     pub fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
         let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         checked.map_err(|error| share_rejection(&error.into()))

@@ -46,8 +46,8 @@ fn read_requested_topics(
     Ok((!is_null).then_some(topics))
 }
 
-/// Handles `DescribeShareGroupOffsets`. It is decoded and encoded by hand, because `kafka-protocol` lacks the version
-/// with the lag.
+/// Handles `DescribeShareGroupOffsets`. The messages are decoded and encoded by hand, because the `kafka-protocol`
+/// crate does not support version 1, which reports the lag.
 pub async fn describe_offsets(
     session: &mut KafkaSession,
     request: Request,
@@ -177,7 +177,7 @@ impl KafkaSession {
         found.map_err(|code| (code, code.to_string()))
     }
 
-    /// Changes a group, and records that in the audit log.
+    /// Sends the coordinator a request that changes a share group, and records the change in the audit log.
     async fn change_share_group(
         &self,
         group: &str,

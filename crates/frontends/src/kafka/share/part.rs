@@ -26,10 +26,10 @@ pub struct ShareFetchPartition {
     pub pending: Option<PartitionAckAndAcquire>,
     pub is_fetched: bool,
     pub begin: Option<u64>,
-    /// The last known offset at which the group continues in a tiered partition.
+    /// In a tiered partition, the next offset to deliver to the share group, as last reported by the coordinator.
     pub next_delivery: Option<u64>,
-    /// Whether a request to the share coordinator got no response, so that the fetch may hold locks on records that it
-    /// does not send.
+    /// Whether the fetch may hold locks on records that it does not send to the client. This is possible after a
+    /// request to the share coordinator got no response.
     pub may_hold_unsent: bool,
 }
 
@@ -67,7 +67,8 @@ impl ShareFetchPartition {
             self.next_delivery = found.unsent_from.or(self.next_delivery);
         }
         match found.error.take() {
-            // Retention has just removed the offset, so the next fetch starts later.
+            // An out-of-range offset is not an error. Retention has just removed it, and the next fetch starts at a
+            // later offset.
             None | Some(ReadError::OutOfRange { .. }) => {}
             Some(error) if found.batches.is_empty() => self.fetched = Err(read_rejection(&error)),
             Some(_) => {}
@@ -97,8 +98,8 @@ impl ShareFetchPartition {
         }
     }
 
-    /// Returns the coordinator request that releases any locks that the fetch may hold beyond the records that it
-    /// sends.
+    /// Returns a request for the share coordinator to release the records that this fetch may have locked but does not
+    /// send. Returns `None` if there can be no such records.
     pub fn unsent(&self) -> Option<PartitionAckAndAcquire> {
         if !self.may_hold_unsent {
             return None;

@@ -8,11 +8,11 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchHeader};
 
-/// The size of the first read. Later reads are sized by the records seen so far.
+/// The size of a partition's first read, in bytes. The size of later reads is estimated from the records read so far.
 const READ_BYTES_MIN: usize = 32 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of extra reads made to find the end of a gap (offsets without records) that extends beyond the
-/// locked offsets, so that the group can skip the whole gap in one step.
+/// The maximum number of extra reads for finding the end of a gap, a range of offsets without records. If a gap extends
+/// beyond the locked offsets, knowing its end lets the share group skip the whole gap in one step.
 const HOLE_READS_MAX: u32 = 64;
 
 /// The used and maximum size of a response, in bytes.
@@ -28,7 +28,7 @@ pub struct ShareReadResult {
     /// Whole batches, each with its offsets.
     pub batches: Vec<(ShareOffsetRange, Bytes)>,
     pub holes: Vec<ShareOffsetRange>,
-    /// The first offset that was not read or did not fit.
+    /// The first locked offset that will not be sent, because it was not read or did not fit into the response.
     pub unsent_from: Option<u64>,
     pub error: Option<ReadError>,
     /// Whether the read stopped at records that are being loaded from the object store.
@@ -86,7 +86,7 @@ impl ShareReadResult {
         found
     }
 
-    /// Returns the first range of locked offsets that is not accounted for yet.
+    /// Returns the first range of locked offsets that has not been read yet.
     fn first_unread_range(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
         let first = locked.get(locked.partition_point(|one| one.0.end <= self.next))?;
         Some(first.0.start.max(self.next)..first.0.end)
@@ -141,8 +141,9 @@ impl ShareReadResult {
     }
 
     /// Returns the offsets of the last batch that are not locked yet, so that the fetch can acquire the whole batch.
-    /// Returns `None` for a redelivery, or if the locked range began in the middle of a batch, which means that other
-    /// members are acquiring records too and have the rest by now.
+    ///
+    /// Returns `None` for a redelivery. Also returns `None` if the locked range began in the middle of a batch, because
+    /// other members are then acquiring records too, and will already have locked the rest of the batch.
     pub fn rest_of_batch(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
         let AcquiredRecordRange(last, count) = locked.last()?;
         let (batch, _) = self.batches.last()?;
@@ -150,7 +151,7 @@ impl ShareReadResult {
         (*count == 1 && is_aligned && batch.contains(&last.end)).then_some(last.end..batch.end)
     }
 
-    /// Returns the locked offsets that lie within the batches.
+    /// Returns the parts of the `locked` ranges that are covered by the batches that were read.
     pub fn within(&self, locked: &[AcquiredRecordRange]) -> Vec<AcquiredRecordRange> {
         let mut sent: Vec<AcquiredRecordRange> = Vec::new();
         for AcquiredRecordRange(offsets, count) in locked {

@@ -16,9 +16,10 @@ const KINDS: [ShareAckKind; 5] = [
     ShareAckKind::Reject,
     ShareAckKind::Renew,
 ];
-/// The maximum number of acknowledgements in one request, after equal neighbours are merged.
+/// The maximum number of acknowledged offset ranges in one request, after adjacent ranges of the same type are merged.
 const ACKS_MAX: usize = 50_000;
-/// The maximum number of records per fetch. A single request must be able to acknowledge each of them individually.
+/// The maximum number of records per share fetch. It must be low enough for the client to acknowledge each record
+/// individually in a single request.
 const RECORDS_MAX: u32 = 8_000;
 
 /// A topic id and a partition index.
@@ -61,7 +62,7 @@ impl ShareRequest {
         let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
         if is_fetch {
             let mut number = || message.i32().map(|number| number.max(0).cast_unsigned());
-            // The minimum bytes and the batch size of the response's ranges are only hints, so they are ignored.
+            // Ignore the request's `MinBytes` and `BatchSize` fields, which are only hints.
             let [wait, _, bytes_max, records_max, _] =
                 [number()?, number()?, number()?, number()?, number()?];
             let is_strict = version >= RENEWS_SINCE && message.i8()? == RECORD_LIMIT;
@@ -103,7 +104,8 @@ fn read_acks(
 ) -> Result<PartitionAcks, FatalRequestError> {
     let mut acks = Ok(Vec::new());
     for _ in 0..message.array_len()? {
-        // An array of `int8` has the same encoding as a bytes field.
+        // The acknowledgement types are an array of `int8`, which can be read as a bytes field because the encoding is
+        // the same.
         let first = message.i64()?;
         let last = message.i64()?;
         let kinds = message.blob()?;
@@ -115,7 +117,8 @@ fn read_acks(
     Ok(acks)
 }
 
-/// Adds a batch of acknowledgements: one kind for all its offsets, or one for each.
+/// Adds the acknowledgements for the offsets `first..=last` to `acks`. `kinds` holds either a single acknowledgement
+/// type for all these offsets, or one type for each offset.
 fn add(
     acks: &mut Vec<ShareAcknowledgement>,
     first: i64,

@@ -52,7 +52,8 @@ pub fn write(
     ResponseFrame::new(request, true, answer.finish()).with_outcome(outcome_of(code))
 }
 
-/// Writes one partition, and returns its first error code.
+/// Writes one partition of the response. Returns the fetch's error code if the fetch failed, and otherwise the error
+/// code of the acknowledgements.
 fn write_partition(answer: &mut Writer, part: &ShareFetchPartition, is_fetch: bool) -> i16 {
     answer.i32(part.place.1);
     let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };

@@ -12,15 +12,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The epochs with which a request opens and closes its session.
+/// The session epoch with which a request opens a share session.
 pub const OPENS: i32 = 0;
+/// The session epoch with which a request closes its share session.
 pub const CLOSES: i32 = -1;
 /// The maximum number of sessions on one node.
 const SESSIONS_MAX: usize = 10_000;
 /// The maximum total number of partitions in all share sessions of one node.
 const PLACES_MAX: usize = 1_000_000;
-/// The maximum number of requests per connection whose unsent records are waiting to be released. The locks of further
-/// requests are left to expire.
+/// The maximum number of requests that a connection queues for releasing records that were locked but not sent. If the
+/// queue is full, further locks are left to expire.
 const UNSENT_MAX: usize = 8;
 /// The maximum length of a group id or member id, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -55,10 +56,11 @@ struct ShareSessionState {
 /// The position from which a session's next fetch continues.
 #[derive(Debug, Clone, Default)]
 pub struct ShareSessionCursor {
-    /// The first partition that returned records in the last fetch. The next fetch starts after it, so that each
-    /// partition with records comes first in turn, regardless of other requests or empty partitions in between.
+    /// The first partition that returned records in the last fetch. The next fetch starts with the partition after it,
+    /// so that the partitions with records take turns at being first. Empty partitions and other requests do not
+    /// disturb this rotation.
     pub last_turn: Option<TopicIdPartition>,
-    /// The offsets at which the group continues in tiered partitions.
+    /// For each tiered partition, the next offset to deliver to the share group.
     pub next_deliveries: BTreeMap<TopicIdPartition, u64>,
 }
 
@@ -72,7 +74,7 @@ pub struct ShareSessionRequest {
     key: ShareSessionKey,
 }
 
-/// The sessions that one connection has opened. They end when it is dropped.
+/// The share sessions that one connection has opened. Dropping this value ends them.
 #[derive(Debug)]
 pub struct ConnectionShareSessions {
     all: ShareSessions,
@@ -94,7 +96,7 @@ impl ShareSessionTable {
         self.sessions.get(key).is_some_and(|kept| kept.id == id)
     }
 
-    /// Removes and returns the session that a request continues, or creates the one that it opens.
+    /// Takes the request's share session out of the table, or creates a new session if the request opens one.
     fn take(
         &mut self,
         key: &ShareSessionKey,
@@ -181,7 +183,8 @@ impl ConnectionShareSessions {
             places.extend(&kept.places);
             let first = match kept.cursor.last_turn {
                 Some(last) => places.partition_point(|place| *place <= last),
-                // Start at a random partition, because a worker may open a new session for each fetch.
+                // Start a new session at a random partition. A client that opens a session for each fetch would
+                // otherwise always read the same partition first.
                 None => Chance::new(stamp).below(places.len() as u64) as usize,
             };
             places.rotate_left(first);
@@ -206,7 +209,7 @@ impl ConnectionShareSessions {
         Ok(ShareSessionRequest { by, places, cursor, key })
     }
 
-    /// Keeps the cursor of a finished fetch for the next one of its session.
+    /// Saves the cursor of a finished fetch, so that the session's next fetch continues from it.
     pub(super) fn save_cursor(&self, visit: &ShareSessionRequest) {
         let mut table = self.all.0.lock();
         if let Some(kept) = table.sessions.get_mut(&visit.key)
@@ -216,7 +219,7 @@ impl ConnectionShareSessions {
         }
     }
 
-    /// Returns how long the connection must still wait before it locks records.
+    /// Returns how long the connection must still wait, because of its client's quota, before it may lock records.
     pub(super) fn quota_pause(&self) -> Duration {
         self.paused_until.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }
@@ -244,7 +247,7 @@ impl ConnectionShareSessions {
         self.all.0.lock().is_open(&visit.key, visit.by.session)
     }
 
-    /// Ends this connection's sessions. Returns the group and the lock holder of each.
+    /// Ends this connection's share sessions. For each, returns the group id and the id under which it holds its locks.
     pub(super) fn end(&mut self) -> Vec<(String, ShareFetchId)> {
         let ended = std::mem::take(&mut self.own).into_iter().filter(|(key, id)| {
             let mut table = self.all.0.lock();

@@ -1,9 +1,9 @@
-//! Loads records that are only in the object store, before a share fetch locks them. A lock counts as a delivery, and
-//! would expire while the store is slow or down.
+//! Loads records that are only in the object store, before a share fetch locks them. Locking them first would use up
+//! their delivery attempts, because the locks would expire while the store is slow or down.
 //!
 //! For a tiered partition, the leader at first offers the coordinator only the records on its disk. The coordinator
-//! responds with the offset at which the group continues. Once the node has loaded that offset, it offers the records
-//! from there on.
+//! responds with the next offset to deliver to the share group. Once the leader has loaded that offset, it offers the
+//! records from there on.
 
 use super::fetch::LeaderPartitionOffer;
 use super::part::ShareFetchPartition;
@@ -16,7 +16,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 const LOADS_MAX: usize = 4;
 
 impl LeaderPartitionOffer {
-    /// Returns the offset at which the group continues, if only the object store has it.
+    /// Returns the next offset to deliver to the share group, if that record is only in the object store.
     pub fn stored_offset(&self, parts: &[ShareFetchPartition]) -> Option<u64> {
         let disk_start = self.disk_start?;
         parts[self.part].next_delivery.filter(|offset| *offset < disk_start)

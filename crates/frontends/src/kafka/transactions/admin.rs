@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-/// Kafka transaction states that never occur here.
+/// The transaction states that Kafka defines but duramen's coordinator never enters.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 impl KafkaSession {
@@ -61,8 +61,8 @@ impl KafkaSession {
         if self.may_see_transactional_id(&found)? { Ok(found) } else { Err(denied) }
     }
 
-    /// Aborts the whole transaction that is open in a partition, through its coordinator. A marker in only one
-    /// partition would break atomicity.
+    /// Has the coordinator abort the whole transaction that a producer has open in the given partition. Writing an
+    /// abort marker to only that partition would break the transaction's atomicity.
     async fn abort(&self, marker: &WritableTxnMarker, topic: &str, index: i32) -> Result<(), Code> {
         self.may_administer().map_err(|(code, _)| code)?;
         if marker.transaction_result {
@@ -141,7 +141,8 @@ pub async fn describe_transactions(
     let mut states = Vec::with_capacity(asked.transactional_ids.len());
     let mut is_loading = false;
     for id in asked.transactional_ids {
-        // Wait for a missing coordinator only once per request.
+        // Once one id has found its coordinator still loading, give the remaining ids the same error, so that the
+        // request does not wait again for each of them.
         let loading = Code::CoordinatorLoadInProgress;
         let found = if is_loading { Err(loading) } else { session.describe_transaction(&id).await };
         is_loading = found.as_ref().err() == Some(&loading);
@@ -178,7 +179,8 @@ fn topics(session: &KafkaSession, participants: &[Participant]) -> Vec<TopicData
     topics.collect()
 }
 
-/// `WriteTxnMarkers`, as `kafka-transactions abort` sends it. Only the first partition of a request is tried.
+/// Handles `WriteTxnMarkers`, with which `kafka-transactions abort` aborts a transaction. The abort is attempted only
+/// for the first partition in the request.
 pub async fn write_markers(
     session: &mut KafkaSession,
     asked: WriteTxnMarkersRequest,

@@ -1,6 +1,7 @@
-//! Adds (enlists) the partitions of a `Produce` request to its transaction. The coordinator numbers a producer's
-//! transactions, and a batch needs that number to open a transaction in its partition. A delayed batch therefore cannot
-//! open a transaction that nothing will end.
+//! Adds (enlists) the partitions of a `Produce` request to the producer's transaction.
+//!
+//! The coordinator gives each transaction of a producer a number, and a batch needs that number to open the transaction
+//! in its partition. This prevents a delayed batch from opening a transaction that the coordinator would never end.
 
 use super::code;
 use crate::kafka::errors::Code;
@@ -20,8 +21,8 @@ pub fn transactional_producer(batch: &[u8]) -> Option<ProducerIdAndEpoch> {
 }
 
 impl KafkaSession {
-    /// Returns the participant to enlist before a batch is proposed. Returns `None` if the batch joins the partition's
-    /// open transaction, or if proposing it will fail anyway.
+    /// Returns the partition as a participant if it must be enlisted in the producer's transaction before a batch is
+    /// proposed. Returns `None` if the transaction is already open in the partition, or if the batch will fail anyway.
     pub(in crate::kafka) fn to_enlist(
         &self,
         topic: &str,
@@ -67,8 +68,8 @@ impl KafkaSession {
     }
 }
 
-/// Maps the coordinator's retriable codes, which producers do not expect for a batch, to a code that makes them resend
-/// it.
+/// Converts a transaction coordinator's error code for use in a `Produce` response. Producers do not expect the
+/// coordinator's retriable codes there, so those become `NOT_ENOUGH_REPLICAS`, which makes them resend the batch.
 fn batch_error_code(code: Code) -> Code {
     match code {
         Code::ConcurrentTransactions

@@ -14,7 +14,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The state that all connections share for rejecting delayed `EndTxn` requests.
 #[derive(Debug)]
 pub struct LateEndTxnCheck {
-    /// The clock of this node's coordinators.
+    /// The same clock that this node's transaction coordinators use.
     pub clock: Arc<dyn Clock>,
     logger: Logger,
     logged: Mutex<LogThrottle>,
@@ -37,9 +37,10 @@ impl LateEndTxnCheck {
 
 /// The monotonic time of the response to a connection's `ApiVersions` request.
 ///
-/// The time serves as evidence that the client was still using the connection then. If the network delays all of a
-/// connection's data, however, its `ApiVersions` and its stale `EndTxn` arrive together. So the time only counts (is
-/// confirmed) once a response is sent while no further request has arrived.
+/// The time helps to detect a delayed `EndTxn`, because it shows that the client was still using the connection then.
+/// It shows nothing if the network delayed all of the connection's data, so that `ApiVersions` and a stale `EndTxn`
+/// arrive together. The time therefore stays unconfirmed until the node sends a response with no further request
+/// waiting to be read.
 #[derive(Debug, Default)]
 pub struct ApiVersionsTimestamp {
     unconfirmed: Option<Duration>,
@@ -51,7 +52,8 @@ impl ApiVersionsTimestamp {
         self.unconfirmed = Some(now);
     }
 
-    /// Confirms the time unless further input has arrived. Called before a response is written.
+    /// Accepts the `ApiVersions` time as evidence of a live client, unless `has_input` reports that the next request
+    /// has already arrived. Call it before writing a response.
     pub fn confirm_unless(&mut self, has_input: impl FnOnce() -> bool) {
         if self.unconfirmed.is_some() && !has_input() {
             self.confirmed = self.unconfirmed.take();

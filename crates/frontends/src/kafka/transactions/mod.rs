@@ -1,7 +1,7 @@
-//! Transactions: finding their coordinator, and the requests of producers to it.
+//! Handles `FindCoordinator`, and the requests that producers send to their transaction coordinator.
 //!
 //! Newer clients (KIP-890) send no `AddPartitionsToTxn` and `AddOffsetsToTxn`, and get a new epoch with each `EndTxn`.
-//! The version of a request says which kind its client is.
+//! The node tells newer and older clients apart by the version of each request.
 
 mod admin;
 mod batches;
@@ -37,22 +37,23 @@ use std::time::Duration;
 
 /// The `FindCoordinator` key type of a transactional id.
 const KEY_OF_TRANSACTION: i8 = 1;
-/// The first versions in which clients know `PRODUCER_FENCED`, for `InitProducerId` and for the other requests
-/// respectively.
+/// The first version of `InitProducerId` whose clients understand the error `PRODUCER_FENCED`.
 const INIT_KNOWS_FENCED: i16 = 4;
+/// The first version of `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn` whose clients understand
+/// `PRODUCER_FENCED`.
 const KNOWS_FENCED: i16 = 2;
 /// The first version of `EndTxn` that raises the producer's epoch.
 const END_RAISES_EPOCH: i16 = 5;
-/// The maximum number of producers tracked per connection. Beyond it the table is cleared, which costs each producer
-/// one extra request.
+/// The maximum number of transactional producers that a connection remembers. When the limit is exceeded, all are
+/// forgotten, which costs each of them one extra request to the coordinator.
 const PRODUCERS_MAX: usize = 1024;
 /// How long `FindCoordinator` waits for the election of a group's coordinator.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: -1, epoch: -1 };
 
-/// The producers that a coordinator has accepted on one connection. Each maps to the number of the last transaction in
-/// which the connection carried a request to the coordinator, or 0 if there was none.
+/// The ids of the producers that a transaction coordinator has accepted on one connection. Each id maps to the number
+/// of the producer's last transaction that sent the coordinator a request over this connection, or to 0 if none has.
 #[derive(Debug, Default)]
 pub struct KnownProducers(HashMap<i64, u32>);
 
@@ -160,7 +161,7 @@ impl KafkaSession {
         }
     }
 
-    /// Sends a request to the id's coordinator. Fails if this node is not the coordinator.
+    /// Sends a request to the coordinator of a transactional id. Fails if that coordinator is not on this node.
     async fn call_coordinator(
         &mut self,
         id: &str,
@@ -184,8 +185,8 @@ impl KafkaSession {
             Ok(TransactionGrant { number, .. }) if enlists => {
                 *self.producers.number_mut(producer.id) = number
             }
-            // The `EndTxn` may be a delayed request from an earlier transaction. Reject it, but accept a retry on this
-            // connection: only a client that is still waiting for the response will send one.
+            // The `EndTxn` may be a delayed request from an earlier transaction, so reject it. A retry on this
+            // connection will be accepted, because it proves that the client is still waiting for the response.
             Err(TransactionError::Unconfirmed(number)) => {
                 self.app.late_ends.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;
@@ -241,7 +242,8 @@ pub async fn find_coordinator(
     let mut found = Vec::with_capacity(ids.len());
     let mut has_waited = false;
     for id in ids {
-        // Wait for a missing coordinator only once per request.
+        // Once the coordinator of one id has turned out to be unavailable, give the remaining ids the same error, so
+        // that the request does not wait again for each of them.
         let broker = if has_waited {
             Err((unavailable, unavailable.to_string()))
         } else {
@@ -266,8 +268,8 @@ pub async fn find_coordinator(
     groups::coordinators_response(found, has_keys)
 }
 
-/// Waits until these groups have coordinators. librdkafka's `send_offsets_to_transaction` can hang forever once it has
-/// been told that there is none (librdkafka#5511).
+/// Waits briefly until these consumer groups have coordinators. The wait avoids reporting a missing coordinator, after
+/// which librdkafka's `send_offsets_to_transaction` can hang forever (librdkafka#5511).
 async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
     let KafkaPortState { topics, groups: api, limits, .. } = &*session.app;
     let mut missing = groups;
@@ -307,7 +309,7 @@ fn outcome(granted: Result<TransactionGrant, Code>) -> (i16, ProducerIdAndEpoch)
     granted.map_or_else(|code| (code.code(), NO_PRODUCER), |granted| (OK, granted.producer))
 }
 
-/// Adds all partitions of the request, or none.
+/// Handles `AddPartitionsToTxn`. Either all of the request's partitions are added to the transaction, or none are.
 pub async fn add_partitions(
     session: &mut KafkaSession,
     asked: AddPartitionsToTxnRequest,
@@ -340,7 +342,7 @@ pub async fn add_partitions(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
 }
 
-/// Adds a group to a transaction.
+/// Handles `AddOffsetsToTxn`, which adds a consumer group to a transaction.
 pub async fn add_group(
     session: &mut KafkaSession,
     asked: AddOffsetsToTxnRequest,

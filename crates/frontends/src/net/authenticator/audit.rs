@@ -9,7 +9,7 @@ use duramen_model::Caller;
 const NO_CREDENTIALS: &str = "the client presented no certificate, password or token";
 
 impl AuthContext {
-    /// Counts and audits a denial, and returns it.
+    /// Records a denial in the metrics and the audit log, and returns the denial.
     pub(super) fn record_denial(&self, mut denied: Denied, what: &str) -> Denied {
         if self.has_tls() && denied == Denied::nobody() {
             denied = Denied::Unauthenticated(NO_CREDENTIALS.into());
@@ -21,8 +21,8 @@ impl AuthContext {
         denied
     }
 
-    /// Like [`AuthContext::record_denial`], for a failed authentication. The entry has no subject, because the name was not
-    /// verified.
+    /// Records a failed authentication with [`AuthContext::record_denial`]. The audit entry has no subject, because the
+    /// name that the client gave was not verified.
     pub(super) fn record_failed_sign_in(
         &self,
         FailedSignIn { denied, user }: FailedSignIn,
@@ -33,7 +33,7 @@ impl AuthContext {
         }
     }
 
-    /// Audits a command that was denied at the time it was applied.
+    /// Writes an audit entry for a command that was denied when it was applied, rather than when its request arrived.
     pub fn was_denied(&self, what: String, outcome: String) {
         self.write_audit_entry("denied", what, outcome);
     }
@@ -43,8 +43,8 @@ impl AuthContext {
         self.write_audit_entry("act", what, outcome);
     }
 
-    /// Audits a change that producers or consumers may make. As with denials, the number of entries per client is
-    /// limited.
+    /// Writes an audit entry for a change that needs only a producer's or consumer's permissions. As with denials, the
+    /// number of such entries per client is limited.
     pub fn changed(&self, what: String, outcome: String) {
         self.write_audit_entry("change", what, outcome);
     }

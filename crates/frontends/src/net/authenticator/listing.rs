@@ -8,10 +8,11 @@ impl AuthContext {
     /// The permissions that each allow a client to see a topic.
     pub const TOPIC_USES: [Action; 3] = [Action::Produce, Action::Consume, Action::Describe];
 
-    /// Whether the caller has one of these permissions. A missing one is neither counted nor audited.
+    /// Returns whether the caller may perform at least one of `actions` on `object`. A denial is not recorded in the
+    /// metrics or the audit log.
     ///
     /// # Errors
-    /// The node cannot decide: it does not know the policy or cannot use it, or the token has expired.
+    /// Fails if the node does not know the access policy or cannot use it, or if the caller's token has expired.
     pub fn permits(&self, actions: &[Action], object: &str) -> Result<bool, Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(true) };
         self.check_credentials_valid()?;
@@ -33,18 +34,19 @@ impl AuthContext {
         Ok(false)
     }
 
-    /// Returns whether the caller may see a topic, which it may if it can use the topic in any way.
+    /// Returns whether a topic is visible to the caller. Any of the permissions in `TOPIC_USES` makes it visible.
     ///
     /// # Errors
-    /// As [`AuthContext::permits`].
+    /// Returns the errors of [`AuthContext::permits`].
     pub fn sees(&self, topic: &str) -> Result<bool, Denied> {
         self.permits(&Self::TOPIC_USES, topic)
     }
 
-    /// Keeps the entries on whose topic the caller has one of these permissions.
+    /// Filters a list by the caller's permissions. An entry is kept if the caller may perform at least one of `actions`
+    /// on the entry's topic.
     ///
     /// # Errors
-    /// As [`AuthContext::permits`].
+    /// Returns the errors of [`AuthContext::permits`].
     pub fn permitted<E>(
         &self,
         actions: &[Action],
@@ -60,10 +62,10 @@ impl AuthContext {
         Ok(shown)
     }
 
-    /// Checks that the node knows what the caller may do.
+    /// Checks that the node knows the access policy, and can therefore authorize the caller's requests.
     ///
     /// # Errors
-    /// [`Denied::NotKnownYet`].
+    /// Returns [`Denied::NotKnownYet`] if it does not.
     pub fn check_policy_known(&self) -> Result<(), Denied> {
         match self.permits(&[Action::Describe], ANYONE) {
             Err(denied @ Denied::NotKnownYet { .. }) => Err(denied),
@@ -71,7 +73,8 @@ impl AuthContext {
         }
     }
 
-    /// Returns an object on which the caller has this permission, or `*` if there is none.
+    /// Returns any one object, such as a topic, on which the caller may perform `action`, or `*` if there is none.
+    /// Checking the permission on the result shows whether the caller may perform `action` at all.
     pub fn some_object(&self, action: Action) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.map_or_else(|| ANYONE.to_owned(), |gate| gate.some_object(&self.caller, action))

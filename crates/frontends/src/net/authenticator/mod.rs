@@ -58,12 +58,13 @@ pub enum Needed {
     Topic(Action),
 }
 
-/// The credentials of a request, beside its connection's certificate. Each protocol carries them in its own way.
+/// The credentials that a request carries, which do not include its connection's certificate. Each protocol transmits
+/// them in its own way.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Credentials<'r> {
     /// The value of the `authorization` header, such as `Bearer TOKEN`.
     pub authorization: Option<&'r [u8]>,
-    /// The result of [`Authenticator::check_basic`], for an authorization that [`is_basic`].
+    /// The result of [`Authenticator::check_basic`], if the header uses the Basic scheme (see [`is_basic`]).
     pub password: Option<&'r PasswordVerdict>,
     /// The secret with which a caller proves that it is a node with the same `gossip.key`.
     pub node_proof: Option<&'r [u8]>,
@@ -79,7 +80,8 @@ pub struct Authenticator {
     tokens: TokenShelf,
     passwords: PasswordVerifier,
     proof: PeerProof,
-    /// Whether the ports use TLS. Then only a certificate authenticates a node, even where clients need none.
+    /// Whether the ports use TLS. With TLS, another node can authenticate only by certificate, even if certificates are
+    /// optional for clients.
     has_tls: bool,
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
@@ -138,8 +140,8 @@ impl Authenticator {
         open
     }
 
-    /// Sets the last known policies and users, for use while this node cannot confirm that they are current. Pass
-    /// `None` once it can.
+    /// Sets the last known policies and users, which authorize `/metrics` while this node cannot confirm that they are
+    /// current. Pass `None` once the node has confirmed its policy.
     pub fn set_last_known(&self, known: Option<(Policies, Arc<Users>)>) {
         self.last_known.store(known.map(|(policies, users)| {
             let last = Self::new(
@@ -156,8 +158,8 @@ impl Authenticator {
         }));
     }
 
-    /// Returns the authenticator for `/metrics`. A node without a majority rejects all other requests, but its metrics
-    /// must stay available to report that.
+    /// Returns the authenticator for `/metrics`, which falls back to the last known policy. A node that cannot reach a
+    /// majority rejects all other requests, but its metrics must stay available so that monitoring shows the problem.
     pub fn for_metrics(self: Arc<Self>) -> Arc<Self> {
         self.last_known.load_full().unwrap_or(self)
     }
@@ -190,7 +192,7 @@ impl Authenticator {
             token: None,
             user: None,
             is_node: match connection.proof {
-                // The nodes' shared key is weaker than a certificate, so it is ignored if there is one.
+                // If the connection has a certificate, ignore the nodes' shared key, which is weaker evidence.
                 Proof::Certificate => connection.peer.is_some(),
                 _ => !self.has_tls && self.proof.accepts(credentials.node_proof),
             },
@@ -282,7 +284,8 @@ pub struct AuthContext {
     user: Option<u64>,
     /// Whether the caller is another node, which may forward its clients' requests.
     is_node: bool,
-    /// Whether the connection has a client certificate, which then alone decides whether the caller is a node.
+    /// Whether the connection has a client certificate. If so, only the certificate decides whether the caller is a
+    /// node.
     is_secured: bool,
     /// Whether the caller may act as a client. This is false for a node-only certificate, even with a token.
     is_client: bool,
@@ -308,15 +311,15 @@ impl AuthContext {
         })
     }
 
-    /// The caller, as far as it is authenticated.
+    /// Returns the caller's identity, which is anonymous if the caller has not authenticated.
     pub fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    /// Authenticates this connection with a token, which then determines the caller.
+    /// Authenticates this connection with an access token, and returns the context of the token's subject.
     ///
     /// # Errors
-    /// As [`Authenticator::ask`].
+    /// Returns the errors of [`Authenticator::ask`].
     pub fn with_token(&self, token: &str) -> Result<Self, Denied> {
         let authorization = format!("Bearer {token}");
         self.with_credentials(Credentials {
@@ -381,7 +384,7 @@ impl AuthContext {
     /// Checks that the caller may act as a client.
     ///
     /// # Errors
-    /// [`Denied::OnlyNode`].
+    /// Returns [`Denied::OnlyNode`] if the caller's certificate is only valid for a node.
     pub fn is_client(&self) -> Result<(), Denied> {
         if self.is_client {
             Ok(())
@@ -488,7 +491,7 @@ impl AuthContext {
         })
     }
 
-    /// Whether the caller has a permission. A missing one is neither counted nor audited.
+    /// Returns whether the caller has a permission. A denial is not recorded in the metrics or the audit log.
     pub fn may(&self, action: Action, object: &str) -> bool {
         self.authenticator.as_ref().is_none_or(|authenticator| {
             self.check_credentials_valid().is_ok()
@@ -496,7 +499,7 @@ impl AuthContext {
         })
     }
 
-    /// Checks the permission of another subject, as if it had authenticated.
+    /// Checks whether `subject`, rather than the caller, would be allowed to perform `action` on `object`.
     ///
     /// # Errors
     /// [`Denied`].
@@ -513,8 +516,8 @@ impl AuthContext {
         gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()
     }
 
-    /// Describes the basis on which this node authorizes requests; see [`Gate::basis`]. Returns an empty string for a
-    /// request that this process made itself.
+    /// Returns a human-readable description of the access policy that this node applies; see [`Gate::basis`]. Returns
+    /// an empty string for a request that this process made itself.
     pub fn basis(&self, on: bool, generation: u64) -> String {
         self.authenticator
             .as_ref()
@@ -524,7 +527,7 @@ impl AuthContext {
     /// Waits until this generation of the cluster's policy is in force on this node, at most for `time`.
     pub async fn until_in_force(&self, generation: u64, time: Duration) {
         if let Some(authenticator) = &self.authenticator {
-            // A timeout is not an error, because the change has already been made.
+            // A timeout is not an error, because the policy change has already been committed.
             let _ = tokio::time::timeout(time, authenticator.gate.until(generation)).await;
         }
     }

@@ -5,7 +5,7 @@ use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::Caller;
 
 impl AuthContext {
-    /// Checks that the caller may use a group or a transactional id in this way.
+    /// Checks that the caller may perform `action` on a consumer group or a transactional id.
     ///
     /// # Errors
     /// [`Denied`].
@@ -28,13 +28,15 @@ impl AuthContext {
         }
     }
 
-    /// Returns whether ACLs explicitly grant the permission, as opposed to no ACL matching the name.
+    /// Returns whether an ACL explicitly grants the permission on a consumer group or transactional id. Returns `false`
+    /// for a name that is open to every client only because no ACL matches it.
     pub fn is_granted(&self, action: Action, named: Named, name: &str) -> bool {
         let Some(authenticator) = &self.authenticator else { return false };
         authenticator.gate.reserves(named, name) && self.evaluate_named(action, named, name).is_ok()
     }
 
-    /// Checks the permission of another subject, as if it had authenticated.
+    /// Checks whether `subject`, rather than the caller, would be allowed to perform `action` on a consumer group or a
+    /// transactional id.
     ///
     /// # Errors
     /// [`Denied`].

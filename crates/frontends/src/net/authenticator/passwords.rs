@@ -1,9 +1,11 @@
 //! Verifies plaintext passwords, sent with HTTP Basic authentication or SASL PLAIN.
 //!
 //! A node hashes one password at a time, on a thread that serves no connection, and caches a keyed digest of each
-//! user's password once it has been verified. Unlike a token, a password can be guessed. So a name that has failed too
-//! often from an address is not served from that cache either, except on a connection that repeats its last, correct
-//! password.
+//! user's password once it has been verified.
+//!
+//! Unlike a token, a password can be guessed, so the cache must not bypass the limit on failed attempts. Once a user
+//! name has failed too often from an address, even its cached password is rejected from there. The exception is a
+//! connection that repeats the correct password that it sent last.
 
 use super::Authenticator;
 use arc_swap::ArcSwapOption;
@@ -30,7 +32,7 @@ const WAITING_MAX: usize = 256;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The maximum number of connections whose last password is remembered.
 const CONNECTIONS_MAX: usize = 16_384;
-/// The minimum interval between log entries about one user's failures.
+/// The minimum interval between log entries about one user's failed authentication attempts.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const BASIC: &[u8] = b"basic ";
 
@@ -45,8 +47,8 @@ pub struct VerifiedUser {
 #[derive(Debug, Clone)]
 pub struct FailedSignIn {
     pub(super) denied: Denied,
-    /// The given name, if such a user exists. Other names are omitted, because they may be a password typed into the
-    /// wrong field.
+    /// The user name that the client sent, if such a user exists. An unknown name is omitted, because it may be a
+    /// password that was typed into the wrong field.
     pub(super) user: Option<Arc<str>>,
 }
 
@@ -67,7 +69,7 @@ pub(super) struct PasswordVerifier {
     pub users: ArcSwapOption<Users>,
     waiting: Semaphore,
     turn: Arc<Semaphore>,
-    /// The key of the digests, which never leaves this process.
+    /// The HMAC key for the cached password digests. The key never leaves this process.
     key: OnceLock<hmac::Key>,
     right: Mutex<VerifiedPasswordCache>,
     /// Throttles the logging of failures, per user.
@@ -175,8 +177,8 @@ impl VerifiedPasswordCache {
             .cloned()
     }
 
-    /// Returns the user if the connection repeats its last password. A different password clears the connection's
-    /// entry.
+    /// Returns the verified user if the connection from `peer` sends the same password as last time. If the password
+    /// differs, the one remembered for the connection is forgotten.
     fn user_if_repeated(
         &mut self,
         peer: SocketAddr,
@@ -215,7 +217,7 @@ impl Authenticator {
         self.passwords.users.store(users);
     }
 
-    /// Verifies an `authorization` header that [`is_basic`].
+    /// Verifies the user name and password in an `authorization` header with the Basic scheme (see [`is_basic`]).
     ///
     /// # Errors
     /// Fails if the name or password is wrong, too many attempts from that address have failed, or this node does not
@@ -289,7 +291,7 @@ impl Authenticator {
         Ok(user)
     }
 
-    /// Counts a failed attempt. Existing and unknown names are counted alike.
+    /// Counts a failed authentication attempt, in the same way whether or not a user with this name exists.
     pub(super) fn record_failure(
         &self,
         peer: SocketAddr,

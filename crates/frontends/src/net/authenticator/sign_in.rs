@@ -20,7 +20,8 @@ pub struct PendingScram {
     exchange: ScramServerExchange,
     /// The name that the client has given.
     name: String,
-    /// The user's generation, or `None` if there is no such user. The client is not told the difference.
+    /// The generation of the user's password, or `None` if there is no such user. The exchange does not reveal to the
+    /// client whether the user exists.
     generation: Option<u64>,
 }
 
@@ -33,17 +34,17 @@ impl AuthContext {
     /// Authenticates this connection with a name and a password.
     ///
     /// # Errors
-    /// As [`Authenticator::ask`].
+    /// Returns the errors of [`Authenticator::ask`].
     pub async fn with_password(&self, name: &str, password: &str) -> Result<Self, Denied> {
         let verdict =
             self.require_authenticator()?.check_password(name, password, self.from.0).await;
         self.with_credentials(Credentials { password: Some(&verdict), ..Credentials::default() })
     }
 
-    /// Responds to the first SCRAM message, in the same way for known and unknown names.
+    /// Responds to the client's first SCRAM message. The response does not reveal whether the user exists.
     ///
     /// # Errors
-    /// The message cannot be read, or this node does not know the users.
+    /// Fails if the message is malformed, or if this node has not loaded the cluster's users.
     pub fn begin_scram(
         &self,
         mechanism: Scram,
@@ -61,8 +62,9 @@ impl AuthContext {
     /// Verifies the final SCRAM message. Returns the user's context and the server's reply.
     ///
     /// # Errors
-    /// Fails if the proof is wrong, even while access control is off, because the client would not accept any reply.
-    /// Also fails if too many attempts from that address have failed, in which case the same message may be retried.
+    /// Fails if the client's proof is wrong. This applies even while access control is off, because a SCRAM client with
+    /// the wrong password would reject the server's reply anyway. Also fails if too many attempts from the client's
+    /// address have failed, in which case the same message may be retried.
     pub fn finish_scram(
         &self,
         pending: &PendingScram,
@@ -115,7 +117,7 @@ impl AuthContext {
         self.authenticator.as_ref().is_none_or(|known| known.passwords.users.load().is_some())
     }
 
-    /// Checks that the password by which the caller has signed in, if any, is still the user's.
+    /// If the caller authenticated with a password, checks that the user still exists and still has that password.
     pub(super) fn check_user(&self) -> Result<(), Denied> {
         let Some((authenticator, generation)) = self.authenticator.as_ref().zip(self.user) else {
             return Ok(());
@@ -145,7 +147,7 @@ impl AuthContext {
         }
     }
 
-    /// Waits until this generation of the users, or a newer one, is in force on this node.
+    /// Waits until this node has applied the given generation of the user list, or a newer one.
     pub async fn until_users_in_force(&self, generation: u64) {
         let Ok(authenticator) = self.require_authenticator() else { return };
         let users = &authenticator.passwords.users;
@@ -157,7 +159,7 @@ impl AuthContext {
     /// Derives the keys of a new password for all mechanisms, each with a new salt.
     ///
     /// # Errors
-    /// Too many passwords wait to be hashed.
+    /// Fails if too many passwords are already waiting to be hashed.
     pub async fn keys_of_new(&self, password: String) -> Result<Vec<SaltedKeys>, Denied> {
         let hash = move || {
             let keys =
@@ -168,7 +170,8 @@ impl AuthContext {
     }
 }
 
-/// Builds the change that removes and sets these keys of a user.
+/// Builds a change to a user's SCRAM credentials, which deletes the keys of the mechanisms in `remove` and stores
+/// the keys in `set`.
 pub fn alter_user(name: String, remove: Vec<Scram>, set: Vec<SaltedKeys>) -> UserChange {
     UserChange::Alter { name, remove, set, seed: SecretBytes(random::<SEED_BYTES>().into()) }
 }

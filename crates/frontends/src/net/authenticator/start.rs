@@ -1,6 +1,6 @@
-//! Delays client requests while a starting node learns whether access control was turned on while it was down. The
-//! permission check rejects all requests until then, so ports wait here first, and clients of a cluster without access
-//! control see no error.
+//! Delays client requests while a starting node learns whether access control was turned on during its downtime. Until
+//! the node knows that, the permission check rejects every request. Ports therefore wait here before the check, so that
+//! clients of a cluster without access control see no error.
 
 use super::Authenticator;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Checks the permissions of the many requests of one stream.
+//! Caches permission checks, so that each of the many requests on a stream can be authorized cheaply.
 
 use super::{AuthContext, Authenticator, Needed};
 use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, truncate_object};
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 pub struct StreamPass {
     auth: AuthContext,
     given: Option<(DecisionCache, watch::Receiver<u64>)>,
-    /// Whether the call claims to be forwarded. Any client can make that claim.
+    /// Whether the call claims that another node forwarded it. The claim is unverified, and any client can make it.
     is_forwarded: bool,
 }
 
@@ -59,7 +59,7 @@ impl StreamPass {
     }
 
     /// Returns the client whose quota to charge, or `None` if another node forwards the requests and has already
-    /// charged them. Without TLS and `gossip.key`, any caller can claim that.
+    /// charged them. If the cluster has neither TLS nor a `gossip.key`, any caller can pose as a forwarding node.
     pub fn client(&self) -> Option<&AuthContext> {
         let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
         let is_client = !self.is_forwarded
@@ -77,8 +77,8 @@ impl StreamPass {
         self.auth.has(needed)
     }
 
-    /// Checks a request that another node forwards for the client `named`. From
-    /// other callers this name is ignored. Returns the name that was checked.
+    /// Checks the permission for a request that may have been forwarded. If the caller is another node, the check
+    /// applies to the client `named`. For any other caller, `named` is ignored. Returns the name that was checked.
     ///
     /// # Errors
     /// [`Denied`].
@@ -112,9 +112,11 @@ impl StreamPass {
         Ok(subject.unwrap_or_default())
     }
 
-    /// Resolves when permissions must be checked again: the policy, the users or the token keys have
-    /// changed, or the token has expired. Never resolves for requests of this process.
-    /// While access control is on, an expired token resolves it at once, each time.
+    /// Resolves when the stream's permissions must be checked again, because the policy, the users or the token keys
+    /// have changed, or because the caller's token has expired.
+    ///
+    /// Once the token has expired, every call resolves immediately, provided that access control is on. For a request
+    /// that this process made itself, the future never resolves.
     pub async fn news(&mut self) {
         let Some((_, changes)) = &mut self.given else { return std::future::pending().await };
         let auth = &self.auth;

@@ -12,8 +12,8 @@ const TOKENS_MAX: usize = 4096;
 /// A cache of the tokens that were verified with one set of keys.
 #[derive(Debug, Default)]
 pub(super) struct TokenCache {
-    /// The keys that verified the cached tokens. They are compared by pointer, so this reference also prevents other
-    /// keys from being allocated at the same address.
+    /// The keys that verified the cached tokens. A key change is detected by comparing pointers, which is safe because
+    /// this reference prevents new keys from being allocated at the same address.
     keys: Option<Arc<TokenKeys>>,
     proven: HashMap<Box<str>, VerifiedToken>,
 }

@@ -1,6 +1,6 @@
-//! Per-client quotas on record requests and record bytes per second, set by the node's settings and by the quota of the
-//! client's user. A client is identified by its authenticated subject, or else by its IP address. Usage is counted
-//! across all ports of a node.
+//! Per-client quotas, which limit the requests and bytes per second with which a client appends or reads records. The
+//! limits come from the node's settings and from per-user quotas. A client is identified by its authenticated subject,
+//! or else by its IP address. Usage is counted across all ports of a node.
 
 mod slowed;
 mod usage;
@@ -30,7 +30,7 @@ pub struct Quotas(Arc<QuotasState>);
 
 #[derive(Debug)]
 struct QuotasState {
-    /// Whether the settings or any user have a quota.
+    /// Whether any quota is configured, either in the node's settings or for a user.
     is_on: AtomicBool,
     has_settings: bool,
     /// The setting `quota.bytes_per_second`.
@@ -157,8 +157,8 @@ impl Quotas {
         }
     }
 
-    /// Caps the size of a response at what the client may read per second, under both its user's quota and the
-    /// settings.
+    /// Returns the maximum size of a response: the requested size `asked`, capped at the bytes that the client may read
+    /// in one second. The lower of its user's quota and the quota in the node's settings applies.
     pub fn answer_bytes_max(&self, client: &AuthContext, asked: usize) -> usize {
         let Some(limited) = self.limits_for(Some(client), Flow::Read) else { return asked };
         let rates =

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The maximum number of client and quota pairs that are tracked individually.
 const NAMED_MAX: usize = 100;
-/// The metric label under which all other clients are summed.
+/// The metric label for the sum of all throttled clients that are not tracked individually.
 const OTHERS: &str = "(other)";
 /// How long after its last pause a client still counts as throttled.
 const RECENT: Duration = Duration::from_secs(10);

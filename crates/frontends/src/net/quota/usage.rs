@@ -12,9 +12,11 @@ use std::time::Duration;
 /// The maximum number of tracked clients. Beyond it, those that have been idle longest are forgotten.
 const CLIENTS_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
-/// The idle time after which the bytes that a client used beyond its quota (its debt) are forgotten. Kafka's quota
-/// window of 11 s has the same effect. The requests that caused the debt were given the full throttle time, so clients
-/// that honour it keep to their rate.
+/// How long a client must be idle before its debt, the bytes that it used beyond its quota, is forgiven. Kafka's quota
+/// window of 11 s has the same effect.
+///
+/// A client that honours throttle times gains nothing from this, because the responses to the requests that caused the
+/// debt already reported the full throttle time.
 const DEBT_KEPT: Duration = Duration::from_secs(15);
 
 /// The per-second limits for each client, from the node's settings. `None` means unlimited.
@@ -98,7 +100,8 @@ pub struct OverQuota {
 }
 
 impl OverQuota {
-    /// Rounds `wait` up to whole milliseconds. Returns `None` if it is zero.
+    /// Creates the error for a client that must pause for `wait`, rounded up to whole milliseconds. Returns `None` if
+    /// `wait` is zero.
     fn of(quota: Quota, per_second: u64, wait: Duration) -> Option<Self> {
         let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         (millis > 0).then(|| Self { quota, per_second, retry_after: Duration::from_millis(millis) })
@@ -166,7 +169,8 @@ struct ByteBucket {
     /// The number of bytes per token. It exceeds 1 only for rates that are too large for a token bucket.
     token_bytes: u64,
     tokens: TokenBucket,
-    /// The time since which the client has used no more than one second's worth of bytes.
+    /// The start of the client's current quiet period, in which it has used at most one second's worth of its quota in
+    /// total.
     quiet_since: Duration,
     /// The bytes used since `quiet_since`.
     quiet_bytes: u64,
@@ -195,9 +199,10 @@ impl ByteBucket {
         }
     }
 
-    /// Returns an error if a request of `bytes` exceeds the quota. A rejected request counts as activity. Otherwise a
-    /// client that keeps retrying would appear idle, have its excess usage forgotten, and get another request of any
-    /// size through.
+    /// Returns an error if a request of `bytes` exceeds the quota.
+    ///
+    /// Even a rejected request counts as activity. A client that keeps retrying would otherwise appear idle, so its
+    /// excess usage would be forgiven and its next request would be admitted regardless of size.
     fn check(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
         let over = self.wait_for(bytes, now)?;
         self.note_activity(bytes, now);
@@ -269,8 +274,8 @@ impl QuotaUsage {
         Self { limits, clients: HashMap::new(), swept_at: Duration::ZERO }
     }
 
-    /// Admits and counts a request of `bytes`, or rejects it. A request larger than the quota is admitted if none of
-    /// the quota is in use, and the client then waits until the debt is paid off.
+    /// Admits and counts a request of `bytes`, or rejects it. A request that exceeds a whole second's quota is admitted
+    /// if the client has its full quota available. Later requests are then rejected until the excess is paid off.
     ///
     /// # Errors
     /// [`OverQuota`].
@@ -294,7 +299,8 @@ impl QuotaUsage {
         Ok(())
     }
 
-    /// Counts requests and bytes, and never rejects them. Returns the quota for which the client must pause.
+    /// Counts requests and bytes, and never rejects them. If the client is now over a quota, returns that quota and how
+    /// long the client must pause.
     pub fn throttle(
         &mut self,
         client: QuotaClient,
@@ -323,7 +329,8 @@ impl QuotaUsage {
             self.swept_at = now;
         }
         if self.clients.len() >= CLIENTS_MAX && !self.clients.contains_key(&client) {
-            // Evict a quarter at once, because each search scans all clients.
+            // Evict a quarter of the clients at once, because finding the longest idle ones takes a scan of all
+            // clients.
             let mut ends: Vec<Duration> = self.clients.values().map(|used| used.until).collect();
             let oldest = *ends.select_nth_unstable(CLIENTS_MAX / 4).1;
             self.clients.retain(|_, used| used.until > oldest);

@@ -1,4 +1,4 @@
-//! Applies the budget and the time limit to the body of an HTTP request or a gRPC call.
+//! Applies the shared memory budget and the receive timeout to the body of an HTTP request or a gRPC call.
 
 use super::framing::GrpcFrameTracker;
 use super::{BodyError, LATE, RequestBudget};
@@ -25,7 +25,7 @@ pub enum MessageSizeLimit {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BodyFramingKind {
-    /// A body without message framing. Its bytes count against the budget until it is dropped.
+    /// A body without message framing. Its bytes count against the memory budget until the body is dropped.
     Unframed,
     /// One gRPC message.
     Message,
@@ -33,19 +33,19 @@ enum BodyFramingKind {
     Messages,
 }
 
-/// A request's body, within the budget and the time limit.
+/// A wrapper around a request's body that enforces the memory budget and the receive timeout.
 #[derive(Debug)]
 pub struct RequestBody<B> {
     budget: RequestBudget,
     protocol: &'static Protocol,
     body: B,
     time: Duration,
-    /// When the current message or body must be complete; set at the first wait.
+    /// The deadline for receiving the current message or body. It is set the first time that a read has to wait.
     pub(super) until: Option<Pin<Box<Sleep>>>,
     shape: BodyFramingKind,
     message_max: MessageSizeLimit,
     framing: GrpcFrameTracker,
-    /// The request's id in the budget, while it uses some of it.
+    /// The id of this request's entry in the memory budget, or `None` while the request uses none of the budget.
     number: Option<u64>,
 }
 
@@ -105,7 +105,7 @@ impl<B> RequestBody<B> {
         }
     }
 
-    /// Counts bytes that have arrived, and rejects the request if they are too many.
+    /// Counts bytes that have arrived. Fails if the request exceeds the message size limit or the memory budget.
     fn count(&mut self, bytes: &[u8], reader: &Waker) -> Result<(), BodyError> {
         if self.shape == BodyFramingKind::Unframed {
             self.framing.arrived += bytes.len();

@@ -1,12 +1,12 @@
 //! Finds where gRPC messages end in a body that arrives in pieces.
 
-/// The prefix of each gRPC message: whether it is compressed, and its length.
+/// The size of the prefix of each gRPC message, which holds a compression flag and the message's length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct GrpcFrameTracker {
     prefix: [u8; PREFIX_BYTES],
-    /// Bytes received of the current message, with its prefix.
+    /// How many bytes of the current message have arrived, including its prefix.
     pub arrived: usize,
     /// The length of the longest message so far.
     pub longest: usize,

@@ -1,6 +1,6 @@
-//! Limits on request bodies that are still arriving. All incomplete requests share one memory budget, and the oldest is
-//! rejected when it is exceeded. Each request has a time limit, as does each message of a stream, but the pause between
-//! two messages does not.
+//! Limits on request bodies that are still arriving. All incomplete requests share one memory budget. When the budget
+//! is exceeded, the oldest request is rejected. Each request, and each message of a stream, must also arrive within a
+//! time limit. A stream may pause between two messages for any length of time.
 
 mod body;
 mod framing;
@@ -20,8 +20,9 @@ use tokio::time::Sleep;
 
 /// The retry delay for a request that was rejected for exceeding the budget.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The metric labels for the reasons a request is rejected.
+/// The metric label for requests that were rejected because the memory budget was exceeded.
 const OVER_BUDGET: &str = "bytes";
+/// The metric label for requests that were rejected because they did not arrive in time.
 const LATE: &str = "time";
 
 /// An error that stops the rest of a request from being read.
@@ -49,7 +50,7 @@ pub enum BodyError {
         /// Whether the limit comes from a setting.
         is_setting: bool,
     },
-    /// The time limit has passed.
+    /// The request did not arrive completely within this time limit.
     #[error("the request did not arrive within {0:?}; nothing was changed")]
     Late(Duration),
     /// The request ended within a message.
@@ -113,8 +114,8 @@ impl RequestBudget {
         self.0.incomplete.lock()
     }
 
-    /// Sets the number of bytes that a request uses, with 0 meaning that it is complete. Returns `false` if the request
-    /// is rejected.
+    /// Sets how many bytes of the memory budget a request uses. Pass 0 once the request is complete, to release its
+    /// share. Returns `false` if the request has been rejected because the budget was exceeded.
     fn set(&self, number: &mut Option<u64>, bytes: usize, reader: &Waker) -> bool {
         if number.is_none() && bytes == 0 {
             return true;
@@ -178,7 +179,7 @@ pub struct IncomingRequestLimiter {
     budget: RequestBudget,
     protocol: &'static Protocol,
     time: Duration,
-    /// When the current request must be complete; set at the first wait.
+    /// The deadline for receiving the current request. It is set the first time that a read has to wait.
     until: Option<Pin<Box<Sleep>>>,
     number: Option<u64>,
 }

@@ -45,7 +45,7 @@ fn a_revoked_client_is_rejected_even_after_the_list_is_deleted() {
     assert!(tls.now().lets_in(&chain(&bob), NOW).is_err());
 }
 
-/// The lists in a file: issuer, number and count of revoked certificates.
+/// Returns the issuer, the CRL number and the count of revoked certificates for each revocation list in a PEM text.
 fn listed(list: &str) -> Vec<(String, u128, usize)> {
     use rustls::pki_types::CertificateRevocationListDer;
     CertificateRevocationListDer::pem_slice_iter(list.as_bytes())
@@ -76,7 +76,8 @@ fn each_ca_has_a_list_of_its_own_and_only_its_own_certificates_are_on_it() {
     let numbers = |list| listed(list).into_iter().map(|(_, n, len)| (n, len)).collect::<Vec<_>>();
     assert_eq!(numbers(&both), [(1, 1), (1, 1)]);
     assert!(both.ends_with(&list), "the other CA's is as it was: {both}");
-    // If a CA has several lists, the new list continues the highest number and contains the entries of all of them.
+    // If a CA has several lists, its new list is numbered after the highest of them, and has the entries of all of
+    // them.
     let again = revoke(&first, &[&both, &list], &one(&first.issue(&client("c"), NOW, 1).unwrap()));
     assert_eq!(numbers(&again.unwrap()), [(2, 2), (1, 1)]);
 
@@ -87,7 +88,7 @@ fn each_ca_has_a_list_of_its_own_and_only_its_own_certificates_are_on_it() {
         let refused = tls.now().lets_in(&chain(gone), NOW).unwrap_err();
         assert!(refused.contains("is revoked"), "{refused}");
     }
-    // If the list of one CA is missing, its revoked certificates would be accepted again.
+    // The reload must fail if one CA's list is missing, because the certificates on that list would be accepted again.
     write(dir.path(), "crl.pem", &list);
     assert!(tls.reload(false).unwrap_err().to_string().contains("is gone"));
     // A list may be removed together with its CA.

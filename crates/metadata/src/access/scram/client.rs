@@ -5,7 +5,8 @@ use super::{ITERATIONS, Scram, ScramError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// The maximum iteration count that the client accepts. Higher counts would take minutes.
+/// The maximum iteration count that the client accepts from a server. Without a limit, a server could make hashing the
+/// password take minutes.
 const ITERATIONS_MAX: u32 = 1 << 20;
 
 /// The client's state after it has sent its first message.
@@ -25,8 +26,8 @@ impl ScramClient {
         (Self { mechanism, nonce, bare }, first)
     }
 
-    /// Returns the client's final message, and the expected reply by which the server proves that it has the password's
-    /// keys.
+    /// Computes the client's final message from `challenge`, the server's first message. Also returns the reply that
+    /// the server must send to prove that it has the keys derived from the password.
     ///
     /// # Errors
     /// The server's first message cannot be read, or asks for too few or too many iterations.

@@ -37,7 +37,7 @@ pub struct ClientFirstMessage<'m> {
 /// An exchange that waits for the client's proof.
 pub struct ScramServerExchange {
     keys: SaltedKeys,
-    /// The header of the first message, in the encoding in which the final message must repeat it.
+    /// The base64-encoded header of the client's first message. The client's final message must repeat it in `c=`.
     binding: String,
     client_nonce: String,
     nonce: String,
@@ -59,7 +59,7 @@ impl fmt::Debug for ScramServerExchange {
 }
 
 impl<'m> ClientFirstMessage<'m> {
-    /// Reads `n,[a=NAME],n=NAME,r=NONCE[,EXTENSIONS]`.
+    /// Parses a client's first SCRAM message, which has the form `n,[a=NAME],n=NAME,r=NONCE[,EXTENSIONS]`.
     ///
     /// # Errors
     /// Returns a [`ScramError`] if the message is malformed, requires an unsupported feature, or names another
@@ -104,7 +104,7 @@ impl<'m> ClientFirstMessage<'m> {
 }
 
 impl ScramServerExchange {
-    /// Verifies `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and returns the server's last message.
+    /// Verifies the client's final message, `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and returns the server's reply.
     ///
     /// # Errors
     /// Returns a [`ScramError`] if the message is malformed, belongs to another exchange, or has a wrong proof.
@@ -115,7 +115,8 @@ impl ScramServerExchange {
         let mut fields = signed.split(',');
         let binding = field(fields.next(), "c=")?;
         let nonce = field(fields.next(), "r=")?;
-        // librdkafka before 2.6.1 sends its own nonce twice.
+        // Accept an extra copy of the client's nonce before the combined nonce, because librdkafka before 2.6.1 sends
+        // its own nonce twice.
         let before = nonce.strip_suffix(&self.nonce);
         let is_ours = before.is_some_and(|before| before.is_empty() || before == self.client_nonce);
         if binding != self.binding || !is_ours {

@@ -18,8 +18,8 @@ use std::ops::RangeInclusive;
 
 /// The range of iteration counts that Kafka and its clients accept.
 const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
-/// The iteration count with which this module derives keys. Kafka's tools use the same count, so the decoy keys for
-/// unknown users also resemble keys from those tools.
+/// The iteration count with which this module derives keys, including the decoy keys for unknown users. Kafka's tools
+/// use the same count, so the count does not distinguish a decoy from a real user whom those tools created.
 const ITERATIONS_DEFAULT: u32 = 4096;
 /// The length of newly generated salts.
 pub const SALT_BYTES: usize = 26;
@@ -136,8 +136,8 @@ impl SaltedKeys {
         keys.check().map(|()| keys)
     }
 
-    /// Returns decoy keys for a name that has no real keys. The salt is the same on every call, and cannot be
-    /// distinguished from a real salt without knowing `seed`.
+    /// Returns decoy keys for an unknown user, so that a SCRAM exchange does not reveal which users exist. A name
+    /// always gets the same salt, which cannot be distinguished from a real salt without knowing `seed`.
     pub fn false_ones(mechanism: Scram, name: &str, seed: &SecretBytes) -> Self {
         let salt = mechanism.hmac(&seed.0, name.as_bytes());
         let no_hash = SecretBytes(vec![0; mechanism.hash_len()]);

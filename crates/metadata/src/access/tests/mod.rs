@@ -116,7 +116,7 @@ fn files_that_are_empty_cut_off_or_odd_permit_nothing_and_say_so() {
     for (model, policy) in odd {
         match Evaluator::of_files(model, policy) {
             Err(error) => assert!(!error.0.is_empty()),
-            // A model that is cut off in its matcher can still be valid, but permits nothing.
+            // A model that is truncated within its matcher may still parse, but must then permit nothing.
             Ok(evaluator) => {
                 for action in Action::ALL {
                     assert!(!evaluator.permits("nobody", action, "*"), "{model}\n{policy}");
@@ -265,7 +265,7 @@ fn fields_of_casbins_files_may_be_quoted_with_commas_and_quotes_in_them() {
         let error = Evaluator::of_files(BOOK_MODEL, odd).unwrap_err().to_string();
         assert!(error.contains("line 1"), "{error}");
     }
-    // Names in the cluster's own rules cannot have commas: their text is written without quotes.
+    // The cluster's own policy rejects names with commas, because its text form does not quote fields.
     assert!("p, \"Doe, Jane\", *, consume".parse::<Policy>().is_err());
 }
 
@@ -323,7 +323,7 @@ fn a_refusal_repeats_as_much_of_a_name_as_a_topic_may_have() {
     let longest = "n".repeat(249);
     assert_eq!(message_on(&longest), format!("alice not permitted to produce to {longest}"));
     assert_eq!(message_on(&format!("{longest}n")), message_on(&longest));
-    // The limit must not split a character.
+    // Truncating a name to the length limit must not split a multi-byte character.
     let odd = format!("{}é", "n".repeat(248));
     assert_eq!(truncate_object(&odd), "n".repeat(248));
 }
@@ -356,7 +356,7 @@ fn a_policy_has_an_admin_if_some_subject_is_permitted_to_administer() {
         ("p, role:ops, *, *\ng, olga, role:ops\ng, ada, role:ops\np, olga, *, admin, deny", true),
         ("p, *, *, admin\np, root, *, admin, deny", true),
         ("p, *, *, admin\np, somebody-0, *, admin, deny", true),
-        // A denial for a topic or for another action does not count.
+        // A deny rule for a single topic, or for another action, does not take away the `admin` permission.
         ("p, root, *, *\np, *, log, admin, deny\np, *, *, produce, deny", true),
     ] {
         assert_eq!(policy.parse::<Policy>().unwrap().has_admin(), has, "{policy}");

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// The maximum number of keys in one set.
 pub(super) const KEYS_MAX: usize = 64;
-/// The minimum length of an HS256 secret, which is the length of its hash.
+/// The minimum length of an HS256 secret, in bytes. It equals the length of a SHA-256 hash.
 const SECRET_BYTES: usize = 32;
 /// The RSA modulus sizes that ring supports for verification.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
@@ -85,7 +85,7 @@ impl Jwk {
                 if x.len() != 32 || y.len() != 32 {
                     return Err(odd("does not have two coordinates of 32 bytes"));
                 }
-                // An uncompressed point (SEC 1, section 2.3.3).
+                // Encode the public key as an uncompressed point: the byte 4, then x and y (SEC 1, section 2.3.3).
                 Ok((Algorithm::ES256, [vec![4], x, y].concat()))
             }
             Some(Algorithm::RS256) => {
@@ -174,6 +174,6 @@ pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
         return Err(keys_error(format!("a key set must have 1 to {KEYS_MAX} keys")));
     }
     let keys = keys.into_iter().map(|key| serde_json::from_value(key).ok());
-    // A key whose fields have unexpected types is of an unsupported kind.
+    // Skip keys whose fields have unexpected types, and treat them as an unsupported kind of key.
     Ok(keys.flatten().collect())
 }

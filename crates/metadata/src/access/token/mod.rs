@@ -1,7 +1,8 @@
-//! Tokens that prove a subject's name until they expire: JWT with EdDSA (Ed25519), RS256, ES256 or HS256.
-//! The key determines the algorithm, never the token. The token names its key (`kid`), so that
-//! a key can be replaced by adding the new one before the old one is removed. An issuer's set
-//! of keys can be used unchanged: keys of other kinds in it are ignored (RFC 7517, section 5).
+//! Access tokens, which authenticate a subject until they expire. They are JWTs signed with EdDSA (Ed25519), RS256,
+//! ES256 or HS256. The verification algorithm is always taken from the key, and a token cannot choose another.
+//!
+//! A token names its key (`kid`), so keys can be rotated by adding the new one before removing the old one. An issuer's
+//! key set can be used unchanged, because keys of unsupported kinds are ignored (RFC 7517, section 5).
 
 mod jwk;
 mod provider;
@@ -89,13 +90,13 @@ pub enum TokenError {
          out claims such as groups, which nodes do not read"
     )]
     TooLong,
-    /// The token's key is not in the set, or the token names none.
+    /// The token names a key that is not in the node's key set, or names no key.
     #[error("{THE_TOKEN}'s key (kid) is not one that this node trusts")]
     UnknownKey,
-    /// The token requires an extension, and this node supports none.
+    /// The token's header marks an extension as critical (`crit`), and this node supports no extensions.
     #[error("{THE_TOKEN} demands an extension (crit) that this node does not have")]
     Critical,
-    /// The algorithm is not that of the key.
+    /// The algorithm in the token's header differs from the algorithm of its key.
     #[error("{THE_TOKEN}'s algorithm is not that of its key")]
     Algorithm,
     /// The signature does not match the key.
@@ -163,7 +164,7 @@ struct Claims {
     nbf: u64,
 }
 
-/// The header fields that are checked.
+/// The fields of a token's header that are needed to verify the token.
 #[derive(Deserialize)]
 struct PresentedHeader {
     alg: String,
@@ -195,7 +196,8 @@ fn decode_segment<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
     serde_json::from_slice(&bytes).map_err(|_| TokenError::Unreadable)
 }
 
-/// Returns whether `text` has the form of a token, valid or not. No password has this form.
+/// Returns whether `text` has the form of a JWT, without verifying it. This tells tokens from passwords, because no
+/// password has that form.
 pub fn is_token(text: &str) -> bool {
     let head = text.split('.').next().unwrap_or_default();
     text.matches('.').count() == 2 && decode_segment::<PresentedHeader>(head).is_ok()
@@ -206,7 +208,8 @@ fn keys_error(message: impl Into<String>) -> TokenKeysError {
 }
 
 impl TokenKeys {
-    /// Reads a set of JSON Web Keys (`{"keys": [...]}`): Ed25519, RSA, P-256 and secrets. Others are ignored.
+    /// Parses a set of JSON Web Keys (`{"keys": [...]}`). Ed25519, RSA and P-256 keys and HS256 secrets are supported,
+    /// and keys of other kinds are ignored.
     ///
     /// # Errors
     /// [`TokenKeysError`]: the text is not such a set, or none of its keys can be used.
@@ -249,7 +252,7 @@ impl TokenKeys {
         self.with_private
     }
 
-    /// Whether a key of the set can also sign tokens.
+    /// Returns whether the set contains an HS256 secret, which can sign tokens as well as verify them.
     pub fn hold_a_secret(&self) -> bool {
         self.keys.iter().any(|key| key.algorithm == Algorithm::HS256)
     }
@@ -283,7 +286,7 @@ impl TokenKeys {
             return Err(TokenError::Foreign);
         }
         let leeway = i64::try_from(self.terms.leeway.as_millis()).unwrap_or(i64::MAX);
-        // Times that are too large saturate at the maximum.
+        // Convert seconds to milliseconds. The cast saturates, so a huge time cannot overflow.
         let at = |seconds: f64| (seconds * 1000.0) as i64;
         let until = at(exp).saturating_add(leeway);
         if now.0 >= until {
@@ -298,8 +301,8 @@ impl TokenKeys {
         Ok(VerifiedToken { subject: sub.into(), until: Timestamp(until), key: mark })
     }
 
-    /// Returns the key that signed the token. The candidates are the keys that the token names or, if there are none,
-    /// the unnamed keys.
+    /// Verifies a token's signature, and returns the fingerprint of the key that made it. The keys whose `kid` matches
+    /// the token's are tried. If there is no such key, the keys without a `kid` are tried instead.
     fn signer(
         &self,
         head: &PresentedHeader,
@@ -391,10 +394,10 @@ impl SigningKeys {
         }
     }
 
-    /// Joins several sets, in their order.
+    /// Combines several key sets into one, keeping the order of the keys.
     ///
     /// # Errors
-    /// Two keys have the same name, or there are too many.
+    /// Fails if two keys have the same name, or if there are more than `KEYS_MAX` keys.
     pub fn merge_sets(sets: Vec<Self>) -> Result<Self, TokenKeysError> {
         let all: Vec<Jwk> = sets.into_iter().flat_map(|set| set.0).collect();
         if all.len() > KEYS_MAX {

@@ -91,7 +91,7 @@ fn tokens_of_others_for_others_or_changed_prove_nothing() {
         let mut changed = token.clone().into_bytes();
         changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
         let changed = String::from_utf8(changed).unwrap();
-        // The last base64 character of a segment can contain unused bits.
+        // A changed token may still verify, because the last base64 character of a segment can contain unused bits.
         if let Ok(proven) = keys.verify(&changed, NOW) {
             assert_eq!(&*proven.subject, "alice");
         }
@@ -111,7 +111,7 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
     let claims = token_of(&secret, &terms).split('.').nth(1).unwrap().to_owned();
     let none = format!("{}.{claims}.", b64(r#"{"alg":"none","kid":"k1"}"#));
     assert!(keys.verify(&none, NOW).is_err());
-    // Signed with the public key as if it were a shared secret.
+    // Reject an algorithm confusion attack, in which a token is signed with the public key as an HS256 secret.
     let public: serde_json::Value = serde_json::from_str(&secret.for_nodes()).unwrap();
     let x = public["keys"][0]["x"].as_str().unwrap();
     let confused = format!(r#"{{"keys":[{{"kid":"k1","kty":"oct","alg":"HS256","k":"{x}"}}]}}"#);
@@ -155,7 +155,8 @@ fn keys_are_changed_by_adding_the_new_one_first() {
 
 const SECRET: &[u8] = b"a secret of thirty-two bytes....";
 
-/// A set with one shared key that has these additional fields, and a token signed with it.
+/// Returns a key set with one HS256 secret, and a token signed with that secret. `members` has additional JSON fields
+/// for the key.
 fn foreign(members: &str, head: &str, claims: &str) -> (String, String) {
     let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
     let content = format!("{}.{}", encode(head.as_bytes()), encode(claims.as_bytes()));
@@ -238,7 +239,7 @@ fn an_ed25519_key_goes_by_both_names_of_its_algorithm() {
     let keys = secret.for_nodes().replace("EdDSA", "Ed25519");
     let keys = TokenKeys::read(&keys, terms.clone()).unwrap();
     assert!(keys.verify(&token_of(&secret, &terms), NOW).is_ok());
-    // The same key signs a header with the new name of the algorithm.
+    // Sign another token with the same key, but name the algorithm `Ed25519`, the newer name for `EdDSA`.
     let set: serde_json::Value = serde_json::from_str(&secret.text()).unwrap();
     let seed = URL_SAFE_NO_PAD.decode(set["keys"][0]["d"].as_str().unwrap()).unwrap();
     let pair = Ed25519KeyPair::from_seed_unchecked(&seed).unwrap();

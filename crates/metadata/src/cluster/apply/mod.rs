@@ -43,7 +43,8 @@ impl Catalogue {
         self.apply_avoiding(command, &[])
     }
 
-    /// Like [`Catalogue::apply`], but places new replicas on `absent` nodes only if there are no other nodes.
+    /// Applies a command like [`Catalogue::apply`], but avoids the unreachable nodes in `absent` when it places new
+    /// replicas. Those nodes get a replica only if no other node can take it.
     ///
     /// # Errors
     /// Returns a [`Rejection`] and leaves the catalogue unchanged.
@@ -111,10 +112,11 @@ impl Catalogue {
         }
     }
 
-    /// Checks that all nodes understand this command. This is also called before the command is proposed.
+    /// Checks that the cluster's protocol version supports this command, so that all nodes understand it. The check
+    /// runs both before the command is proposed and when it is applied.
     ///
     /// # Errors
-    /// The cluster speaks an older protocol.
+    /// Fails if the command needs a newer protocol version than the cluster has.
     pub fn check_protocol(&self, command: &Command) -> Result<(), Rejection> {
         if command.since() <= self.protocol {
             return Ok(());

@@ -42,7 +42,8 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// Checks that a topic can grow to `partitions` partitions, with the new partitions on these nodes.
+    /// Checks that a topic can grow to `partitions` partitions with an explicit replica assignment. `nodes` has one
+    /// list of nodes for each new partition.
     ///
     /// # Errors
     /// Fails if the number of lists differs from the number of new partitions, or if the lists fail
@@ -66,12 +67,12 @@ impl Catalogue {
         self.check_named(nodes, replicas, absent)
     }
 
-    /// Checks that new partitions can have their replicas on these nodes. Each partition needs one list of `replicas`
-    /// nodes.
+    /// Validates an explicit replica assignment for new partitions. `nodes` has one list for each partition, and each
+    /// list must name exactly `replicas` nodes.
     ///
     /// # Errors
-    /// Fails if a list has the wrong length, repeats a node, names a node that accepts no replicas, or has no running
-    /// majority.
+    /// Fails if a list has the wrong length, repeats a node, or names a node that accepts no replicas. Also fails
+    /// unless a majority of each list's nodes is running.
     pub fn check_named(
         &self,
         nodes: &[Vec<NodeId>],

@@ -9,7 +9,7 @@ use crate::cluster::command::{NodeReport, Outcome, Rejection};
 use crate::cluster::record::PROTOCOL_MIN;
 use duramen_model::{FIRST_TOPIC, NodeId, ReplicaId, TopicId, TopicName};
 
-/// The replication factor of a cluster's first topic. The number of nodes limits the actual number of replicas.
+/// The replication factor of a cluster's first topic. While the cluster has fewer nodes, the topic has fewer replicas.
 const FIRST_REPLICATION: u32 = 3;
 
 impl Catalogue {

@@ -1,4 +1,4 @@
-//! Applies the commands that add and drop replicas, and the reports of leaders about their groups.
+//! Applies the commands that add and drop replicas, and those in which leaders report the members of their Raft groups.
 
 use super::{ApplyResult, exists, ids_exhausted, not_found, not_now};
 use crate::cluster::catalogue::{
@@ -8,7 +8,7 @@ use crate::cluster::check::REPLICAS_MAX;
 use crate::cluster::command::{GroupReport, Outcome, Rejection};
 use duramen_model::{GroupId, NodeId, ReplicaId, Term};
 
-/// The maximum number of group reports in one command.
+/// The maximum number of Raft groups whose membership one command may report.
 const REPORTS_MAX: usize = 1024;
 
 impl Catalogue {
@@ -44,7 +44,7 @@ impl Catalogue {
     pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> ApplyResult {
         let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
-        // The group survives only if another voting member stays.
+        // Check whether another voting member stays, because the Raft group cannot continue without one.
         let goes_on = placement
             .staying()
             .any(|other| other.id != replica && other.state == ReplicaState::Member);
@@ -109,7 +109,7 @@ impl Catalogue {
             return Err(Rejection::invalid(message));
         }
         for GroupReport { group, term, voters, learners } in groups {
-            // A group may have been deleted meanwhile.
+            // Ignore a rejected report, because its partition may have been deleted since the leader sent it.
             let _ = self.apply_group_report(*group, *term, voters, learners);
         }
         Ok(Outcome::Done)
@@ -117,8 +117,8 @@ impl Catalogue {
 }
 
 impl Placement {
-    /// Returns this placement updated with the members that the group's leader reported. Joining replicas that now vote
-    /// become members, and leaving replicas that have left are removed.
+    /// Returns a copy of this placement that reflects the membership reported by the Raft group's leader. A joining
+    /// replica becomes a member once it is a voter. A leaving replica is removed once it is neither voter nor learner.
     pub fn with_members(&self, term: Term, voters: &[ReplicaId], learners: &[ReplicaId]) -> Self {
         let is_gone = |replica: &Replica| {
             replica.state == ReplicaState::Leaving

@@ -126,8 +126,8 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// Checks that `more` additional partitions fit within the limit. The limit applies to all topics together, because
-    /// each partition has a small, permanent cost on every node.
+    /// Checks that the cluster has room for `more` additional partitions. The limit, `PARTITIONS_MAX`, applies to all
+    /// topics together, because each partition has a small, permanent cost on every node.
     ///
     /// # Errors
     /// Fails if the limit would be exceeded, or if `more` is 0.
@@ -146,8 +146,8 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Places the replicas of new partitions. The replicas start their group together, because there is no data to
-    /// catch up on. Before protocol 2, the first replica started alone.
+    /// Chooses the nodes for the replicas of new partitions. All replicas of a partition are voters from the start,
+    /// because there is no data to catch up on. Before protocol 2, the first replica starts the Raft group alone.
     fn place(
         &mut self,
         topic: &Topic,
