@@ -1,6 +1,7 @@
-//! Extracts the record batches from a run of frames. Each frame is checked once, and the frame headers are removed in
-//! place. The module does no I/O and no work per record. The first batches are not moved, so a run of one large frame
-//! costs no copy.
+//! Extracts the record batches from a *run*, which is a buffer of consecutive frames read from a segment.
+//!
+//! Each frame is verified once, and the frame headers are removed in place. The module does no I/O and no work per
+//! record. The batches of the first frame stay where they are, so a run of one large frame is never copied.
 
 use super::batch::BatchHeader;
 use super::buffer::PooledReadBuffer;
@@ -8,32 +9,33 @@ use super::entry::Chunk;
 use super::frame::{self, FrameFault, FrameKind, HEADER_BYTES};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 
-/// The expected start of a run of frames, and the range of offsets to return from it.
+/// The range of offsets to extract from a buffer of frames, and the Raft index at which the buffer must begin.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BatchExtractionRange {
     /// The Raft index of the first frame.
     pub index: RaftIndex,
-    /// The record that the read begins at.
+    /// The offset at which the read begins.
     pub from: Offset,
     /// Frames that end after this offset are not returned.
     pub until: Offset,
 }
 
-/// The result of extracting the batches from a run.
+/// The result of extracting the batches from a buffer of frames.
 #[derive(Debug)]
 pub(super) struct ExtractedBatches {
     /// The batches, when there were any.
     pub chunk: Option<Chunk>,
     /// The number of whole frames that were read.
     pub frames: u64,
-    /// The fault that ended the run, and its position in the run. `None` if the whole run was read or the bound was
-    /// reached.
+    /// The position in the buffer and the defect of the frame that stopped the extraction. `None` if the whole buffer
+    /// was read or the requested end offset was reached.
     pub fault: Option<(usize, FrameFault)>,
-    /// True when the next frame ends after the bound.
+    /// Whether the extraction stopped because the next frame ends after the requested end offset.
     pub bounded: bool,
 }
 
-/// Checks the frames in `run` and moves their batches together, next to the first.
+/// Verifies the frames in `run` and returns their batches as one contiguous chunk. The batches are moved within the
+/// buffer to close the gaps that the frame headers leave.
 pub(super) fn extract_batches(
     mut run: PooledReadBuffer,
     wanted: BatchExtractionRange,

@@ -1,8 +1,10 @@
 //! The writing side of the log. It has a single owner, and its calls block on the disk. `append` reports what was
 //! written; only `sync` reports what is durable.
 //!
-//! Invariants: Raft indexes are contiguous over all segments; offsets are dense; there are no gaps between frames;
-//! readers see a frame only when it is completely written; after a failed write or sync no call changes anything.
+//! Invariants:
+//! - Raft indexes and offsets are contiguous across all segments, and there are no gaps between frames.
+//! - Readers see a frame only when it is completely written.
+//! - After a failed write or sync, the log rejects all further changes.
 
 use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::control::{InjectedBug, is_injected};
@@ -24,8 +26,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The size of the first step of preallocation, which writes zeros past the end of the data: one file system block.
-/// Each further step is four times as large, up to the configured limit.
+/// The initial step size for preallocating a segment with zeros, equal to one file system block. Each further step is
+/// four times as large, up to the configured limit.
 const ZERO_STEP_BYTES: u64 = 4 << 10;
 
 /// The segment that is being written, with the writer's own state.
@@ -37,7 +39,8 @@ pub(super) struct ActiveSegment {
     pub zero_step_bytes: u64,
     /// The time at which the segment was created.
     pub since: Timestamp,
-    /// Whether the file may have been truncated without a sync, so that a power cut could bring removed frames back.
+    /// Whether the file may have been truncated since its last sync. If so, a power cut could bring removed frames
+    /// back.
     pub may_have_remains: bool,
 }
 
@@ -66,7 +69,7 @@ impl ActiveSegment {
     }
 }
 
-/// A commit log, open for writing. One owner; readers use [`Log::view`].
+/// A commit log that is open for writing. It has a single owner, and other threads read it through [`Log::view`].
 #[derive(Debug)]
 pub struct Log {
     pub(super) disk: Arc<dyn Disk>,
@@ -103,11 +106,11 @@ pub(super) struct RecoveredLogState {
 }
 
 impl Log {
-    /// Opens the log in `directory`, or creates it; recovers it after a crash. Blocks:
-    /// reads everything after the last checkpoint, at about the speed of the disk.
+    /// Opens or creates the log in `directory`, and recovers it if it was not closed cleanly. The call blocks while
+    /// recovery reads everything written since the last checkpoint, at about the speed of the disk.
     ///
     /// # Arguments
-    /// - `progress`: called with bytes read and bytes to read, about once per MiB.
+    /// - `progress`: called about once per MiB with the number of bytes read so far and the number to read.
     ///
     /// # Errors
     /// - [`LogError::Corrupt`], [`LogError::FileDamaged`], [`LogError::UnknownVersion`]: nothing
@@ -170,7 +173,7 @@ impl Log {
         self.view.start()
     }
 
-    /// The first Raft entry present; one past the last when there is none.
+    /// Returns the index of the first Raft entry in the log. If the log is empty, this is `last_index` plus one.
     pub fn first_index(&self) -> RaftIndex {
         self.view.segments.load()[0].first_index
     }
@@ -190,13 +193,13 @@ impl Log {
         self.last_term
     }
 
-    /// True after a failed write or sync: then only reads work.
+    /// Returns whether a write or sync has failed. A poisoned log rejects all changes, but can still be read.
     pub fn is_poisoned(&self) -> bool {
         self.poison.is_some()
     }
 
-    /// Appends entries, and rolls to new segments as needed. Nothing is durable yet.
-    /// Blocks on the write, and on a sync where a segment is rolled.
+    /// Appends entries, and rolls to new segments as needed. The entries are not durable until they are synced. The
+    /// call blocks while it writes, and also waits for a disk sync if it rolls a segment.
     ///
     /// # Errors
     /// - [`LogError::NotContiguous`], [`LogError::TermWentBack`], [`LogError::EmptyEntry`],
@@ -250,8 +253,9 @@ impl Log {
         Written::new(self.last_index(), self.next_offset())
     }
 
-    /// Saves the durable position, so that the next recovery reads less and recognises damage before this point. Also
-    /// rebuilds indexes that were found to be wrong. Blocks, so call it when the log is idle.
+    /// Saves the durable position in the checkpoint file. The next recovery then has less to scan, and can tell damage
+    /// before this position from an interrupted write. Also rebuilds segment indexes that were found to be wrong.
+    /// Blocks on disk I/O, so call it when the log is idle.
     ///
     /// # Errors
     /// [`LogError::DiskFull`]: the old checkpoint stays valid. Other errors poison the log.
@@ -262,7 +266,7 @@ impl Log {
         self.poison_unless_full(outcome)
     }
 
-    /// Syncs, and writes a checkpoint, so that the next start needs no scan. Blocks.
+    /// Syncs the log and writes a checkpoint, so that reopening the log needs no recovery scan. Blocks on disk I/O.
     ///
     /// # Errors
     /// Returns the same errors as [`Log::sync`] and [`Log::checkpoint`]. After an error, the next start has to scan the
@@ -302,7 +306,7 @@ impl Log {
         outcome.map_err(|error| if error.is_disk_full() { error } else { self.poison(error) })
     }
 
-    /// Checks order, terms and sizes; returns the bytes needed.
+    /// Validates the indexes, terms and sizes of `entries`, and returns the disk space needed to append them.
     fn check_entries(&self, entries: &[Entry]) -> Result<u64, LogError> {
         let mut expected = self.last_index().next();
         let mut last = self.last_term;
@@ -352,8 +356,8 @@ impl Log {
     /// begin at the same offset and have the same name.
     fn is_full_for(&self, frame_bytes: u64, records: u64, extent: SegmentExtent) -> bool {
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
-        // Only entries with records close a segment early. Otherwise an election could leave the log without any
-        // records.
+        // An entry without records, such as a new leader's first entry, may use the full segment size. If it closed
+        // the segment early, an election alone could let retention remove all of the log's records.
         let bytes_max =
             if records > 0 { self.active_bytes_max() } else { self.options.segment_bytes_max };
         extent.next > self.active.segment.base
@@ -364,8 +368,8 @@ impl Log {
 
     /// Returns how many of `entries` fit into the active segment before a new one must begin.
     pub(crate) fn count_fitting_entries(&self, entries: &[Entry]) -> usize {
-        // A write that uses the disk reserve ignores the age, because a new segment would cost more space than the
-        // entries.
+        // A write that may use the disk reserve does not roll a segment because of its age. The new segment would take
+        // more space than the entries themselves.
         if self.is_aged() && self.priority == Priority::Records {
             return 0;
         }
@@ -399,7 +403,7 @@ impl Log {
         }
     }
 
-    /// Appends the encoded run to the active segment, and publishes it to readers.
+    /// Appends the frames in the encoder to the active segment, and publishes them to readers.
     fn write_run(&mut self, out: &mut Appended) -> Result<(), LogError> {
         let segment = self.active.segment.clone();
         let mut extent = segment.extent();
@@ -410,8 +414,8 @@ impl Log {
             position_bytes += frame.frame_bytes;
             entry
         });
-        // Write the index first. Once the frames are written, nothing may fail because of a full disk, whereas index
-        // entries without frames are simply overwritten.
+        // Write the index before the frames, so that a full disk cannot fail the append once the frames are written.
+        // If writing the frames fails, the next append simply overwrites the surplus index entries.
         segment
             .index
             .append(extent.entries, entries)
@@ -436,8 +440,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the run with one vectored write, and zeros after it where that pays off.
-    /// When the disk is full, the file is truncated to `position`.
+    /// Writes the encoded frames at `position` with one vectored write, followed by zeros if preallocation is
+    /// worthwhile. If the disk is full, truncates the file back to `position`.
     fn write_parts(&mut self, segment: &Segment, position: u64) -> Result<(), LogError> {
         let bytes = self.encoder.bytes();
         let end = position + bytes;
@@ -448,14 +452,14 @@ impl Log {
         let mut outcome = zeros::write_after(&*segment.store, &parts, ahead, position);
         let mut zeroed = end + ahead;
         if ahead > 0 && outcome.as_ref().is_err_and(is_full) {
-            // The zeros are optional: try without them.
+            // Preallocation is optional, so retry the write without the zeros.
             outcome = segment.store.write_at(&parts, position);
             zeroed = end;
         }
         if let Err(source) = outcome {
             if is_full(&source) && !is_injected(InjectedBug::LeaveHalfAWrite) {
-                // The file is truncated, so that recovery does not find the remains of this write after later, shorter
-                // frames.
+                // Remove the partial write. Otherwise a later, shorter write would overwrite only some of it, and
+                // recovery would find the rest.
                 segment
                     .store
                     .set_len(position)

@@ -1,5 +1,5 @@
-//! Bugs that tests inject into the log, to verify that their checks detect them. A check that misses such a bug proves
-//! nothing. Outside of tests no bug is ever injected, and the compiler removes the query.
+//! Deliberate bugs that tests inject into the log, to prove that the tests would detect such bugs. Outside of tests,
+//! `is_injected` is always false, and the compiler removes the calls.
 
 /// A bug that a test can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,22 +20,22 @@ pub(crate) enum InjectedBug {
     DropBeforeCheckpoint,
     /// A write that fails on a full disk leaves its partial data in the file.
     LeaveHalfAWrite,
-    /// A round of the journal is written, but not synced.
+    /// The journal writes its staged entries, but does not sync them.
     JournalNotSynced,
-    /// A log uses the journal although earlier entries are neither synced nor in it.
+    /// A log relies on the journal for new entries, although its earlier entries are not durable anywhere.
     JournalAfterGap,
-    /// The journal reuses files whose logs have not synced.
+    /// The journal reuses files that hold entries which their logs have not synced yet.
     ReuseNeededFiles,
-    /// A truncation or reset leaves the log's copies in the journal valid.
+    /// Truncating or resetting a log does not invalidate the journal's copies of its entries.
     CutsNotCounted,
-    /// A log uses the journal although a truncation before its start may be unsynced.
+    /// A reopened log uses the journal at once, although a truncation from before the restart may still be unsynced.
     IgnoreRemains,
 }
 
 #[cfg(test)]
 pub(crate) use injected::{is_injected, with_injected};
 
-/// Whether the simulation has injected `bug` into whole nodes.
+/// Returns whether the cluster simulation has injected `bug`. It can inject only `JournalNotSynced` into the log.
 #[cfg(not(test))]
 pub(super) fn is_injected(bug: InjectedBug) -> bool {
     use duramen_metadata::injected::{InjectedBug as OfNodes, is_injected};

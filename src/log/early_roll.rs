@@ -1,13 +1,14 @@
-//! Closes segments before `segment_bytes_max`, so that a small limit on the log's size has whole segments to remove.
+//! Rolls segments before they reach `segment_bytes_max` if the log's retention size is small. Retention removes only
+//! whole segments, so it could not enforce a small limit with large segments.
 //!
-//! A segment that is larger already is not closed early: retention would remove all its records at once.
+//! A segment that already exceeds the reduced size is exempt, because retention would remove all its records at once.
 
 use super::commit_log::Log;
 use super::view::LogView;
 use duramen_model::Offset;
 use std::sync::Arc;
 
-/// Retention by size removes whole files, so it needs at least this many.
+/// The minimum number of files into which the retention size is divided, because retention removes only whole files.
 pub(crate) const FILES_PER_RETENTION: u64 = 4;
 /// The minimum size at which a segment is closed early. It equals the lowest `log.segment_bytes_max`.
 const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
@@ -25,7 +26,7 @@ pub(super) struct EarlyRollLimit {
 }
 
 impl Log {
-    /// Makes new segments end at `bytes`. A larger entry gets a segment of its own.
+    /// Makes the log roll its segments at a size of `bytes`. An entry larger than that gets a segment of its own.
     pub(crate) fn roll_early(&mut self, bytes: u64) {
         if self.view.early_roll().is_some_and(|early| early.bytes == bytes) {
             return;
@@ -45,9 +46,10 @@ impl Log {
         self.options.segment_bytes_max.min(early)
     }
 
-    /// Returns whether the records of the active segment grew beyond `bytes` because that limit was not in force. A
-    /// single large entry exceeds the limit in any case, so it counts only in the first segment, where it is all that
-    /// the log ever had.
+    /// Returns whether the active segment grew beyond `bytes` before that limit was set, and is thus exempt from it.
+    ///
+    /// A segment with a single oversized data entry is not exempt, because the limit would have produced it too. The
+    /// exception is the log's very first segment, where that entry holds all the records ever written.
     fn has_outgrown(&self, bytes: u64) -> bool {
         let segment = &self.active.segment;
         let extent = self.active.segment.extent();

@@ -1,9 +1,8 @@
-//! Reads by Raft index: entries for followers, and the offsets at which entries end. Queries that do not need the store
-//! file are served from the index in memory.
+//! Reads the log by Raft index, to send entries to followers and to find the offset at which an entry ends. Queries
+//! that need no entry content are served from the segment index in memory.
 //!
-//! During a read, the writer may truncate uncommitted entries and write others in their place. Such a read is retried
-//! on the list of segments that the writer published before it truncated, so a conflict of terms is never reported as
-//! damage.
+//! The writer may truncate and replace uncommitted entries while they are being read. It publishes a new list of
+//! segments before it truncates, and a failed read is retried on that list, so the race is never reported as damage.
 
 use super::entry::StoredEntry;
 use super::error::LogError;
@@ -18,8 +17,8 @@ use std::sync::atomic::Ordering;
 type Segments = Vec<Arc<Segment>>;
 
 impl LogView {
-    /// Returns how many entries from `low` on, below `high`, fit into `bytes_max`, including frame headers. The result
-    /// is at least 1 if `low` is present and below `high`, and 0 otherwise. Served from memory, so it never blocks.
+    /// Returns how many leading entries of `low..high` fit into `bytes_max`, including frame headers. The first entry
+    /// always counts, so the result is 0 only if the range is empty or `low` is not in the log. Never blocks.
     pub fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let segments = self.segments.load();
         let mut next = low;
@@ -48,9 +47,9 @@ impl LogView {
         count.max(u64::from(is_present))
     }
 
-    /// Returns the offset of the next record after an entry, which may have no records itself. For the entry before the
-    /// first one, returns the log's start. Returns `None` for other missing entries. Served from memory, so it never
-    /// blocks.
+    /// Returns the offset that follows all records up to and including the entry at `index`. If `index` directly
+    /// precedes the log's first entry, this is the first segment's base offset. Returns `None` for any other index
+    /// outside the log. Served from memory, so it never blocks.
     pub fn end_of(&self, index: RaftIndex) -> Option<Offset> {
         let segments = self.segments.load();
         let first = segments.first()?;
@@ -67,7 +66,7 @@ impl LogView {
         Some(segment.base.plus(u64::from(relative)).min(extent.next))
     }
 
-    /// Reads one Raft entry, checked. Blocks.
+    /// Reads one Raft entry and verifies its checksums. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::IndexOutOfRange`], [`LogError::Corrupt`], [`LogError::ReadFailed`].
@@ -79,8 +78,8 @@ impl LogView {
         })
     }
 
-    /// Reads and checks consecutive entries: at most `count_max`, and about `bytes_max` stored bytes,
-    /// but at least one. Fewer when the log ends. Entries of one segment take one read. Blocks.
+    /// Reads and verifies consecutive entries from `first` on. Stops at `count_max` entries, at about `bytes_max`
+    /// stored bytes or at the end of the log, but returns at least one entry. Blocks on one disk read per segment.
     ///
     /// # Errors
     /// [`LogError::IndexOutOfRange`] if `first` is not in the log. [`LogError::Corrupt`] or [`LogError::ReadFailed`] if
@@ -135,8 +134,8 @@ fn out_of_range(segments: &Segments, index: RaftIndex) -> LogError {
     LogError::IndexOutOfRange { index, first, last }
 }
 
-/// Reads up to `most` entries of one segment with one read. If the index is wrong
-/// there, [`read_one`] finds the first entry.
+/// Reads up to `most` entries of one segment with a single disk read. If the segment index turns out to be wrong, falls
+/// back to [`read_one`] and returns only the first entry.
 fn read_run(
     segments: &Segments,
     first: RaftIndex,
@@ -177,7 +176,7 @@ fn read_run(
                 found.push(to_stored_entry(&header, bytes.slice(at + HEADER_BYTES..frame_end)));
                 at = frame_end;
             }
-            // The next call starts with this entry, and returns its error.
+            // Return the good entries read so far. The next call starts at the bad entry, and reports the error.
             _ if !found.is_empty() => break,
             _ => return Ok(vec![read_one(segment, first)?]),
         }

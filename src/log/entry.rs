@@ -8,7 +8,7 @@ use std::fmt;
 /// One Raft entry that will be written to disk.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// The term of the leader that proposed it; stamped into its batches as leader epoch.
+    /// The term of the leader that proposed the entry. The log also writes it into each batch as the leader epoch.
     pub term: Term,
     /// The entry's position in the Raft log. Entries are contiguous.
     pub index: RaftIndex,
@@ -21,7 +21,7 @@ pub struct Entry {
 pub enum EntryPayload {
     /// Record batches; each record takes one offset.
     Data(Vec<ValidBatches>),
-    /// Internal bytes of the raft module (election no-op, membership): no record, no offset.
+    /// Raft's own data, such as a new leader's no-op or a membership change. It has no records and uses no offsets.
     Internal(Bytes),
 }
 
@@ -73,8 +73,10 @@ pub struct Appended {
     pub bytes: u64,
 }
 
-/// Proof that everything up to an index is on stable storage. Only a successful [`super::Log::sync`] creates one, or in
-/// a node a synced round of the journal. It cannot be copied, and is the only way to an `fsync` acknowledgement.
+/// Proof that all entries up to a Raft index are on stable storage.
+///
+/// Acknowledging a record at the durability level `fsync` requires this value. It cannot be copied, and is created only
+/// after a successful [`super::Log::sync`] or a successful sync of the node's journal.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a sync that is not reported acknowledges nothing"]
 pub struct Synced {
@@ -98,8 +100,8 @@ impl Synced {
     }
 }
 
-/// Proof that everything up to an index was handed to the operating system: survives a crash of
-/// the process, not of the machine. For the durability levels below `fsync`.
+/// Proof that all entries up to a Raft index were handed to the operating system. They survive a process crash, but not
+/// a power cut, which suffices for the durability levels below `fsync`.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a write that is not reported acknowledges nothing"]
 pub struct Written {
@@ -128,7 +130,7 @@ impl Written {
 pub struct Recovered {
     /// True when the log had been closed properly, and for a new log.
     pub clean: bool,
-    /// The first entry present; one past `last_index` when there is none.
+    /// The index of the log's first entry, or `last_index` plus one if the log is empty.
     pub first_index: RaftIndex,
     /// The last entry present; 0 in a new log.
     pub last_index: RaftIndex,
@@ -140,7 +142,7 @@ pub struct Recovered {
     pub log_start: Offset,
     /// The first index of each term, for all entries present, in ascending order.
     pub terms: Vec<(RaftIndex, Term)>,
-    /// Bytes of a torn tail that were cut off: no acknowledged record was in them.
+    /// The number of bytes of an incomplete final write that recovery truncated. They held no acknowledged record.
     pub cut_bytes: u64,
     /// Bytes that were written again, because they may not have been synced.
     pub rewritten_bytes: u64,
@@ -157,7 +159,7 @@ pub struct ResetTo {
     pub index: RaftIndex,
     /// The term of the last entry that the snapshot covers.
     pub term: Term,
-    /// The offset of the next record: the log's start.
+    /// The offset of the next record, which also becomes the log's start offset.
     pub offset: Offset,
 }
 
@@ -168,9 +170,9 @@ pub struct Removed {
     pub segments: u32,
     /// The total size of the removed segments' files.
     pub bytes: u64,
-    /// The log's start afterwards.
+    /// The log's start offset after the removal.
     pub log_start: Offset,
-    /// The first Raft entry afterwards.
+    /// The index of the log's first Raft entry after the removal.
     pub first_index: RaftIndex,
     /// The term of the entry before `first_index`; 0 when there never was one.
     pub previous_term: Term,
@@ -181,8 +183,8 @@ pub struct Removed {
 /// Whether a read may wait for the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
-    /// From memory only: [`ReadOutcome::NeedsBlocking`] when the read would wait for
-    /// the device. For threads that must not block.
+    /// The read uses only cached data, and returns [`ReadOutcome::NeedsBlocking`] instead of waiting for the device.
+    /// Use this mode on threads that must not block.
     Cached,
     /// The read may wait for the device. Use this mode on the blocking pool.
     Blocking,
@@ -193,7 +195,7 @@ pub enum ReadMode {
 pub enum ReadOutcome {
     /// Whole batches.
     Chunk(Chunk),
-    /// Nothing to read yet at this offset: it is the end, or the upper bound.
+    /// There is nothing to read yet, because the offset is at the end of the log or at the read's upper bound.
     AtEnd,
     /// The read would block. Retry with [`ReadMode::Blocking`] on a thread that may wait.
     NeedsBlocking,
@@ -218,7 +220,7 @@ impl fmt::Debug for Chunk {
     }
 }
 
-/// One entry as read back, for the raft module.
+/// A Raft entry that was read from the log.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredEntry {
     /// The entry's term.
@@ -231,7 +233,7 @@ pub struct StoredEntry {
     pub records: u32,
     /// True for record batches, false for internal bytes of the raft module.
     pub is_data: bool,
-    /// The batches or bytes.
+    /// The record batches if `is_data` is true, and Raft's own data otherwise.
     pub payload: Bytes,
 }
 

@@ -9,16 +9,16 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the message of each variant names its fields")]
 pub enum LogError {
-    /// A read below the start or above the end.
+    /// A read requested an offset below the log's start offset or above its end offset.
     #[error("offset {offset} is outside the log [{start}, {next})")]
     OffsetOutOfRange { offset: Offset, start: Offset, next: Offset },
-    /// A truncation or an entry read outside of what the log holds.
+    /// A read or truncation named a Raft index that is not in the log.
     #[error("raft index {index} is outside the log [{first}, {last}]")]
     IndexOutOfRange { index: RaftIndex, first: RaftIndex, last: RaftIndex },
-    /// An append that would leave a gap or overwrite.
+    /// An appended entry does not directly follow the log's last entry.
     #[error("entry has raft index {found}, but the log continues at {expected}")]
     NotContiguous { expected: RaftIndex, found: RaftIndex },
-    /// An append whose term is older than the log's last.
+    /// An appended entry has a lower term than the entry before it.
     #[error("entry {index} has term {found}, older than the log's last term {last}")]
     TermWentBack { index: RaftIndex, last: Term, found: Term },
     /// A data entry without a record batch.
@@ -37,7 +37,7 @@ pub enum LogError {
         "disk full: {needed_bytes} bytes needed, {free_bytes} free, {reserve_bytes} kept in reserve; free some space, no restart is needed"
     )]
     DiskFull { needed_bytes: u64, free_bytes: u64, reserve_bytes: u64 },
-    /// A sync failed. What the disk holds since the last good sync is unknown: no retry.
+    /// A sync failed. It must not be retried, because the writes since the last successful sync may already be lost.
     #[error("sync of {file} failed; what the disk holds is unknown until the log is recovered")]
     SyncFailed { file: String, source: io::Error },
     /// A write, a create, a rename or a removal failed for another reason than a full disk.
@@ -46,7 +46,7 @@ pub enum LogError {
     /// A read from the disk failed.
     #[error("read of {file} at byte {position_bytes} failed")]
     ReadFailed { file: String, position_bytes: u64, source: io::Error },
-    /// Bytes that had been synced differ from what was written. Nothing on disk was changed.
+    /// Data that had been synced no longer matches what was written. The log has left the damaged file untouched.
     #[error(
         "{file} is corrupt at byte {position_bytes}: {reason}; nothing was changed, `duramen partition repair` replaces a damaged replica, `duramen segment verify` shows more"
     )]
@@ -56,10 +56,10 @@ pub enum LogError {
         "{file} has format version {found}, this binary reads up to {supported}; use a newer duramen"
     )]
     UnknownVersion { file: String, found: u32, supported: u32 },
-    /// A small file that must exist does not.
+    /// A required file does not exist.
     #[error("{file} does not exist")]
     FileMissing { file: String },
-    /// A small file's content does not match its checksum or length.
+    /// A metadata file, such as the checkpoint, does not match its checksum or length.
     #[error("{file} is damaged: {reason}; restore it from a copy")]
     FileDamaged { file: String, reason: String },
     /// The producer table's file does not match its checksum, or its content is invalid.
@@ -67,7 +67,7 @@ pub enum LogError {
         "{file} is damaged: {reason}; restore it from a copy, or remove it: then producers that were sending are rejected as unknown until they restart"
     )]
     ProducersDamaged { file: String, reason: String },
-    /// An earlier write or sync failed: this log accepts no more calls that change it.
+    /// The log rejects all changes, because an earlier write or sync failed.
     #[error("the log is closed to writes after an earlier failure: {cause}")]
     Poisoned { cause: String },
     /// A stored record batch that passed its checksum cannot be decoded.
@@ -80,8 +80,8 @@ impl LogError {
     /// compiles.
     pub fn disposition(&self) -> Disposition {
         match self {
-            // A lack of file descriptors is temporary, and recovery determines the log's state, so the actor restarts.
-            // This does not apply to a failed sync, after which the state would stay unknown.
+            // Running out of file descriptors is temporary, so restart the actor and let recovery restore the log's
+            // state. A failed sync is not handled this way, because recovery could not tell what reached the disk.
             Self::WriteFailed { .. } if self.is_out_of_files() => Disposition::RebuildActor,
             Self::OffsetOutOfRange { .. }
             | Self::IndexOutOfRange { .. }
@@ -92,9 +92,10 @@ impl LogError {
             | Self::Undecodable { .. }
             // One bad sector must not make the healthy rest of the partition unreadable.
             | Self::ReadFailed { .. } => Disposition::TellCaller,
-            // The owner and the log disagree about where the log ends: only recovery can decide.
+            // The caller and the log disagree about the log's last entry, so restart and recover the state from disk.
             Self::NotContiguous { .. } | Self::TermWentBack { .. } => Disposition::RebuildActor,
-            // A restart could hide damage, or repeat a sync that then wrongly succeeds.
+            // Do not restart after these errors. A restart could hide damage, or retry a failed sync, which may then
+            // report success although data was lost.
             Self::SyncFailed { .. }
             | Self::WriteFailed { .. }
             | Self::Corrupt { .. }
@@ -122,7 +123,7 @@ impl LogError {
     }
 }
 
-/// True when an operation failed because the disk, or this user's share of it, is full.
+/// Returns whether an operation failed because the disk is full or the user's disk quota is exhausted.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,8 +1,8 @@
-//! One frame's bytes: a Raft entry with its header and checksum. Pure: no file, no clock.
+//! Encodes and verifies frames. A frame is a Raft entry as stored on disk, with a header and a checksum. Does no I/O.
 //!
 //! Every byte is covered by exactly one checksum. The frame's checksum covers its header and the
 //! first [`PREFIX_BYTES`] of each record batch. These include the batch's own checksum, which
-//! covers the rest. So a batch that was checked on receipt is not summed again when it is written.
+//! covers the rest. A batch that was verified on receipt therefore needs no second checksum pass when it is written.
 
 use super::batch::{self, PREFIX_BYTES};
 use super::control::{InjectedBug, is_injected};
@@ -16,8 +16,8 @@ use std::fmt;
 pub const HEADER_BYTES: usize = 56;
 /// The frame format that this binary writes.
 pub const VERSION: u8 = 1;
-/// Batches below this size are copied next to their header. Larger ones are written in place, since a copy would cost
-/// more than one more part of the vectored write.
+/// Batches below this size are copied into the encoder's buffer. Larger ones are written from their original buffer,
+/// because copying them would cost more than adding a slice to the vectored write.
 const COPY_BELOW_BYTES: usize = 4096;
 
 /// The kind of payload that a frame holds.
@@ -44,12 +44,12 @@ pub struct FrameHeader {
     pub term: Term,
     /// The entry's position in the Raft log.
     pub index: RaftIndex,
-    /// The offset of the first record; of the next record when there is none.
+    /// The offset of the frame's first record. If the frame has no records, the offset that the next record will get.
     pub base: Offset,
     /// The number of records in the payload.
     pub records: u32,
-    /// The id of the log that wrote the frame, chosen when the log was created. If a record contains the bytes of
-    /// another log, the id distinguishes that log's frames from real frames.
+    /// The id of the log that wrote the frame, chosen when the log was created. A user's record may contain frames of
+    /// another log, and the id keeps recovery from mistaking those for this log's frames.
     pub identity: u32,
     /// The highest entry that the writer knew to be synced when it wrote this frame.
     pub durable: RaftIndex,
@@ -59,11 +59,11 @@ pub struct FrameHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the text of each variant names its fields")]
 pub enum FrameFault {
-    /// Fewer bytes than a header, or than the header promises.
+    /// The input is shorter than a frame header, or than the frame length that the header states.
     Short,
     /// The header's fixed fields do not have values that this binary writes.
     NotAHeader,
-    /// The length cannot be right.
+    /// The frame length in the header is outside the valid range.
     Length { frame_bytes: u64 },
     /// The frame's checksum does not match.
     FrameChecksum,
@@ -71,7 +71,7 @@ pub enum FrameFault {
     Version { found: u8 },
     /// A batch's checksum or structure is wrong.
     Batch { at_bytes: usize },
-    /// The batches do not add up to what the header says.
+    /// The offsets or record counts of the batches do not match the frame header.
     Sum,
 }
 
@@ -203,8 +203,8 @@ pub(super) fn check_batch(stored: &[u8]) -> Result<batch::BatchHeader, batch::Ba
     }
 }
 
-/// Checks only the frame's own checksum: the header and each batch's prefix (all of an internal
-/// frame). This proves that the writer wrote the frame, not that the batches are intact.
+/// Verifies only the frame's own checksum. It covers the header and the prefix of each batch, or the whole payload of
+/// an internal frame. A match proves that the log wrote this frame, but not that its batches are intact.
 fn verify_head(frame: &[u8], header: &FrameHeader) -> Result<(), FrameFault> {
     let mut crc = header_crc(frame);
     match header.kind {
@@ -230,10 +230,10 @@ fn verify_head(frame: &[u8], header: &FrameHeader) -> Result<(), FrameFault> {
     Ok(())
 }
 
-/// Checks the frame's own checksum like [`verify`], but reads only what it covers. `read`
-/// fills the buffer from a position relative to the frame's start, or returns false.
+/// Verifies only the frame's own checksum. Unlike [`verify`], it reads just the bytes that this checksum covers, so
+/// searching a damaged file for frames need not read the 32 MiB that a candidate header may claim.
 ///
-/// This lets a search for frames after damage avoid reading the 32 MiB that a header may claim.
+/// `read` must fill its buffer from the given position within the frame, and return false if it cannot.
 pub(super) fn is_head_checksum_valid(
     head: &[u8],
     header: &FrameHeader,
@@ -290,9 +290,9 @@ pub(super) struct EncodedFrame {
 
 #[derive(Debug)]
 enum VectoredWriteSlice {
-    /// A range of the head buffer.
+    /// A range of the encoder's own buffer, `FrameEncoder::head`.
     Head { start: usize, end: usize },
-    /// User bytes, not copied.
+    /// Payload bytes that are written directly from their original buffer.
     User(Bytes),
 }
 
@@ -307,7 +307,7 @@ pub(super) struct FrameEncoder {
 }
 
 impl FrameEncoder {
-    /// An encoder for the log of this identity.
+    /// Creates an encoder that writes the log id `identity` into each frame header.
     pub fn new(identity: u32) -> Self {
         Self { identity, ..Self::default() }
     }
@@ -350,7 +350,8 @@ impl FrameEncoder {
         self.parts.iter().map(part).collect()
     }
 
-    /// Adds an entry as a frame, its batches stamped with `base` and the term.
+    /// Encodes `entry` as the next frame. Its records get offsets from `base` on, and its batches get the entry's term
+    /// as their leader epoch. `durable` is the index of the last synced entry, which the frame header records.
     pub fn push(&mut self, entry: &Entry, base: Offset, durable: RaftIndex) {
         let (frame_bytes, records) = measure(entry);
         let records = u32::try_from(records).expect("the log checks the count before it encodes");
@@ -388,7 +389,8 @@ impl FrameEncoder {
         self.bytes += frame_bytes;
     }
 
-    /// Adds whole batches, each with its own base offset; returns the continued checksum.
+    /// Adds record batches to the current frame, and assigns their offsets by advancing `next`. Returns the running
+    /// frame checksum `crc`, updated with the prefix of each batch.
     fn push_batches(&mut self, bytes: &Bytes, next: &mut Offset, term: Term, mut crc: u32) -> u32 {
         let mut at = 0;
         while at < bytes.len() {
@@ -396,7 +398,7 @@ impl FrameEncoder {
             let one = bytes.slice(at..at + whole);
             let last_delta = u32_at(&one, 23);
             let head = self.push_bytes(&one, batch::HEADER_BYTES);
-            // Kafka's field is a signed 32-bit number: keep the term's low 31 bits.
+            // Kafka's leader epoch is a signed 32-bit number, so only the term's low 31 bits fit.
             let epoch = (term.0 & 0x7fff_ffff) as u32;
             let prefix = &mut self.head[head..head + PREFIX_BYTES];
             batch::stamp(prefix, *next, epoch);
@@ -407,8 +409,8 @@ impl FrameEncoder {
         crc
     }
 
-    /// Adds bytes, of which at least the first `owned` are copied so that they can be changed.
-    /// Returns where in the head buffer they begin.
+    /// Adds `bytes` to the pending write. At least the first `owned` bytes are copied into `self.head`, so that the
+    /// caller can modify them. Returns the position of that copy in `self.head`.
     fn push_bytes(&mut self, bytes: &Bytes, owned: usize) -> usize {
         let copied = if bytes.len() < COPY_BELOW_BYTES { bytes.len() } else { owned };
         let start = self.head.len();
@@ -420,7 +422,7 @@ impl FrameEncoder {
         start
     }
 
-    /// Adds the head buffer from `start` on to the parts of the write.
+    /// Adds `self.head[start..]` to the slices of the vectored write, merging it with the last slice if they adjoin.
     fn close_head_part(&mut self, start: usize) {
         let upto = self.head.len();
         match self.parts.last_mut() {

@@ -1,9 +1,9 @@
-//! Reads some batches of a frame that is larger than its reader wants, without reading the others.
+//! Reads only some of a frame's batches, when the whole frame exceeds the reader's size limit.
 //!
-//! The frame's checksum needs all batches, so the fields that it covers are checked in other ways: the frame's header
-//! against the index, a batch's offset against the previous batch, and its leader epoch against the frame's term. The
-//! batch's own checksum covers the rest. If anything disagrees, the caller reads the whole frame, which finds and
-//! reports the damage.
+//! The frame's checksum cannot be verified without all batches, so the fields that it covers are checked in other ways.
+//! The frame header is compared with the segment index, each batch's offset with the previous batch, and its leader
+//! epoch with the frame's term. The batch's own checksum covers the rest. After any mismatch the caller reads the whole
+//! frame, which finds and reports the damage.
 
 use super::batch::{self, BatchHeader};
 use super::buffer::PooledReadBuffer;
@@ -14,16 +14,16 @@ use super::view::{TRUSTED_BYTES_MAX, fill};
 use duramen_model::Offset;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Frames up to this size are read whole, which costs less than further disk calls.
+/// Frames up to this size are always read whole, because that is cheaper than the extra disk calls of a partial read.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
 /// The number of bytes per read in the search for a batch.
 const SEARCH_BYTES: usize = 4 << 10;
 /// The number of read end positions that a segment remembers.
 const READ_ENDS_MAX: usize = 16;
 
-/// The positions inside frames at which the latest reads of a segment ended, so that the next reads need not search.
-/// The high half of each value is an offset relative to the segment's base, and the low half is the position of its
-/// batch in the frame.
+/// Remembers where recent partial reads of a segment stopped, so that a consumer's next read need not search the frame
+/// for its first batch. Each value packs a batch's offset relative to the segment's base into the high 32 bits, and the
+/// batch's position in its frame into the low 32 bits.
 #[derive(Debug, Default)]
 pub(super) struct ReadPositionCache {
     ends: [AtomicU64; READ_ENDS_MAX],
@@ -36,7 +36,8 @@ impl ReadPositionCache {
         self.ends[slot].store((relative << 32) | at as u64, Ordering::Relaxed);
     }
 
-    /// Returns the last recorded end at or before a relative offset.
+    /// Returns the closest cached batch at or before the offset `relative`, as its relative offset and its position in
+    /// the frame.
     fn before(&self, relative: u64) -> Option<(u64, usize)> {
         let ends = self.ends.iter().map(|end| end.load(Ordering::Relaxed));
         let end = ends.filter(|end| end >> 32 <= relative).max()?;
@@ -50,7 +51,7 @@ enum PartialReadAbort {
     ReadWhole,
 }
 
-/// A frame in its segment.
+/// Reads individual batches from one frame of a segment.
 struct PartialFrameReader<'s> {
     segment: &'s Segment,
     position: u64,
@@ -114,8 +115,8 @@ impl PartialFrameReader<'_> {
         if self.mode == ReadMode::Cached && first_bytes as u64 > TRUSTED_BYTES_MAX {
             return Err(PartialReadAbort::NeedsBlocking);
         }
-        // Batches tend to have similar sizes, so reading a multiple of the first one wastes little on a partial batch
-        // at the end.
+        // Read a multiple of the first batch's size. Batches tend to have similar sizes, so few bytes are then wasted
+        // on an incomplete batch at the end of the buffer.
         let mut bytes =
             PooledReadBuffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
         self.fill(&mut bytes, start)?;

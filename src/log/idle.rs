@@ -6,18 +6,19 @@ use super::error::{LogError, is_full};
 use super::spare::{self, SpareSegmentFile};
 use super::zeros;
 
-/// The maximum number of bytes that one step writes, so that it stays short.
+/// The maximum number of bytes that one preallocation step writes, so that it blocks the writer only briefly.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// The minimum segment size for which a spare segment file is prepared.
 const SPARE_FROM_BYTES: u64 = 4 << 20;
 
 impl Log {
-    /// Does one step of at most `budget_bytes` (at most 1 MiB): zeroes ahead in the
-    /// active segment, or prepares a spare store once that segment is a quarter full.
-    /// Blocks. Returns true while there is more to do. Does nothing for an empty log.
+    /// Performs one step of preallocation, to speed up later appends. Returns whether more steps remain.
+    ///
+    /// A step writes zeros after the data in the active segment, or prepares a spare data file once that segment is a
+    /// quarter full. It blocks while it writes up to `budget_bytes`, capped at 1 MiB. Does nothing for an empty log.
     ///
     /// # Errors
-    /// Returns only errors that poison the log. A full disk is not an error: there is nothing to do then.
+    /// Any returned error poisons the log. A full disk is not an error, and only skips the preallocation.
     pub fn zero_ahead(&mut self, budget_bytes: u64) -> Result<bool, LogError> {
         self.check_alive()?;
         let budget = budget_bytes.min(STEP_BYTES_MAX);
@@ -25,7 +26,7 @@ impl Log {
         if budget == 0 || bytes == 0 {
             return Ok(false);
         }
-        // Both steps are optional: they must not take space that appends may need soon.
+        // Preallocation is optional, so it must not take disk space that appends may need soon.
         let floor_bytes = self.options.segment_bytes_max * 2 + self.options.reserve_free_bytes;
         let Ok(_claim) = self.space.claim_above(budget, floor_bytes) else { return Ok(false) };
         if self.wants_zeros(bytes) {
@@ -52,7 +53,7 @@ impl Log {
     fn wants_zeros(&self, bytes: u64) -> bool {
         let step = self.options.zero_ahead_bytes;
         let ahead = self.active.zeroed_bytes.saturating_sub(bytes);
-        // If there are no zeros ahead at all, appends are large and gain nothing from zeros.
+        // If no preallocated zeros are left at all, the appends are large ones, which do not benefit from zeros.
         ahead > 0 && ahead < step / 2 && self.active.zeroed_bytes < self.active_bytes_max()
     }
 
@@ -100,7 +101,7 @@ impl Log {
         }
     }
 
-    /// Removes the spare, to free its space.
+    /// Removes the spare segment file to free its disk space.
     pub(super) fn drop_spare(&mut self) -> Result<(), LogError> {
         match self.spare.take() {
             None => Ok(()),

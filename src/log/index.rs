@@ -1,10 +1,11 @@
-//! The index of a segment: where each Raft entry's frame begins. Entry `i` is the segment's
-//! `i`-th Raft entry: `u32` offset relative to the segment's base, `u64` position in the store.
+//! The index of a segment, which locates the frame of each Raft entry. Index entry `i` describes the segment's `i`-th
+//! Raft entry with a `u32` offset relative to the segment's base, and a `u64` position in the data file.
 //!
-//! Entries are written with `pwrite`, a few at a time, and read through a map. Writing
-//! through the map could end in SIGBUS on a full disk: a copy-on-write file system needs new
-//! blocks even where some were reserved. The index is never the only copy of anything: each use
-//! checks the frame that it points at, and a bad index is rebuilt from the store.
+//! Entries are read through a memory mapping, but written with `pwrite`, a few at a time. Writing through the mapping
+//! could raise SIGBUS on a full disk, because a copy-on-write file system needs new blocks even for reserved space.
+//!
+//! The index is only a hint. Each lookup verifies the frame that it finds, and a bad index is rebuilt from the data
+//! file.
 
 use super::disk::{DiskFile, Map};
 use super::options::INDEX_ENTRY_BYTES;
@@ -42,19 +43,21 @@ impl IndexEntry {
     }
 }
 
-/// An append buffers its index entries as long as they lie in the same block of this size as the end of the entries in
-/// the file. That saves most small appends one of their two writes, and writing the entries later needs no new block.
+/// New index entries are buffered in memory until they cross a multiple of this size in the index file. Most small
+/// appends thus skip the index write. The buffered entries belong to a partly written block, so writing them later
+/// needs no new disk block.
 const HELD_BYTES_MAX: u64 = 512;
 pub(super) const HELD_ENTRIES_MAX: usize = HELD_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
 
-/// The newest entries, which are not in the file yet. A crash loses them, like all entries after the checkpoint.
+/// The newest index entries, which are not in the index file yet. Losing them in a crash is harmless, because recovery
+/// rebuilds all index entries after the checkpoint.
 #[derive(Debug, Clone, Default)]
 struct BufferedIndexEntries {
     first: u64,
     bytes: Vec<u8>,
 }
 
-/// An index file. One writer; readers look only at entries published to them.
+/// A segment's index file. It has a single writer, and readers access only the entries that the writer has published.
 pub(super) struct SegmentIndex {
     pub path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -63,8 +66,8 @@ pub(super) struct SegmentIndex {
     held: Mutex<BufferedIndexEntries>,
     /// The number of the first buffered entry. All published entries below it are in the file.
     written: AtomicU64,
-    /// Whether sealing may shrink the file. It is false once the segment was truncated, because earlier readers may
-    /// still read beyond the new end.
+    /// Whether sealing may shrink the index file. It is false after the segment was truncated, because readers from
+    /// before the truncation may still access the mapping beyond the new end.
     may_trim: bool,
 }
 
@@ -75,7 +78,7 @@ impl fmt::Debug for SegmentIndex {
 }
 
 impl SegmentIndex {
-    /// Opens the file as it is, which takes no space: a log must open on a full disk.
+    /// Opens an index file without extending it, because a log must be able to open on a full disk.
     pub fn open(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<Self> {
         let map = ArcSwap::from_pointee(map_or_fall_back(&file, file.len()?));
         let held = Mutex::default();
@@ -96,8 +99,8 @@ impl SegmentIndex {
         })
     }
 
-    /// Lengthens the file for `entries`, at least to twice its size. Blocks are
-    /// allocated as entries are written. Readers keep their old mapping.
+    /// Ensures that the file is long enough for `entries` index entries, and at least doubles it if it must grow. Disk
+    /// blocks are allocated only when entries are written. Current readers keep their old mapping.
     fn reserve(&self, entries: u64) -> io::Result<()> {
         let held = self.map.load().len() / INDEX_ENTRY_BYTES;
         if entries <= held as u64 {
@@ -161,7 +164,7 @@ impl SegmentIndex {
         self.file.write_at(&[&bytes], first * INDEX_ENTRY_BYTES as u64)
     }
 
-    /// The first `count` entries, for look-ups.
+    /// Returns a view for looking up the first `count` index entries.
     pub fn entries(&self, count: u64) -> SegmentIndexView<'_> {
         SegmentIndexView { index: self, written: self.written(), map: self.map.load(), count }
     }
@@ -176,8 +179,8 @@ impl SegmentIndex {
         self.map.load().rest()
     }
 
-    /// Flushes and syncs the index, and truncates the file to `count` entries. If readers may still read beyond them,
-    /// the truncation is left to the next start.
+    /// Flushes and syncs the index, and shrinks its file to `count` entries. If readers may still access later entries,
+    /// the file keeps its size until the log is next opened.
     pub fn seal(&self, count: u64) -> io::Result<()> {
         self.flush()?;
         if self.may_trim {
@@ -187,8 +190,8 @@ impl SegmentIndex {
     }
 }
 
-/// Maps the file's first bytes. Where that fails (some network and shared file systems,
-/// or too many maps), the result reads the file instead.
+/// Maps the first `len_bytes` of the file, or returns a substitute that uses ordinary reads. Mapping fails on some
+/// network and shared file systems, and when the process has too many mappings.
 fn map_or_fall_back(file: &Arc<dyn DiskFile>, len_bytes: u64) -> Box<dyn Map> {
     let unmapped =
         || Box::new(UnmappedIndexFile { file: file.clone(), len_bytes: len_bytes as usize });
@@ -207,7 +210,8 @@ impl Map for UnmappedIndexFile {
         self.len_bytes
     }
 
-    /// Unreadable bytes become zeros, like a hole in the file: each use of an entry is checked.
+    /// Fills `target` with zeros if the read fails. That is safe, because every index entry is checked against the
+    /// frame that it points to.
     fn load(&self, at: usize, target: &mut [u8]) {
         if self.file.read_at(target, at as u64).is_err() {
             target.fill(0);
@@ -232,8 +236,8 @@ pub(super) struct SegmentIndexView<'i> {
 }
 
 impl SegmentIndexView<'_> {
-    /// Entry `number`; it must be below the count. Zeros where the file is too short,
-    /// because a full disk prevented its repair.
+    /// Returns the index entry `number`, which must be below the view's entry count. Returns a zeroed entry if the file
+    /// is too short, which happens when a full disk prevented rebuilding it.
     pub fn get(&self, number: u64) -> IndexEntry {
         assert!(number < self.count, "entry {number} of {}", self.count);
         if let Some(entry) =
@@ -253,14 +257,14 @@ impl SegmentIndexView<'_> {
         self.count
     }
 
-    /// The last entry that begins at or before a relative offset: the one that holds that record.
+    /// Returns the number of the entry that holds the record at the offset `relative` to the segment's base.
     pub fn holding(&self, relative: u32) -> Option<u64> {
         let above = partition_point(0, self.count, |entry| self.get(entry).relative <= relative);
         above.checked_sub(1)
     }
 
-    /// Returns how many entries from `first` on, at most `most`, have their frames within `bytes_max`. `end` is the
-    /// position at which the last frame ends.
+    /// Returns how many consecutive frames from entry `first` on fit into `bytes_max`, up to a count of `most`. `end`
+    /// is the position at which the segment's last frame ends.
     pub fn fit(&self, first: u64, most: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
         let high = first.saturating_add(most).min(self.count);
@@ -275,15 +279,15 @@ impl SegmentIndexView<'_> {
         }
     }
 
-    /// Returns the end of a read that begins with entry `first`: one past the last entry whose frame begins before
-    /// `until_relative` and ends within `bytes_max`. Always includes `first`.
+    /// Returns the exclusive end of the range of entries to read from entry `first` on. The range always includes
+    /// `first`, and extends while the frames begin below the offset `until_relative` and fit into `bytes_max`.
     pub fn read_end(&self, first: u64, until_relative: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
         let fits = |number: u64| {
             u64::from(self.get(number).relative) < until_relative
                 && self.end_of(number, end) <= limit
         };
-        // A read is short compared to the segment: gallop, then search the last stride.
+        // A read is short compared to the segment, so use exponential search instead of bisecting all entries.
         let mut low = first + 1;
         let mut stride = 1;
         while low + stride <= self.count && fits(low + stride - 1) {

@@ -21,7 +21,7 @@ pub use super::scan::Tail;
 pub struct StoreReport {
     /// The path of the store file.
     pub path: PathBuf,
-    /// The store's base offset, according to its file name.
+    /// The segment's base offset, according to its file name.
     pub base: Offset,
     /// The length of the file in bytes.
     pub file_bytes: u64,
@@ -39,20 +39,19 @@ pub struct StoreReport {
     pub next: Offset,
     /// The state of the file after the intact frames.
     pub tail: Tail,
-    /// False when the index file does not match the store. That is harmless: the log rebuilds its index.
+    /// Whether the index file matches the data file. A mismatch is harmless, because the log rebuilds its index.
     pub index_is_right: bool,
 }
 
-/// Checks every frame and batch of a store file, or of all stores in a log's directory, in order of their offsets.
-/// Blocks; changes nothing.
+/// Verifies every frame and batch in a segment data file, or in all data files of a log's directory in offset order.
+/// Blocks on disk I/O, but writes nothing.
 ///
-/// In a directory, the stores are also compared with the checkpoint and with their successors. Only the last store may
-/// have a torn end. A store that recovery would reject is reported as corrupt, and stores that recovery would remove
-/// are omitted.
+/// In a directory, each file is also compared with the checkpoint and with the next file, and only the last file may
+/// have a torn end. A file that recovery would reject is reported as corrupt. Files that it would remove are omitted.
 ///
 /// # Errors
-/// [`LogError::ReadFailed`], [`LogError::FileMissing`]; [`LogError::FileDamaged`] for the
-/// checkpoint. Damage in stores is reported, not returned as an error.
+/// [`LogError::ReadFailed`], [`LogError::FileMissing`], or [`LogError::FileDamaged`] if the checkpoint is damaged.
+/// Damage in a data file is not an error, and appears in that file's report.
 pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError> {
     let mut reports: Vec<StoreReport> = Vec::new();
     let mut stores = match stores(disk, path) {
@@ -104,7 +103,8 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
     Ok(reports)
 }
 
-/// Marks the store for which recovery would reject the log, if any. A missing store gets an empty report.
+/// If recovery would reject the log because of a segment data file, records that in the file's report. Adds an empty
+/// report if the file is missing.
 fn mark_rejected_store(
     disk: &dyn Disk,
     directory: &Path,
@@ -165,8 +165,8 @@ pub struct DumpedFrame {
     pub payload: Bytes,
 }
 
-/// Iterates over the frames of a store file, or of all stores in a directory. Leaves a store
-/// at the first bad position: [`verify`] reports what is wrong there. Blocks; changes nothing.
+/// Iterates over the frames of a segment data file, or of all data files in a directory. After an invalid frame it
+/// skips the rest of that file, and [`verify`] can tell what is wrong there. Blocks on disk I/O, but writes nothing.
 ///
 /// # Errors
 /// [`LogError::FileMissing`], [`LogError::ReadFailed`].
@@ -180,7 +180,7 @@ pub fn dump(disk: Arc<dyn Disk>, path: &Path) -> Result<Dump, LogError> {
 #[derive(Debug)]
 pub struct Dump {
     disk: Arc<dyn Disk>,
-    /// The stores that have not been read yet, in reverse order.
+    /// The segment data files that have not been read yet, in reverse order.
     stores: Vec<(Offset, PathBuf)>,
     open: Option<OpenSegmentFile>,
 }
@@ -245,7 +245,7 @@ impl OpenSegmentFile {
     }
 }
 
-/// The stores at a path: the file itself, or those in the directory.
+/// Returns the base offsets and paths of the segment data files at `path`, which is a segment file or a log directory.
 fn stores(disk: &dyn Disk, path: &Path) -> Result<Vec<(Offset, PathBuf)>, LogError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
     let parsed = name.as_deref().and_then(SegmentFileKind::parse);
@@ -315,14 +315,14 @@ fn report(
     })
 }
 
-/// The last entry that the checkpoint beside a store covers.
+/// Returns the last Raft index that the checkpoint in the directory of `store` covers, or 0 if none can be read.
 fn last_checkpointed_index(disk: &dyn Disk, store: &Path) -> RaftIndex {
     let checkpoint = store.parent().and_then(|folder| Checkpoint::read(disk, folder).ok()?);
     checkpoint.map_or(RaftIndex(0), |found| found.mark.index)
 }
 
-/// Compares the index file with the frames. In the open segment, the newest entries after `written` may still be
-/// buffered in memory.
+/// Returns whether a segment's index file matches the scanned frames. For the active segment, the newest entries after
+/// the Raft index `written` are not compared, because the writer may still be buffering them.
 fn index_is_right(
     disk: &dyn Disk,
     store: &Path,

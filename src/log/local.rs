@@ -1,4 +1,5 @@
-//! The records on a replica's own disk: the log, and the cold files before it. Only this file chooses between the two.
+//! Reads the records on a replica's own disk. This is the only module that decides whether an offset is read from the
+//! log or from the cold files that precede it.
 //!
 //! Background work reads a fixed list of cold files, with `LocalRecordReader`. Clients read with `LiveRecordReader`,
 //! which follows changes of the list and of the log's start.
@@ -45,8 +46,8 @@ impl Local {
         cold + log.sum::<u64>()
     }
 
-    /// Estimates the size of the records after the cold files. Segments that compaction has just covered are still in
-    /// the log, but do not count.
+    /// Estimates the size of the records after the cold files. Excludes segments that are still in the log although
+    /// compaction has already moved their records to cold files.
     pub(crate) fn bytes_after_cold(&self) -> u64 {
         self.bytes_from(self.cold.end())
     }
@@ -56,7 +57,8 @@ impl Local {
     }
 }
 
-/// Reads from the cold files below their end, and from the log after it. Blocks.
+/// A blocking reader of a replica's local records. It reads offsets below the end of `cold` from the cold files, and
+/// later offsets from the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LocalRecordReader<'l> {
     pub log: &'l LogView,
@@ -70,10 +72,10 @@ pub(crate) struct LocalBatchRange {
 }
 
 impl LocalRecordReader<'_> {
-    /// Reads about `bytes_max` of batches, starting at the one that holds `from`. Returns no batches at a hole, and
-    /// `None` at the end.
+    /// Reads about `bytes_max` of batches, starting at the one that holds `from`. The result is empty if it covers only
+    /// a gap in the offsets, and `None` at the end of the log.
     pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<LocalBatchRange>, LogError> {
-        // The log is read without a bound, because a bound between a frame's batches would exclude the whole frame.
+        // The log is read without an end offset, because an end offset inside a frame would exclude that whole frame.
         let outcome = if from < self.cold.end() {
             self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking)
         } else {
@@ -101,7 +103,8 @@ impl LocalRecordReader<'_> {
     }
 }
 
-/// Reads from the log, and from the current cold files before its start. A read in the log does not touch `cold`.
+/// A reader of a replica's local records that always uses the current cold files. It accesses them only for offsets
+/// below the log's start offset.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LiveRecordReader<'l> {
     pub log: &'l LogView,
@@ -114,7 +117,8 @@ pub(crate) struct LiveRecordReader<'l> {
 pub(crate) enum LiveReadError {
     /// The log's start has passed the offset during the read. The records may be elsewhere now, so read again.
     Moved,
-    /// The cold files end before the log starts, as during a reset. The records between are not known to be gone.
+    /// There is a gap between the cold files and the log, as happens during a reset. This does not prove that the
+    /// records in the gap were deleted.
     Gap,
     /// Reading the cold files failed.
     Cold(LogError),
@@ -123,8 +127,8 @@ pub(crate) enum LiveReadError {
 }
 
 impl LiveRecordReader<'_> {
-    /// Reads the batches from the one that holds `from`, up to `until`. Only a single batch exceeds `max_bytes`. At a
-    /// hole the chunk has no batches.
+    /// Reads batches up to `until`, starting at the one that holds `from`. The result exceeds `max_bytes` only if its
+    /// first batch alone does. The chunk is empty if it covers only a gap in the offsets.
     pub fn read(
         self,
         from: Offset,
@@ -163,7 +167,8 @@ impl LiveRecordReader<'_> {
                 return Ok(found.max(range.start));
             }
             let found = self.log.find_time(at, range.end)?;
-            // If the start has moved, records have become cold between the two searches.
+            // Retry if the log's start offset has changed. Records may have moved to cold files between the two
+            // searches, and both searches would have missed them.
             if self.log.start() == log_start {
                 return Ok(found.max(range.start));
             }
@@ -183,7 +188,8 @@ impl LocalBatchRange {
     }
 }
 
-/// Estimates how many of the `bytes` that hold `offsets` lie at or after `from`. Returns zero only if no offset does.
+/// Estimates the size of the records at or after `from`, assuming that `bytes` are spread evenly over `offsets`. Rounds
+/// up, so that a non-empty remainder is never estimated as zero.
 pub(super) fn bytes_from(from: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
     let after = offsets.end.0.saturating_sub(from.max(offsets.start).0);
     let all = (offsets.end.0 - offsets.start.0).max(1);

@@ -2,9 +2,9 @@
 //! and a clock. Any number of threads read through a [`LogView`] without a lock. Start reading in `commit_log.rs` for
 //! writes, and in `view.rs` for reads.
 //!
-//! Terms: a *record batch* is Kafka's layout, a *frame* is one Raft entry on disk, a *store* is a
-//! file of frames, a *segment* is a store with its index and time index, the *log* is all
-//! segments. `docs/formats/segment.md` draws the bytes.
+//! Terms: a *record batch* is a group of records in Kafka's format, and a *frame* is one Raft entry on disk. A *store*
+//! is a data file of frames, a *segment* is a store with its index and time index, and the *log* is all segments.
+//! `docs/formats/segment.md` describes the file format.
 //!
 //! The writer, owned by one thread that may block:
 //! ```text
@@ -21,7 +21,7 @@
 //! log.close(self) -> Result<(), _>
 //! log.{next_offset, first_index, last_index, durable_index, log_start, last_term, is_poisoned}()
 //! ```
-//! Idempotent producers: [`producers::ProducerTable`], kept by the code that applies entries.
+//! The code that applies entries tracks idempotent producers in a [`producers::ProducerTable`].
 //!
 //! The readers:
 //! ```text

@@ -1,4 +1,4 @@
-//! The log's settings as one value that is checked once, before a file is touched.
+//! The options of a log, which are validated before any file is touched.
 
 use super::batch::BatchLimits;
 use super::error::LogError;
@@ -17,7 +17,7 @@ pub struct LogOptions {
     pub segment_age_max: Option<Duration>,
     /// A segment is closed at this many Raft entries. Default: 4 Mi. Minimum: 1.
     pub segment_entries_max: u32,
-    /// The index is first laid out for this many entries (12 bytes each), then doubled.
+    /// The initial capacity of a segment's index file, in entries of 12 bytes. The file doubles whenever it is full.
     /// Default: 340 (a block of 4 KiB). Minimum: 1.
     pub index_entries_step: u32,
     /// Limits of a record batch.
@@ -29,14 +29,14 @@ pub struct LogOptions {
     pub retention_bytes_max: Option<u64>,
     /// A sealed segment is removed when its newest record is older than this. Default: none.
     pub retention_age_max: Option<Duration>,
-    /// Zeros are written ahead of small writes in steps of at most this. Steps begin at 4 KiB
-    /// and grow fourfold. Default: 1 MiB; 0 turns it off.
+    /// The maximum step by which a segment is preallocated with zeros for small appends. The first step is 4 KiB, and
+    /// each further one is four times as large. Default: 1 MiB; 0 disables preallocation.
     pub zero_ahead_bytes: u64,
-    /// Appends below this many bytes go to blocks zeroed ahead (one sync without a metadata
-    /// change); larger ones extend the file. Default: 48 KiB.
+    /// Appends smaller than this are written to preallocated blocks, so that syncing them changes no file metadata.
+    /// Larger appends extend the file. Default: 48 KiB.
     pub zero_ahead_below_bytes: u64,
-    /// Appends are refused while less than this would stay free, so that checkpoints, votes and
-    /// deletions still work. Default: 16 MiB.
+    /// The disk space to keep free for checkpoints, votes and deletions. An append that would leave less is rejected.
+    /// Default: 16 MiB.
     pub reserve_free_bytes: u64,
 }
 

@@ -5,8 +5,8 @@ use super::error::LogError;
 use super::options::LogOptions;
 
 impl Log {
-    /// Takes over the limits of frames, segments and retention from `options`. They apply to the active segment as they
-    /// would after the log was opened again. Needs no free space, but may block on removing a file.
+    /// Applies the frame, segment and retention limits in `options` to the open log. They also affect the active
+    /// segment, just as if the log had been reopened. Needs no free disk space, but may block to remove a file.
     ///
     /// Unlike [`Log::open`], this accepts a frame limit above the size of a segment: such a frame gets a segment of its
     /// own. `early_roll_bytes` is the size at which new segments are closed for the sake of retention, if any.

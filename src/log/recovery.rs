@@ -1,5 +1,5 @@
-//! The second half of recovery. It durably makes the repairs that the read-only inspection in `survey.rs` found
-//! necessary, before the log is used. If a crash interrupts a repair, the next inspection finds it necessary again.
+//! The repair phase of log recovery. Before the log is used, it durably makes the repairs that the read-only inspection
+//! in `survey.rs` has planned. If a crash interrupts a repair, the next recovery plans that repair again.
 
 use super::checkpoint::Checkpoint;
 use super::commit_log::{ActiveSegment, RecoveredLogState, sync_failed, write_failed};
@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Surveys the directory and makes it ready for the writer.
+/// Inspects a log's directory and makes any necessary repairs, so that the log can be appended to.
 pub(super) fn recover(
     disk: &dyn Disk,
     clock: &dyn Clock,
@@ -124,8 +124,8 @@ impl Recovery<'_> {
             scanned_bytes: survey.scanned_bytes,
             rebuilt_indexes: 0,
         };
-        // The process that created the first segment may have been killed before it synced the directory. A frame or a
-        // checkpoint would prove that it got further.
+        // The process that created the first segment may have been killed before it synced the directory. Sync it now,
+        // unless a frame or a checkpoint proves that the process got past that point.
         if survey.checkpoint.is_none() && last.extent.entries == 0 {
             self.disk
                 .sync_dir(self.directory)
@@ -165,7 +165,8 @@ impl Recovery<'_> {
         Ok((RecoveredLogState { segments, active, persisted, previous_term, identity }, recovered))
     }
 
-    /// Returns the log's identity, or creates one. It only has to be unlikely that two logs share an identity.
+    /// Returns the `known` log id, or derives a new one from the time and the path. A checksum suffices, because
+    /// collisions between logs need only be unlikely.
     fn identity(&self, clock: &dyn Clock, known: Option<u32>) -> u32 {
         known.unwrap_or_else(|| {
             let since = crc32c::crc32c(&clock.wall().0.to_be_bytes());
@@ -173,7 +174,8 @@ impl Recovery<'_> {
         })
     }
 
-    /// Truncates a torn tail, so that its remains never follow a later frame.
+    /// Truncates an incomplete write at the end of a segment, so that none of it is left behind the frames appended
+    /// later. Returns the number of bytes removed.
     fn truncate_torn_tail(&self, facts: &SegmentInspection) -> Result<u64, LogError> {
         let (path, file) = &facts.store;
         file.set_len(facts.extent.bytes).map_err(|source| write_failed("cut", path, source))?;
@@ -203,7 +205,7 @@ impl Recovery<'_> {
         Ok(position - from)
     }
 
-    /// Opens a segment as the survey describes it; rebuilds its index where that is needed.
+    /// Opens a segment from the results of its inspection, and rebuilds its index if necessary.
     fn open_segment(
         &self,
         facts: SegmentInspection,
@@ -219,7 +221,7 @@ impl Recovery<'_> {
         if let Some(entries) = &facts.rebuilt {
             match self.fill_index(&file, entries, is_active) {
                 Ok(changed) => recovered.rebuilt_indexes += u32::from(changed || !exists),
-                // A log opens for reading on a full disk; the next checkpoint rebuilds the index.
+                // The log must open for reading even on a full disk, so leave the index for the next checkpoint.
                 Err(error) if is_full(&error) => is_behind = true,
                 Err(error) => return Err(failed(error)),
             }
@@ -270,7 +272,7 @@ impl Recovery<'_> {
     }
 }
 
-/// The next MiB of a store, at most up to `to`.
+/// Reads up to 1 MiB of a segment's data file, starting at `position_bytes` and ending no later than `to`.
 fn read(facts: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
     let (path, file) = &facts.store;
     let mut bytes = vec![0; (to - position_bytes).min(1 << 20) as usize];
@@ -282,7 +284,7 @@ fn read(facts: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u
     Ok(bytes)
 }
 
-/// Whether the disk itself holds what the page cache shows.
+/// Returns whether the bytes `from..to` of a segment's data file are the same on the device as in the page cache.
 fn is_on_disk(facts: &SegmentInspection, from: u64, to: u64) -> Result<bool, LogError> {
     let checksum = || {
         let mut sum = 0;

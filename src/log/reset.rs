@@ -1,9 +1,13 @@
 //! Resets the log to a snapshot: drops all entries, so that a leader can send those after the snapshot.
 //!
-//! Order: write a checkpoint with the new start; remove the segments, and put the producer
-//! table and the cold list that were saved ahead in place; create the first new segment; write a
-//! checkpoint that the reset is finished. The first checkpoint decides: before it, recovery finds the old log
-//! unchanged; after it, recovery finishes the reset. Nothing is appended before the last one.
+//! A reset has four steps, and nothing is appended until all are complete:
+//! 1. Write a checkpoint with the log's new start position.
+//! 2. Remove the segments, and install the snapshot's producer table and list of cold files.
+//! 3. Create the first new segment.
+//! 4. Write a checkpoint that marks the reset as finished.
+//!
+//! Step 1 is the commit point. After an earlier crash, recovery finds the old log unchanged. After a later crash,
+//! recovery finishes the reset.
 
 use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::commit_log::{Log, sync_failed, write_failed};
@@ -16,9 +20,10 @@ use super::segment::{Segment, SegmentFileKind};
 use std::sync::Arc;
 
 impl Log {
-    /// Drops everything, and continues after `start`: with the entry after its index, and the
-    /// record at its offset. Durable when it returns. A crash leaves the old log, or the new one
-    /// without an entry. The log keeps its identity. Call [`producers::save_ahead`] first. Blocks.
+    /// Removes all entries, so that the log continues after a Raft snapshot. The next entry follows `start.index`, and
+    /// the next record gets `start.offset`. The log keeps its id. Call [`producers::save_ahead`] first.
+    ///
+    /// Blocks until the reset is durable. A crash leaves either the old log or the new, empty one.
     ///
     /// Readers that hold dropped segments can still read them.
     ///
@@ -53,7 +58,7 @@ impl Log {
         let outcome = self.persist_before_removal(checkpoint, &going);
         self.poison_unless_full(outcome)?;
         self.finish_reset(start, &going).map_err(|error| {
-            // The old log is dropped: now even a full disk can only be handled by recovery.
+            // The reset is already committed, and only recovery can finish it. So even a full disk poisons the log.
             let is_full = error.is_disk_full();
             let error = self.poison(error);
             if is_full { LogError::Poisoned { cause: error.to_string() } } else { error }

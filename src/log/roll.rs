@@ -1,8 +1,8 @@
 //! Creates segments and closes them.
 //!
-//! Order of a roll: sync the old store, create the new files, sync the directory, and only
-//! then trim the old files and continue writing. So a segment with a successor is known to
-//! be synced, and a crash between any two steps leaves a log that recovery can read.
+//! A roll syncs the old data file, creates the new files, and syncs the directory. Only then does it trim the old files
+//! and continue writing. A segment with a successor is therefore known to be synced, and a crash between any two steps
+//! leaves a log that recovery can read.
 
 use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
 use super::disk::Disk;
@@ -36,8 +36,8 @@ impl Log {
     /// Closes the active segment and begins the next.
     ///
     /// # Errors
-    /// [`LogError::DiskFull`]: the active segment stays, and its frames are synced.
-    /// After other errors the caller poisons the log.
+    /// After [`LogError::DiskFull`], the old segment remains active and usable. After any other error, the caller must
+    /// poison the log.
     pub(super) fn roll(&mut self) -> Result<(), LogError> {
         let index_bytes = u64::from(self.options.index_entries_step) * INDEX_ENTRY_BYTES as u64;
         let needed = index_bytes.next_multiple_of(BLOCK_BYTES) + 2 * BLOCK_BYTES;
@@ -54,8 +54,8 @@ impl Log {
             Err(error) => {
                 let path = SegmentFileKind::Store.path(&self.directory, start.base);
                 if is_full(&error) {
-                    // Remove the new files durably before the old segment grows: a
-                    // segment with a successor must not grow.
+                    // Appends will continue in the old segment, so durably remove the new files first. Recovery assumes
+                    // that a segment with a successor is complete and synced.
                     Segment::remove_files(disk.as_ref(), &self.directory, start.base)
                         .map_err(|source| write_failed("removal", &path, source))?;
                     disk.sync_dir(&self.directory)
@@ -73,8 +73,8 @@ impl Log {
         Ok(())
     }
 
-    /// Trims a closed segment's files to their content. A full disk does not matter
-    /// here: it only makes the next start slower.
+    /// Trims the unused space from a closed segment's files. Disk-full errors are ignored, because untrimmed files only
+    /// make the next recovery slower.
     fn seal(&self, old: &Segment) -> Result<(), LogError> {
         let extent = old.extent();
         ignore_disk_full(old.index.seal(extent.entries))
@@ -85,7 +85,7 @@ impl Log {
         old.store.sync_data().map_err(|source| sync_failed(&old.path, source))
     }
 
-    /// Writes the rebuilt time indexes, so that later starts need not rebuild them.
+    /// Saves the time indexes that were rebuilt in memory, so that they need not be rebuilt again after a restart.
     pub(super) fn save_times(&self) -> Result<(), LogError> {
         let segments = self.view.segments.load();
         let rebuilt =

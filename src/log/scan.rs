@@ -1,10 +1,10 @@
-//! Scans a store from front to back: finds its whole frames, and whether the end, a torn
-//! tail or corruption follows. Changes nothing; recovery and `segment verify` decide.
+//! Scans a segment's data file for its intact frames, and classifies what follows them as a clean end, a torn write or
+//! corruption. The scan changes nothing. Recovery and `segment verify` act on its result.
 //!
-//! Torn or corrupt: Raft indexes are contiguous, so entry `i` is missing at the first bad position. Each frame
-//! states up to which entry the log was synced when it was written. If a later frame with a valid head, of
-//! entry `i` or higher, states `i` or more, then entry `i` was durable: corruption. If there is none, entry `i`
-//! may never have been acknowledged: the tail is torn. Frames with a lower index are stale and prove nothing.
+//! Each frame records the last entry that was synced when the frame was written, which tells corruption from a torn
+//! write. Suppose that entry `i` is the first unreadable one. If a later frame with a valid checksum records that `i`
+//! was synced, the file is corrupt. Otherwise `i` may never have been acknowledged, and the tail counts as torn. Later
+//! frames with an index below `i` are stale, and are ignored.
 
 use super::chunk::newest_timestamp_and_batch_count;
 use super::control::{InjectedBug, is_injected};
@@ -27,11 +27,11 @@ pub(super) struct FrameScanStart {
     pub term: Term,
     /// The last entry that is known to have been synced.
     pub durable: RaftIndex,
-    /// The log's identity, where it is known; else that of the first frame is taken.
+    /// The log id that all frames must have. If it is `None`, the id of the first frame is used.
     pub identity: Option<u32>,
 }
 
-/// A whole frame.
+/// An intact frame that a scan has found.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ScannedFrame {
     pub position_bytes: u64,
@@ -61,12 +61,12 @@ pub(super) struct FrameScanResult {
     pub frames: Vec<ScannedFrame>,
     /// The position at which the intact frames end.
     pub end_bytes: u64,
-    /// The highest entry that a frame here claims to have been synced.
+    /// The highest Raft index that any scanned frame records as synced.
     pub durable: RaftIndex,
     pub tail: Tail,
 }
 
-/// Scans a store of `len_bytes`. `progress` gets the position reached.
+/// Scans the frames of a segment data file that is `len_bytes` long. Calls `progress` with the position reached so far.
 pub(super) fn scan(
     file: &dyn DiskFile,
     len_bytes: u64,
@@ -126,7 +126,7 @@ struct ExpectedFrame {
     identity: Option<u32>,
 }
 
-/// Decides what is wrong at the first bad position.
+/// Decides whether the bytes after the last intact frame are a clean end, a torn write, corruption or a newer format.
 fn classify_tail(
     window: &mut FileScanWindow<'_>,
     place: u64,
@@ -179,7 +179,7 @@ impl<'f> FileScanWindow<'f> {
         Self { file, len_bytes, start: 0, bytes: Vec::new() }
     }
 
-    /// `count` bytes from `position`, fewer at the file's end.
+    /// Returns `count` bytes starting at `position`, or fewer if the file ends first.
     fn get(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         let count = count.min((self.len_bytes - position) as usize);
         let held = position >= self.start
@@ -224,8 +224,8 @@ impl<'f> FileScanWindow<'f> {
         Ok(true)
     }
 
-    /// Finds the first frame from `position` on whose head is valid, and which `wanted`
-    /// accepts. After damage, frames may begin at any byte, so every byte is tried.
+    /// Finds the first frame from `position` on that has a valid frame checksum and that `wanted` accepts. Frame
+    /// boundaries are unknown after damage, so every byte position is tried.
     fn find_head(
         &mut self,
         mut position: u64,
@@ -238,7 +238,7 @@ impl<'f> FileScanWindow<'f> {
             let places = bytes.len() - (HEADER_BYTES - 1);
             let mut at = 0;
             while at < places {
-                // No header begins where its kind byte and the 4 KiB after it are zero.
+                // Skip zeros 4 KiB at a time. Byte 12 of a header is the frame kind, which is never zero.
                 let probe = at + 12;
                 if bytes.get(probe..probe + ZEROS.len()) == Some(&ZEROS) {
                     at += ZEROS.len();

@@ -1,4 +1,4 @@
-//! Seeking by time: the first record at or after a moment.
+//! Finds the first record whose timestamp is at or after a given time.
 
 use super::batch;
 use super::disk::Disk;
@@ -18,8 +18,8 @@ use std::sync::atomic::Ordering;
 const STEP_BYTES: usize = 256 << 10;
 
 impl LogView {
-    /// The offset of the first record whose timestamp is `at` or later, `until` when there is
-    /// none below `until`. Records need not be in the order of their timestamps. Blocks.
+    /// Returns the offset of the first record below `until` whose timestamp is `at` or later, or `until` if there is
+    /// none. The timestamps need not be in order. Blocks on disk I/O.
     ///
     /// # Errors
     /// As [`LogView::read`], and [`LogError::Undecodable`].
@@ -46,9 +46,9 @@ impl LogView {
         Ok(until)
     }
 
-    /// Returns the offsets and the newest timestamp of the first segment that ends after `from` and has a record newer
-    /// than `at`. Considers only time indexes that are in memory; retention loads the index of the segment at which it
-    /// stops.
+    /// Finds the first segment that ends after `from` and has a record newer than `at`, and returns its offset range
+    /// and newest timestamp. Segments whose time index is not in memory are skipped. A segment that holds up retention
+    /// is still found, because retention has loaded its time index.
     pub(crate) fn first_segment_after(
         &self,
         at: Timestamp,
@@ -62,7 +62,8 @@ impl LogView {
         })
     }
 
-    /// Checks each batch's newest timestamp, and decodes only the batches that qualify.
+    /// Scans `from..end` for the first record whose timestamp is `at` or later. Skips older batches without decoding
+    /// their records.
     fn scan_for_time(
         &self,
         mut from: Offset,
@@ -93,7 +94,7 @@ impl LogView {
     }
 }
 
-/// A segment's time index: from memory, from its file, or from its batches.
+/// Returns a segment's time index, and loads it from its file if it is not in memory yet.
 ///
 /// If the file is missing, damaged, of an older version or older than the segment's records, the index is rebuilt
 /// from the batches, and the next checkpoint writes the file.
@@ -119,9 +120,11 @@ pub(super) fn times_of<'s>(
     Ok(times)
 }
 
-/// Whether a stored time index is at least as new as the segment's first batch. A time index file does not name its
-/// segment, and the file of an earlier segment would make retention delete records too soon. Also returns true if the
-/// batch is unreadable or damaged, because the index then cannot be rebuilt either.
+/// Returns whether a time index loaded from disk can belong to `segment`, which requires that its newest timestamp is
+/// not older than the segment's first batch. The file does not identify its segment, and a stale one would make
+/// retention delete records too soon.
+///
+/// If the first batch is unreadable or damaged, the index is accepted, because it could not be rebuilt anyway.
 fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
     let Ok(Some((_, position, header))) = segment.walk(|_, _, header| header.records > 0) else {
         return true;
@@ -131,14 +134,14 @@ fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
     if !first.is_ok_and(|first| first.newest() > newest) {
         return true;
     }
-    // The batch header was read without verifying its checksum, so the frame is verified before the header overrules
-    // the index.
+    // The batch header contradicts the time index, but the header itself may be damaged. Reject the index only if the
+    // frame passes verification.
     let mut bytes = vec![0; header.frame_bytes as usize];
     segment.store.read_at(&mut bytes, position).is_err() || frame::verify(&bytes).is_err()
 }
 
-/// Returns the newest timestamp in a time index of version 1, if the segment has no newer index yet. It is a lower
-/// bound for the newest record's timestamp, and needs no read of the segment.
+/// Returns a lower bound for the segment's newest timestamp, taken from a time index file of the old format version 1.
+/// This avoids reading the segment. Returns `None` if the segment already has a time index in the current format.
 pub(super) fn legacy_newest_timestamp(
     disk: &dyn Disk,
     segment: &Segment,
@@ -174,7 +177,7 @@ fn rebuild(segment: &Segment) -> Result<TimeIndex, LogError> {
     failed.map_or(Ok(times), Err)
 }
 
-/// The newest timestamp of the batches in `[position, end)` of a store.
+/// Returns the newest timestamp of the batches in the byte range `position..end` of the segment's data file.
 fn newest_in_frame(segment: &Segment, mut position: u64, end: u64) -> Result<Timestamp, LogError> {
     let mut newest = Timestamp(i64::MIN);
     while position < end {

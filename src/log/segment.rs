@@ -1,7 +1,8 @@
-//! One segment as readers and the writer share it: files, and how much of them is published.
+//! The state of a segment that the writer shares with readers: its files, and its *extent*, the part that readers may
+//! access.
 //!
-//! Invariant: the writer fills store and index first and publishes its extent last. A
-//! reader loads the extent first, so everything within it is complete.
+//! Invariant: the writer writes the data file and the index before it publishes a new extent. A reader loads the extent
+//! first, so everything within that extent is complete.
 
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
@@ -54,9 +55,10 @@ impl SegmentFileKind {
     }
 }
 
-/// Magic and version of a `.time` file. Version 1 has the same layout, but trusted the
-/// timestamps in batch headers: it is rebuilt.
+/// The magic number of a time index (`.time`) file.
 pub(super) const TIME_MAGIC: [u8; 4] = *b"DRtx";
+/// The format version of time index files. Files of version 1 have the same layout, but are rebuilt, because they were
+/// computed from the unreliable maximum timestamps in batch headers.
 pub(super) const TIME_VERSION: u32 = 2;
 
 /// A segment's data file (`.store`), with its path.
@@ -71,7 +73,7 @@ pub(super) struct Segment {
     pub index: SegmentIndex,
     /// The time index. It is loaded on first use, and always present for the active segment.
     times: OnceLock<TimeIndex>,
-    /// Set by a reader that found the index pointing at the wrong place.
+    /// Whether a reader has found a wrong position in the index. If so, the next checkpoint rebuilds the index.
     pub suspect: AtomicBool,
     /// Set when the time index was rebuilt, and its file must be written.
     pub has_new_times: AtomicBool,
@@ -79,8 +81,8 @@ pub(super) struct Segment {
     published: AtomicSegmentExtent,
 }
 
-/// An extent that one writer replaces and readers load as a whole, without a lock. The writer fills the half that
-/// readers do not use. A reader that races with the writer retries.
+/// A `SegmentExtent` that one writer updates and readers load atomically, without a lock. It is double-buffered: the
+/// writer fills the unused element of `halves` and then increments `turn`. A reader retries if `turn` has changed.
 #[derive(Debug)]
 struct AtomicSegmentExtent {
     turn: AtomicU64,
@@ -161,12 +163,12 @@ impl Segment {
         self.published.store(extent);
     }
 
-    /// The index as published.
+    /// Returns a view of the index entries that are visible to readers.
     pub fn entries(&self) -> SegmentIndexView<'_> {
         self.index.entries(self.extent().entries)
     }
 
-    /// The last published Raft entry; one below the first when there is none.
+    /// Returns the index of the last Raft entry visible to readers, or `first_index - 1` if the segment is empty.
     pub fn last_index(&self) -> RaftIndex {
         RaftIndex(self.first_index.0 + self.extent().entries - 1)
     }
@@ -181,7 +183,7 @@ impl Segment {
         self.times.get_or_init(|| times)
     }
 
-    /// Returns the index entry of a frame, without checking it against the store.
+    /// Returns the index entry of the frame `number`, without checking it against the data file.
     pub fn place(&self, number: u64) -> IndexEntry {
         self.entries().get(number)
     }
@@ -198,8 +200,8 @@ impl Segment {
         FrameHeader::parse(&bytes).map_err(|fault| self.corrupt(position_bytes, fault))
     }
 
-    /// Finds a frame by walking headers from the segment's start: slow, but independent
-    /// of the index. `wanted` accepts the frame, given its number, position and header.
+    /// Returns the number, position and header of the first frame for which `wanted` returns true. Reads every frame
+    /// header from the beginning of the segment, which is slow but works even if the index is wrong.
     ///
     /// # Errors
     /// [`LogError::Corrupt`] at the first frame that does not follow the one before.
@@ -231,7 +233,7 @@ impl Segment {
     }
 
     pub fn read_failed(&self, position_bytes: u64, source: io::Error) -> LogError {
-        // The published part of a store ends early only if something else truncated the file.
+        // Readers stay within the published extent, so an early end of file means that the file was truncated.
         if source.kind() == io::ErrorKind::UnexpectedEof {
             return self.corrupt(position_bytes, "the file ends early");
         }

@@ -1,5 +1,5 @@
-//! A spare store of zeros, written while the node is idle: a segment that begins in it costs no
-//! block allocation, so bulk appends run at the speed of overwriting.
+//! A spare data file for the next segment, which is filled with zeros while the node is idle. Bulk appends to that
+//! segment are faster, because they overwrite existing blocks instead of allocating new ones.
 
 use super::disk::{Disk, DiskFile};
 use super::zeros;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The spare's name in the log's directory, until a segment takes it over.
 pub(super) const NAME: &str = "spare.store";
 
-/// A file that is zero up to `zeroed_bytes`.
+/// A preallocated data file for the next segment. Its first `zeroed_bytes` bytes have been filled with zeros.
 #[derive(Debug)]
 pub(super) struct SpareSegmentFile {
     file: Arc<dyn DiskFile>,
@@ -24,7 +24,8 @@ impl SpareSegmentFile {
         Ok(Self { file, zeroed_bytes: 0, synced: false })
     }
 
-    /// Zeroes `step_bytes` more, up to `target_bytes`, then syncs; true while there is more to do.
+    /// Appends up to `step_bytes` of zeros, and syncs the file once it has reached `target_bytes`. Returns whether more
+    /// calls are needed.
     pub fn extend(&mut self, step_bytes: u64, target_bytes: u64) -> io::Result<bool> {
         let step = step_bytes.min(target_bytes.saturating_sub(self.zeroed_bytes));
         if step > 0 {
@@ -43,7 +44,7 @@ impl SpareSegmentFile {
         self.synced && self.zeroed_bytes > 0
     }
 
-    /// Gives the file its name as a store. The caller makes the name durable.
+    /// Renames the spare file to `store`, the path of a new segment's data file. The caller must sync the directory.
     pub fn become_store(
         self,
         disk: &dyn Disk,

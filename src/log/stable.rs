@@ -1,5 +1,5 @@
-//! Small files that are written completely or not at all: the checkpoint, and Raft's
-//! vote. The caller's content is wrapped so that a reader detects a torn file.
+//! Reads and writes *stable files*, which are small files that are replaced atomically, such as the checkpoint and
+//! Raft's vote. A header with a length and a checksum lets a reader detect damage.
 //!
 //! Layout: magic (4), version (u32), content length (u64), CRC-32C of everything else (u32),
 //! zero (u32), content. Big-endian.
@@ -25,7 +25,7 @@ pub fn encode(magic: [u8; 4], version: u32, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Takes the content out of a stable file's bytes.
+/// Verifies the header and checksum of a stable file, and returns its format version and content.
 ///
 /// # Errors
 /// Returns a human-readable reason, or the version if it is newer than `version_max`.
@@ -63,12 +63,12 @@ fn checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&bytes[..16]), &bytes[20..])
 }
 
-/// Replaces the file at `path` by one that holds `content`: durable when this returns. After a
-/// crash in between, the old content or the new one is found, never a mixture. Blocks.
+/// Atomically replaces the file at `path` with one that holds `content`, and blocks until the change is durable. A
+/// crash leaves either the old or the new content.
 ///
 /// # Errors
-/// - [`LogError::DiskFull`]: the old content stays.
-/// - [`LogError::SyncFailed`], [`LogError::WriteFailed`]: old or new content may be found later.
+/// - [`LogError::DiskFull`]: the file keeps its old content.
+/// - [`LogError::SyncFailed`], [`LogError::WriteFailed`]: the file may have either the old or the new content.
 pub fn write(
     disk: &dyn Disk,
     path: &Path,
@@ -102,8 +102,8 @@ pub fn write(
         Err(error) => return Err(failed("write")(error)),
     };
     file.sync_data().map_err(sync_failed)?;
-    // Syncing the directory needs a file descriptor. If many logs held one while waiting for another, none could
-    // proceed.
+    // Close the file first, because syncing the directory needs another file descriptor. At the descriptor limit, logs
+    // that each held one while waiting for a second would block each other.
     drop(file);
     disk.rename(&temporary, path).map_err(failed("rename"))?;
     if is_injected(InjectedBug::VoteNotSynced) && path.ends_with("vote") {
@@ -134,8 +134,8 @@ pub(crate) fn read_optional<T>(
 ///
 /// # Errors
 /// - [`LogError::FileMissing`]: no such file.
-/// - [`LogError::FileDamaged`]: checksum or length do not match. Since files are replaced by a
-///   rename, that is damage, not a crash.
+/// - [`LogError::FileDamaged`]: the checksum or the length does not match. A crash cannot cause this, because the file
+///   is replaced by an atomic rename.
 /// - [`LogError::UnknownVersion`], [`LogError::ReadFailed`].
 pub fn read(
     disk: &dyn Disk,

@@ -24,9 +24,9 @@ pub(super) struct SegmentInspection {
     pub first_index: RaftIndex,
     pub extent: SegmentExtent,
     pub store: StoreFile,
-    /// The length of the store file; more than the extent where zeros or a torn tail follow.
+    /// The length of the data file. It exceeds `extent.bytes` if zeros or a torn write follow the last frame.
     pub store_bytes: u64,
-    /// The complete index, unless the index file is known to hold it.
+    /// The index entries as rebuilt during the inspection, or `None` if the existing index file can be used as it is.
     pub rebuilt: Option<Vec<IndexEntry>>,
     pub times: Option<TimeIndex>,
     pub terms: Vec<(RaftIndex, Term)>,
@@ -38,7 +38,7 @@ impl SegmentInspection {
     }
 }
 
-/// The result of a survey, which lists the work that recovery has to do.
+/// The result of inspecting a log's directory, which lists the repairs that recovery has to make.
 #[derive(Debug)]
 pub(super) struct LogRecoveryPlan {
     pub checkpoint: Option<Checkpoint>,
@@ -47,7 +47,7 @@ pub(super) struct LogRecoveryPlan {
     /// The segments in order, of which the last is active. The list is empty only for a new log or an interrupted
     /// reset.
     pub segments: Vec<SegmentInspection>,
-    /// The active segment's frames after the last known sync: they are written again.
+    /// The byte range of the active segment's frames that may not have been synced. Recovery writes them again.
     pub unsynced: Option<(u64, u64)>,
     /// True when a torn tail must be cut off the active segment.
     pub torn: bool,
@@ -59,7 +59,7 @@ pub(super) struct LogRecoveryPlan {
     pub identity: Option<u32>,
 }
 
-/// Surveys one log directory.
+/// Inspects the files in a log's directory to plan its recovery.
 pub(super) struct LogDirectoryInspector<'a> {
     pub disk: &'a dyn Disk,
     pub directory: &'a Path,
@@ -143,8 +143,8 @@ impl LogDirectoryInspector<'_> {
             .filter(|(_, base)| bases.binary_search(base).is_err())
             .map(|(part, base)| part.path(self.directory, *base))
             .collect();
-        // A producer table and a list of cold files that were saved for a reset are leftovers unless that reset has
-        // begun.
+        // A snapshot's producer table and cold file list are saved before a reset. Keep them if the checkpoint shows a
+        // reset in progress, and remove them otherwise.
         let is_reset = checkpoint.is_some_and(|found| found.begins_anew);
         let mut scraps = vec![spare::NAME, "checkpoint.tmp"];
         if !is_reset {
@@ -176,7 +176,8 @@ impl LogDirectoryInspector<'_> {
         Ok(())
     }
 
-    /// Surveys a segment with a successor. All of it was synced before the next one was created.
+    /// Inspects a sealed segment. It was fully synced before its successor was created, so even a torn tail counts as
+    /// corruption.
     fn inspect_sealed_segment(
         &mut self,
         base: Offset,
@@ -228,7 +229,7 @@ impl LogDirectoryInspector<'_> {
         Ok(self.build_inspection(base, first.header.index, store, store_bytes, scan, None))
     }
 
-    /// Surveys the segment that was written last.
+    /// Inspects the active segment, which may end in a torn write, and adds the result to `survey`.
     fn inspect_active_segment(
         &mut self,
         base: Offset,
@@ -293,8 +294,8 @@ impl LogDirectoryInspector<'_> {
         Ok(())
     }
 
-    /// Returns the part of the segment that need not be scanned, thanks to the checkpoint. Returns `None` if the index
-    /// and the store do not confirm the checkpoint.
+    /// Returns the prefix of the segment that the checkpoint covers, which recovery need not scan. Returns `None` if
+    /// the index or the data file does not match the checkpoint.
     fn checkpointed_prefix(
         &self,
         base: Offset,
@@ -316,8 +317,8 @@ impl LogDirectoryInspector<'_> {
         Some((mark, entries, terms, times))
     }
 
-    /// Checks what can be checked without reading everything: the index ascends, the first
-    /// and last frames are where it says, the last ends at `end_bytes`, terms ascend.
+    /// Summarises a segment from its index and a few frames, to avoid a full scan. Returns `None` unless the index
+    /// entries and the terms ascend, the first and last frames match the index, and the last frame ends at `end_bytes`.
     fn summarize_segment(
         &self,
         base: Offset,
@@ -330,7 +331,7 @@ impl LogDirectoryInspector<'_> {
             pair[0].position_bytes < pair[1].position_bytes && pair[0].relative <= pair[1].relative
         });
         let [begin, end] = [entries.first()?, entries.last()?].map(|entry| entry.position_bytes);
-        // Do not read at positions that the store cannot have.
+        // Reject an implausible index before reading the data file at the positions that it gives.
         if !ascends || begin != 0 || end >= end_bytes {
             return None;
         }
@@ -359,7 +360,7 @@ impl LogDirectoryInspector<'_> {
         Some(SegmentSummary { first_index: first.index, entries: count as u64, last, terms })
     }
 
-    /// The index file's entries: `count` of them, or all.
+    /// Reads the first `count` entries of a segment's index file, or all entries if `count` is `None`.
     fn read_index(&self, base: Offset, count: Option<u64>) -> Option<Vec<IndexEntry>> {
         let path = SegmentFileKind::Index.path(self.directory, base);
         let file = self.disk.open(&path).ok()?;
@@ -408,7 +409,8 @@ impl LogDirectoryInspector<'_> {
         Ok(scan)
     }
 
-    /// Combines what a scan found with what was known before it.
+    /// Builds a segment's inspection result from the scanned frames and from `shortcut`, the checkpointed prefix that
+    /// the scan skipped.
     fn build_inspection(
         &self,
         base: Offset,
@@ -486,7 +488,8 @@ fn unknown_version_error(path: &Path, found: u8) -> LogError {
     }
 }
 
-/// Finds where terms change between two frames by bisection: terms never go back.
+/// Adds the first index of each term that begins between the frames `low` and `high` to `terms`. Terms never decrease,
+/// so a binary search finds the changes.
 fn term_changes(
     header: &impl Fn(usize) -> Option<FrameHeader>,
     low: (usize, Term),

@@ -1,18 +1,19 @@
-//! The sparse time index of a segment, which records how the newest timestamp grew along its records. It is kept in
-//! memory while the segment is written, and in a `.time` file once the segment is sealed.
+//! The sparse time index of a segment, which tells a search by timestamp where to begin. It is kept in memory while the
+//! segment is written, and in a `.time` file once the segment is sealed.
 //!
-//! A slot `(max, relative)` says: no record before `relative` is newer than `max`. So a
-//! search for a time begins at the last slot whose `max` is older, and misses nothing.
-//! Readers and the one writer share it without a lock: raising the count publishes a slot.
+//! A slot `(max, relative)` states that no record before the relative offset `relative` is newer than `max`. A search
+//! can therefore begin at the last slot whose `max` is older than the wanted time.
+//!
+//! Readers and the single writer share the index without a lock. The writer publishes a slot by incrementing `count`.
 
 use super::index::partition_point;
 use duramen_model::Timestamp;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
-/// Slots per segment: 64 KiB apart in a segment of 32 MiB, 512 KiB in one of 256 MiB.
+/// The maximum number of slots in a time index. That is one per 64 KiB of a 32 MiB segment, or per 512 KiB of 256 MiB.
 const SLOTS: usize = CHUNKS * CHUNK_SLOTS;
-/// Slots are allocated in chunks, as needed: most partitions hold little.
+/// The number of chunks of slots. Chunks are allocated on demand to save memory, as most partitions hold little data.
 const CHUNKS: usize = 16;
 const CHUNK_SLOTS: usize = 32;
 const STEP_BYTES_MIN: u64 = 64 << 10;
@@ -45,8 +46,8 @@ impl TimeIndex {
         }
     }
 
-    /// An index for records of unknown age: they may be as new as `now`, and a search
-    /// goes through all of them. The next slot is due one step after `end_bytes`.
+    /// Creates a time index for a segment whose first `end_bytes` hold records with unknown timestamps. Those records
+    /// count as being as new as `now`. They get no slots, so a search scans all of them.
     pub fn unknown(segment_bytes: u64, end_bytes: u64, now: Timestamp) -> Self {
         let index = Self::new(segment_bytes);
         index.max.store(now.0, Ordering::Relaxed);
@@ -58,7 +59,7 @@ impl TimeIndex {
         self.chunks.get(number / CHUNK_SLOTS)?.get()?.get(number % CHUNK_SLOTS)
     }
 
-    /// As [`TimeIndex::slot`], but allocates the slot; `None` after the last one.
+    /// Like [`TimeIndex::slot`], but allocates the slot if necessary. Returns `None` if the index is full.
     fn allocate_slot(&self, number: usize) -> Option<&TimeIndexSlot> {
         let chunk = self.chunks.get(number / CHUNK_SLOTS)?;
         let chunk =
@@ -66,7 +67,8 @@ impl TimeIndex {
         chunk.get(number % CHUNK_SLOTS)
     }
 
-    /// Records a frame whose records end before `relative_next`, and which ends at `end_bytes` of the store.
+    /// Updates the index for an appended frame whose newest timestamp is `newest`. `relative_next` is the relative
+    /// offset after the frame's last record, and `end_bytes` is the frame's end position in the data file.
     pub fn note(&self, newest: Timestamp, relative_next: u32, end_bytes: u64) {
         let max = self.max.load(Ordering::Relaxed).max(newest.0);
         self.max.store(max, Ordering::Relaxed);
@@ -86,7 +88,7 @@ impl TimeIndex {
         (max != i64::MIN).then_some(Timestamp(max))
     }
 
-    /// The relative offset before which every record is older than `at`.
+    /// Returns the relative offset at which a search for `at` should begin. All earlier records are older than `at`.
     pub fn search_from(&self, at: Timestamp) -> u32 {
         let count = self.count.load(Ordering::Acquire);
         let slot = |number: u64| self.slot(number as usize);
@@ -96,8 +98,8 @@ impl TimeIndex {
         last.map_or(0, |last| last.relative.load(Ordering::Relaxed))
     }
 
-    /// The newest timestamp, then the slots, as stored in `.time` files and
-    /// checkpoints. Slots after `relative_end` are left out.
+    /// Encodes the index for a `.time` file or a checkpoint, as the newest timestamp followed by the slots. Omits the
+    /// slots beyond the relative offset `relative_end`.
     pub fn encode(&self, relative_end: u64) -> Vec<u8> {
         let mut bytes = self.max.load(Ordering::Relaxed).to_be_bytes().to_vec();
         let count = self.count.load(Ordering::Acquire);
@@ -111,8 +113,8 @@ impl TimeIndex {
         bytes
     }
 
-    /// Decodes the result of [`TimeIndex::encode`]. The next slot is due one step after
-    /// `end_bytes`. `None` when the bytes are invalid: then the index is rebuilt.
+    /// Decodes the result of [`TimeIndex::encode`], or returns `None` if the bytes are invalid. `end_bytes` is the size
+    /// of the data that the index covers, which determines when the next slot is added.
     pub fn decode(bytes: &[u8], segment_bytes: u64, end_bytes: u64) -> Option<Self> {
         let (max, slots) = bytes.split_first_chunk::<8>()?;
         if !slots.len().is_multiple_of(SLOT_BYTES) || slots.len() / SLOT_BYTES > SLOTS {

@@ -10,9 +10,11 @@ use std::ops::Range;
 const STEP_BYTES: usize = 256 << 10;
 
 impl Local {
-    /// Builds the object for the beginning of `offsets`, whose transactions must all be complete. The object ends at
-    /// the end of its segment, or once it has `bytes_max`. Returns `None` if the offsets hold only aborted records.
-    /// Markers are kept, so that a mirror finds no hole after a commit. Blocks.
+    /// Builds the next object to upload, from the first records in `offsets`. All transactions in that range must be
+    /// complete. The object ends at a segment boundary, or once it reaches `bytes_max`. Blocks on disk I/O.
+    ///
+    /// Aborted records are left out, and the result is `None` if nothing remains. Transaction markers are kept, so
+    /// that a mirror sees no offset gap after a commit.
     ///
     /// # Errors
     /// Fails if the records cannot be read.
@@ -36,7 +38,7 @@ impl Local {
                     break 'reading;
                 }
                 if !aborted.holds(&header) {
-                    // A client may have deleted records up to an offset in the middle of a batch.
+                    // The first batch begins before `offsets.start` if a client deleted records up to its middle.
                     let base = offsets.start.min(header.base_offset);
                     encoder.get_or_insert_with(|| ColdEncoder::new(base, capacity)).push(&batch)?;
                 }

@@ -1,11 +1,10 @@
-//! Truncates the log: at its end for a Raft conflict, at its start for retention. The
-//! end may be cut inside a segment; the start moves by whole segments.
+//! Removes entries from the end of the log after a Raft conflict, and whole segments from its beginning for retention.
 //!
-//! A cut inside a segment goes back flush by flush, newest first. If a crash tears one of these steps,
-//! no remaining frame claims that a damaged one was durable, so recovery does not report corruption.
+//! A segment is truncated in steps, each of which removes the frames of one earlier sync, newest first. If a crash
+//! tears a step, no remaining frame records a torn frame as durable, so recovery does not report corruption.
 //!
-//! The checkpoint is written before anything is removed. So after a crash no record
-//! counts as lost, and the start never goes back.
+//! The checkpoint is updated before anything is removed. After a crash, recovery therefore does not report the removed
+//! records as lost, and the log's start offset never moves backwards.
 
 use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
@@ -22,8 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Log {
-    /// Removes all entries after `index`; durable when it returns. For Raft conflicts:
-    /// the removed entries were never committed. Blocks.
+    /// Removes all entries after `index` to resolve a Raft conflict. Those entries must be uncommitted. Blocks until
+    /// the truncation is durable.
     ///
     /// # Errors
     /// - [`LogError::IndexOutOfRange`]: `index` lies before the first entry present.
@@ -51,8 +50,8 @@ impl Log {
         Ok(())
     }
 
-    /// Prevents segments with an entry after `index` from being removed from the front. The limit is an index rather
-    /// than an offset, because Raft's internal entries take no offsets.
+    /// Protects the entries after `index` from retention and other removals of old segments. The limit is a Raft index
+    /// rather than an offset, because Raft's internal entries have no offsets.
     pub(crate) fn keep_after(&mut self, index: RaftIndex) {
         self.removable_index = index;
     }
@@ -61,8 +60,8 @@ impl Log {
         segment.extent().next <= offset && segment.last_index() <= self.removable_index
     }
 
-    /// Removes whole segments whose records all lie below `offset`, never the active
-    /// one. Readers that hold them can still read them. Blocks.
+    /// Removes the sealed segments whose records all lie below `offset`. Reads in progress can still use the removed
+    /// segments. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::DiskFull`]: nothing was removed. Others poison the log.
@@ -75,12 +74,12 @@ impl Log {
         self.poison_unless_full(outcome)
     }
 
-    /// Removes the oldest sealed segments while the log is larger, or their records are
-    /// older, than the options allow; never a segment with a record at or above `committed`.
-    /// Closes the active segment at its maximum age, so that it can expire. Blocks.
+    /// Applies retention by removing the oldest sealed segments that exceed the size or age limit. Segments with a
+    /// record at or above `committed` are kept. Also closes the active segment once it reaches its maximum age, so that
+    /// it can expire. Blocks on disk I/O.
     ///
-    /// A segment whose age cannot be read is removed with the next segment that has
-    /// expired: one bad sector must not let the disk fill up.
+    /// A segment whose timestamps cannot be read is removed once a later segment expires. Otherwise one bad sector
+    /// could stop retention and let the disk fill up.
     ///
     /// # Errors
     /// As [`Log::truncate_before`].
@@ -116,7 +115,7 @@ impl Log {
     /// Closes the active segment if it holds records, so that compaction can read them. Blocks.
     ///
     /// # Errors
-    /// [`LogError::DiskFull`]: it stays open. Others poison the log.
+    /// After [`LogError::DiskFull`], the segment stays active. Other errors poison the log.
     #[doc(hidden)]
     pub fn close_segment(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
@@ -140,11 +139,11 @@ impl Log {
         }
     }
 
-    /// Whether all records of the active segment are older than retention allows.
+    /// Returns whether all records of the active segment are older than the retention time.
     ///
-    /// A segment in which no record has a timestamp counts as expired. Retention starts to count its age only after it
-    /// is closed, so on a full disk it could otherwise never be removed. [`Log::is_expired`] would start that count,
-    /// which must not happen while records can still be added.
+    /// Records without a timestamp (-1) count as expired here, so that their segment can be closed even on a full disk.
+    /// Their retention time starts only once it is closed. [`Log::is_expired`] cannot be used instead, because it would
+    /// start that time while the segment can still grow.
     fn is_active_expired(&self) -> bool {
         let newest = self.active.segment.times().and_then(|times| times.newest());
         newest.is_some_and(|newest| self.exceeds_retention_age(newest, self.clock.wall()))
@@ -156,7 +155,8 @@ impl Log {
         self.options.retention_age_max.is_some_and(|age_max| age_ms > age_max.as_millis() as i128)
     }
 
-    /// Like [`Log::roll_if_space_allows`]. `is_unneeded` says that no record of the active segment is needed any more.
+    /// Closes the active segment if it holds records and the disk has room. Pass `is_unneeded` if all its records are
+    /// about to be removed, which allows the roll to use the disk reserve.
     fn try_roll(&mut self, is_unneeded: bool) -> Result<(), LogError> {
         self.check_alive()?;
         if self.active.segment.base == self.next_offset() {
@@ -164,11 +164,11 @@ impl Log {
         }
         let bytes = self.active.segment.extent().bytes;
         let is_beyond = self.options.retention_bytes_max.is_some_and(|max| bytes > max);
-        // A segment that is closed in order to be removed may use the reserve.
+        // The roll may use the disk reserve if it allows the old segment to be removed, because that frees space.
         let frees = is_unneeded || is_beyond || self.is_active_expired();
         if self.space.is_short() {
-            // The spare file is dropped when space is short, because the new segment would otherwise keep all of its
-            // space.
+            // Space is short, so delete the preallocated spare file. Otherwise the new segment would take it over, and
+            // its blocks would stay in use.
             let dropped = self.drop_spare();
             self.poison_unless_full(dropped)?;
         }
@@ -197,7 +197,7 @@ impl Log {
             let goes = if too_large { Some(true) } else { self.is_expired(segment) };
             match goes {
                 Some(false) => break,
-                // The last removed segment must be readable: it gives the previous term.
+                // The last segment to remove must be readable, because the log has to remember its last entry's term.
                 Some(true) if locate(segment, segment.last_index()).is_ok() => count = place + 1,
                 Some(true) | None => unread.push(place),
             }
@@ -207,8 +207,8 @@ impl Log {
         (count, unjudged)
     }
 
-    /// Whether all of a segment's records are older than retention allows; `None` where their age cannot
-    /// be read.
+    /// Returns whether all of a segment's records are older than the retention time, or `None` if their timestamps
+    /// cannot be read.
     fn is_expired(&self, segment: &Segment) -> Option<bool> {
         if self.options.retention_age_max.is_none() {
             return Some(false);
@@ -222,7 +222,7 @@ impl Log {
         let times = times_of(self.disk.as_ref(), segment, &self.directory).ok()?;
         let Some(newest) = times.newest() else { return Some(false) };
         if newest < Timestamp(0) {
-            // No record has a timestamp (Kafka's clients write -1 then): their age counts from now on.
+            // No record has a timestamp (Kafka's clients write -1 for that), so count the segment's age from now.
             let extent = segment.extent();
             times.note(now, (extent.next.0 - segment.base.0) as u32, extent.bytes);
             segment.has_new_times.store(true, Ordering::Relaxed);
@@ -276,9 +276,10 @@ impl Log {
         Ok(removed)
     }
 
-    /// Writes a checkpoint, before the segments in `going` are removed. Deleting must work even on a disk without a
-    /// free block. To make room there, this first frees the preallocated zeros and the time indexes of `going`, which
-    /// can be rebuilt, and then shrinks the ballast file.
+    /// Writes the checkpoint that must precede the removal of the segments in `going`.
+    ///
+    /// Removal must work even on a completely full disk. If the write finds no space, this frees preallocated space and
+    /// the rebuildable time indexes of `going`, and then retries, shrinking the ballast file if necessary.
     pub(super) fn persist_before_removal(
         &mut self,
         checkpoint: Checkpoint,
@@ -314,7 +315,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes all entries after `index`, durably. The log must reach `index`.
+    /// Durably removes all entries after `index`, which must not be beyond the log's last entry.
     pub(super) fn cut_after(&mut self, index: RaftIndex) -> Result<(), LogError> {
         let segments = self.view.segments.load_full();
         let next = index.next();
@@ -339,7 +340,8 @@ impl Log {
         } else {
             self.clock.wall()
         };
-        // The checkpoint's position may also lie at the very start of a removed segment, and cover none of it.
+        // Move the checkpoint back if it points into the removed part of the log. The second condition covers a
+        // checkpoint at the very beginning of a removed segment, whose Raft index is still valid.
         if self.persisted.mark.index > index || self.persisted.mark.base > kept.base {
             let mut checkpoint = self.persisted.clone();
             checkpoint.mark = mark;
@@ -352,8 +354,8 @@ impl Log {
         let mut list = segments[..place].to_vec();
         list.push(segment.clone());
         self.view.segments.store(Arc::new(list));
-        // The kept segment grows again, so its time file must not survive a crash while the segment is sealed anew.
-        // The loop below syncs the directory if the segment was sealed.
+        // The kept segment will receive new records, so remove its time index file, or a crash during its next sealing
+        // could leave that stale file in use. If the segment was sealed, the loop below makes this removal durable.
         self.remove_time_file(kept)?;
         // Segments are removed newest first, and each removal is synced before the next, so that no crash leaves a gap.
         for later in segments[place + 1..].iter().rev() {
@@ -375,7 +377,7 @@ impl Log {
         Ok(())
     }
 
-    /// A segment's extent when it ends with entry `index`.
+    /// Returns the extent that `segment` will have once the entries after `index` are removed.
     fn extent_up_to(&self, segment: &Segment, index: RaftIndex) -> Result<SegmentExtent, LogError> {
         let entries = index.0 + 1 - segment.first_index.0;
         let extent = segment.extent();
@@ -386,7 +388,7 @@ impl Log {
         Ok(SegmentExtent { entries, bytes, next: header.base })
     }
 
-    /// The shortened segment, open for writing, with an index that can grow.
+    /// Returns a new, writable `Segment` that shares the files of `segment` but ends at `extent`.
     fn reopen_truncated(
         &self,
         segment: &Segment,
@@ -435,14 +437,16 @@ impl Log {
     }
 }
 
-/// Returns the lengths to which a segment is truncated, one after another, down to `extent`. A crash may damage all
-/// frames that one step removes, so no frame of a step may claim that another frame of that step was durable.
+/// Returns the decreasing file lengths through which a segment can be safely truncated to `extent`.
+///
+/// A crash during a step may damage any of the frames that the step removes. If one of them recorded another as synced,
+/// recovery could report that damage as corruption, so such frames are removed in separate steps.
 fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
     let mut steps = Vec::new();
     let mut claimed = RaftIndex(0);
     let mut end_bytes = 0;
     for number in (extent.entries..segment.extent().entries).rev() {
-        // A frame that cannot be read claims nothing.
+        // Unreadable frames are skipped, because recovery cannot learn from them which entries were synced.
         let index = segment.first_index.plus(number);
         let Ok((position, header)) = locate(segment, index) else { continue };
         if claimed >= index {
@@ -456,7 +460,7 @@ fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
     steps
 }
 
-/// Finds an entry's frame, by the index or by walking. Returns its position and header.
+/// Returns the position and header of an entry's frame. Scans the frame headers if the segment index is wrong.
 fn locate(segment: &Segment, index: RaftIndex) -> Result<(u64, FrameHeader), LogError> {
     let position = segment.place(index.0 - segment.first_index.0).position_bytes;
     match segment.header_at(position) {

@@ -1,7 +1,7 @@
 //! Reads the log from any thread, without a lock and without involving the writer.
 //!
 //! A view is a list of segments behind an atomic pointer. A reader that holds the list keeps the
-//! files open, so retention never takes bytes from under a read.
+//! files open, so its read still succeeds if retention deletes a segment meanwhile.
 
 use super::batch::BatchLimits;
 use super::buffer::PooledReadBuffer;
@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The readers' side of a [`super::Log`]. May outlive the log; then it shows the log's last state.
+/// A read-only view of a [`super::Log`]. If it outlives the log, it keeps showing the log's last state.
 #[derive(Debug)]
 pub struct LogView {
     pub(super) segments: ArcSwap<Vec<Arc<Segment>>>,
@@ -31,7 +31,8 @@ pub struct LogView {
     damage: DamageSink,
 }
 
-/// The maximum number of bytes that a non-blocking read allocates when only the index gives the size.
+/// The largest frame size that a non-blocking read accepts from the segment index without verifying it. This keeps a
+/// damaged index from causing a huge allocation.
 pub(super) const TRUSTED_BYTES_MAX: u64 = 4 << 20;
 
 /// The byte range of a segment to read next.
@@ -90,9 +91,9 @@ impl LogView {
         self.start() == self.next_offset()
     }
 
-    /// The first Raft entry present; one past the last when there is none.
+    /// Returns the index of the first Raft entry in the log. If the log is empty, this is `last_index` plus one.
     pub fn first_index(&self) -> RaftIndex {
-        // A log always has an active segment.
+        // The default value is never used, because a log always has an active segment.
         self.segments.load().first().map_or(RaftIndex(1), |segment| segment.first_index)
     }
 
@@ -101,7 +102,7 @@ impl LogView {
         self.segments.load().last().map_or(RaftIndex(0), |segment| segment.last_index())
     }
 
-    /// Bytes of all frames present.
+    /// Returns the total size of the log's frames.
     pub fn size_bytes(&self) -> u64 {
         self.segments.load().iter().map(|segment| segment.extent().bytes).sum()
     }
@@ -111,8 +112,8 @@ impl LogView {
         self.segments.load().len()
     }
 
-    /// Reads whole record batches, beginning with the one that contains `from`. Leaves
-    /// out frames that end after `until`: the caller passes the committed end.
+    /// Reads whole record batches, beginning with the one that contains `from`. Frames that end after `until` are left
+    /// out, so passing the high watermark hides uncommitted records.
     ///
     /// # Arguments
     /// - `max_bytes`: about how much to return; a larger first frame is returned whole.
@@ -133,7 +134,8 @@ impl LogView {
         self.read_with(from, until, |segment| read_segment(segment, from, until, max_bytes, mode))
     }
 
-    /// As [`LogView::read`], but only a single batch exceeds `max_bytes`: the read may end inside a frame.
+    /// Like [`LogView::read`], but may stop in the middle of a frame to stay within `max_bytes`. The result exceeds
+    /// that limit only if its first batch alone does.
     pub(crate) fn read_within(
         &self,
         from: Offset,
@@ -152,7 +154,7 @@ impl LogView {
         })
     }
 
-    /// Reads in the segment that holds `from`.
+    /// Checks that `from` is within the log, and performs the given read on the segment that holds it.
     fn read_with(
         &self,
         from: Offset,
@@ -160,8 +162,8 @@ impl LogView {
         read: impl FnOnce(&Segment) -> Result<ReadOutcome, LogError>,
     ) -> Result<ReadOutcome, LogError> {
         let segments = self.segments.load();
-        // The end offset is taken from the loaded list of segments, because a segment created meanwhile is not in that
-        // list.
+        // Take the end offset from `segments`, not from `self.next_offset()`, which could include a newer segment that
+        // this list lacks.
         let start = self.start();
         let next = segments.last().map_or(start, |segment| segment.extent().next);
         if from < start || from > next {
@@ -178,8 +180,8 @@ impl LogView {
     }
 }
 
-/// Reads a chunk from one segment. The index gives the position. If the frame there is
-/// not the expected one, the headers are walked before anything is reported as corrupt.
+/// Reads a chunk from one segment, at the position that the segment index gives. If the expected frame is not there,
+/// the index may be wrong, so this scans the frame headers before it reports corruption.
 fn read_segment(
     segment: &Segment,
     from: Offset,
@@ -218,7 +220,7 @@ fn read_segment(
             None if bounded => return Ok(ReadOutcome::AtEnd),
             None => {}
         }
-        // Only frames without records so far: continue after them.
+        // The frames read so far held no records, so continue with the frames after them.
         planned = plan_at(segment, run.first + frames, until, max_bytes, mode);
         if run.first + frames >= segment.extent().entries {
             return Ok(ReadOutcome::AtEnd);
@@ -226,7 +228,7 @@ fn read_segment(
     }
 }
 
-/// Fills the buffer; `Ok(false)` when the read would block and `mode` forbids it.
+/// Fills `bytes` from the segment's data file. Returns `Ok(false)` if the read would block and `mode` forbids that.
 pub(super) fn fill(
     segment: &Segment,
     bytes: &mut [u8],
@@ -240,8 +242,8 @@ pub(super) fn fill(
     outcome.map_err(|source| segment.read_failed(position, source))
 }
 
-/// Locates the records from `from` on by the index. Returns `None` if the index is inconsistent, or if checking it
-/// would block.
+/// Uses the segment index to compute the byte range to read for the records from `from` on. Returns `None` if the index
+/// is inconsistent, or if verifying it needs a blocking read that `mode` forbids.
 fn plan(
     segment: &Segment,
     from: Offset,
@@ -275,8 +277,8 @@ fn plan_at(
     }
     let mut bytes = end - position;
     if last == first + 1 && bytes > max_bytes as u64 {
-        // One frame that is larger than requested: check its own header before
-        // allocating so much because of an index.
+        // According to the index, the first frame alone exceeds `max_bytes`. The index could be damaged, so confirm the
+        // size in the frame's header before making a large allocation.
         bytes = match mode {
             ReadMode::Blocking => segment.header_at(position).ok()?.frame_bytes,
             ReadMode::Cached if bytes > TRUSTED_BYTES_MAX => return None,

@@ -5,8 +5,8 @@ use std::io;
 
 static PIECE: [u8; 64 << 10] = [0; 64 << 10];
 
-/// Writes `parts` followed by `bytes` zeros, with a separate call for each further piece of zeros. Linux would cache
-/// one large write as one large folio, and each small write and sync within it would then go through all of its blocks.
+/// Writes `parts` followed by `bytes` zeros. The zeros are split over several writes, because Linux would cache one
+/// large write as one large folio. Every later small write and sync in that folio would have to process all its blocks.
 pub(super) fn write_after(
     file: &dyn DiskFile,
     parts: &[&[u8]],
@@ -25,7 +25,7 @@ pub(super) fn write_after(
     Ok(())
 }
 
-/// `bytes` zeros as the parts of a vectored write.
+/// Returns slices for a vectored write that together hold `bytes` zeros.
 pub(super) fn parts(bytes: u64) -> Vec<&'static [u8]> {
     let piece = PIECE.len() as u64;
     let mut parts: Vec<&'static [u8]> = vec![&PIECE; (bytes / piece) as usize];

@@ -49,7 +49,7 @@ fn read_partitions(
     let mut under_replicated = PartitionCounts::default();
     for (group, name, topic, placement) in catalogue.partitions() {
         let reached = voters(placement).filter(|voter| reachable.contains(&voter.node())).count();
-        // An idle leader does not notice by itself that it has lost its majority.
+        // Also count the reachable voters, because an idle leader does not notice that it has lost its majority.
         if view.leader(group).0.is_none() || 2 * reached <= voters(placement).count() {
             leaderless.add(name.as_str());
         }

@@ -1,5 +1,5 @@
 //! Collects a snapshot of all of a node's metrics from counters and from state that its components already publish. It
-//! sends no message to any actor, so it works even while a shard hangs.
+//! sends no message to any actor, so it works even while a shard thread hangs.
 //!
 //! Start with [`NodeMetrics`]. Tiering, transactions, groups and queues keep their metrics in their own folders.
 
@@ -54,7 +54,7 @@ const PARTITIONS_SHOWN_MAX: usize = 1000;
 /// The labels under which the partitions beyond `PARTITIONS_SHOWN_MAX` are summed. The first label is not a valid topic
 /// name.
 const OTHERS: [&str; 2] = ["(other)", ""];
-/// The maximum number of partitions up to which a node also reports empty histograms.
+/// A node reports its partitions' empty histograms only if it has at most this many partitions.
 const WHOLE_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
@@ -73,7 +73,7 @@ pub(crate) struct NodeMetrics {
     pub names: duramen_api::names::Names,
     pub cluster: duramen_frontends::cluster::ClusterView,
     pub copies: Option<Arc<MirrorProgressTracker>>,
-    /// The supervision tree, set once it runs.
+    /// The node's supervision tree. It is set once the tree has started.
     pub tree: OnceLock<TreeHandle>,
     /// The node's certificates, if the ports use TLS.
     pub certificates: Option<Arc<Certificates>>,
@@ -165,7 +165,8 @@ impl NodeMetrics {
         }
     }
 
-    /// Adds the counts of restarts, exits and quarantines. Returns the kind of each tree member by path.
+    /// Adds the supervision tree's counts of restarts, exits and quarantines. Returns each component's kind by its
+    /// path.
     fn read_tree(&self, snapshot: &mut Snapshot) -> BTreeMap<String, Kind> {
         let mut kinds = BTreeMap::new();
         let Some(tree) = self.tree.get() else { return kinds };
@@ -249,7 +250,8 @@ impl MetricsSource for NodeMetrics {
         self.read_recorders(&mut snapshot, &kinds);
         let lines = self.log_control.as_ref().map_or(0, LogControl::dropped_count);
         snapshot.number(&of::LINES_DROPPED, &[], lines as f64);
-        // Log how many messages a burst left out of the log, in case no later message has reported that count.
+        // Report how many messages were dropped from the diagnostic log during a burst. The next logged message
+        // normally reports that count, but there may not be one.
         self.hub.tell_of_unlogged();
         snapshot.number(&of::UNLOGGED, &[], self.hub.unlogged() as f64);
         let CrashCounts { written, suppressed, dropped, failed } = self.crashes.counts();

@@ -14,7 +14,7 @@ const FILES_OF_NODE: usize = 64;
 /// Returns the process's open file count and limit, or `None` if the system does not expose them.
 pub(crate) fn usage() -> Option<Usage> {
     let limit = usize::try_from(getrlimit(Resource::Nofile).current?).ok()?;
-    // Since Linux 6.2 the directory's size is the count; before that it is 0.
+    // Since Linux 6.2, the size of `/proc/self/fd` is the number of open files. Older kernels report 0.
     let size = std::fs::metadata("/proc/self/fd").ok()?.len();
     let open = match usize::try_from(size).ok()? {
         // Listing the directory opens one file itself.

@@ -1,4 +1,4 @@
-//! The metrics of tables. Other partitions have no such series.
+//! The metrics of table topics, whose keys are indexed. Partitions of other topics have no such series.
 
 use crate::partition::table::IndexStatus;
 use crate::replicas::LocalReplica;

@@ -1,5 +1,5 @@
-//! Counts what clients append to the partitions that this node leads. Each record counts at one node only, so the counts of
-//! all nodes add up to the throughput of the cluster.
+//! Counts what clients append to the partitions that this node leads. Each record counts at one node only, so the
+//! counts of all nodes add up to the throughput of the cluster.
 //!
 //! The count is updated when it is read, which keeps it off the append path. Records that were appended between two
 //! readings are attributed according to the replica's role at the second reading.
@@ -37,7 +37,7 @@ struct ReplicaSample {
 impl AppendThroughputCounter {
     /// Returns the running total, which never decreases.
     pub fn read(&self, partitions: &LocalReplicaRegistry) -> RecordVolume {
-        // The lock is taken first, so that no reading is applied after a newer one.
+        // Take the lock before sampling, so that concurrent callers cannot apply an older sample after a newer one.
         let mut state = self.0.lock();
         let samples = partitions.all().into_iter().filter_map(|(_, _, local)| {
             if local.plan.settings.0.contains_key(INTERNAL) {

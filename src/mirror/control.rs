@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A mirror's catalogue. Front ends on the shard hold a reference to it, so it must not hold a reference to the shard.
+/// A mirror's read-only catalogue. It must not hold a reference to the shard thread, because the front ends on that
+/// thread hold a reference to this value, which would form a cycle.
 pub struct MirrorControl {
     me: Node,
     read_only: Arc<str>,

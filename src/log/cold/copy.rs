@@ -25,11 +25,11 @@ pub struct Incoming {
 }
 
 impl ColdStore {
-    /// Reads raw bytes of a listed file. They are not verified, because the receiver verifies the whole file. Returns
-    /// no bytes at the end of the file. Blocks.
+    /// Reads raw bytes of a cold file, to send them to another replica. The bytes are not verified here, because the
+    /// receiver verifies the whole file. Returns no bytes at the end of the file. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::FileMissing`] for a name that is not listed; as [`ColdReader::open`].
+    /// [`LogError::FileMissing`] if `name` is not in the list of cold files, and the errors of [`ColdReader::open`].
     pub fn read_raw(
         &self,
         name: &str,
@@ -61,8 +61,8 @@ impl ColdStore {
         Ok(missing)
     }
 
-    /// Starts the copy of a file, or resumes it. It is complete at once if this replica has the
-    /// file, and the file is intact. Blocks.
+    /// Starts or resumes receiving a cold file from another replica. If this replica already has an intact copy, the
+    /// returned transfer is already complete. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::DiskFull`], [`LogError::WriteFailed`], [`LogError::ReadFailed`].
@@ -86,7 +86,8 @@ impl ColdStore {
         Ok(Incoming { store: self.clone(), file: *file, path, handle, position_bytes })
     }
 
-    /// Removes the copies, whole or partial, that neither `wanted` nor this replica's list names. Blocks.
+    /// Removes received cold files, complete or partial, that are no longer needed. A file is kept if it is in `wanted`
+    /// or in this replica's own list. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::WriteFailed`], [`LogError::ReadFailed`].
@@ -117,10 +118,12 @@ impl Incoming {
         self.position_bytes == self.file.bytes
     }
 
-    /// Appends the next bytes, unless less than `reserve_bytes` would stay free. Blocks.
+    /// Appends received bytes to the partial file. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`]: more bytes than the file has. [`LogError::DiskFull`], [`LogError::WriteFailed`].
+    /// - [`LogError::Corrupt`] if the bytes would exceed the file's expected length.
+    /// - [`LogError::DiskFull`] if the write would leave less than `reserve_bytes` of disk space free.
+    /// - [`LogError::WriteFailed`] for other I/O errors.
     pub fn write(&mut self, bytes: &[u8], reserve_bytes: u64) -> Result<(), LogError> {
         let disk = self.store.disk.as_ref();
         let count = bytes.len() as u64;
@@ -142,7 +145,8 @@ impl Incoming {
     /// Verifies the whole file, and durably renames it to its final name. Blocks.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`]: the copy was removed and must be restarted. Also the disk's I/O errors.
+    /// [`LogError::Corrupt`] if verification fails. The partial file is then removed, and the transfer must start over.
+    /// I/O errors of the disk are also returned.
     pub fn finish(self) -> Result<(), LogError> {
         let Some(handle) = &self.handle else { return Ok(()) };
         let disk = self.store.disk.as_ref();

@@ -52,7 +52,8 @@ impl ColdEncoder {
     /// Adds whole batches, without verifying their checksums.
     ///
     /// # Errors
-    /// [`LogError::Undecodable`]; [`LogError::Corrupt`]: a batch is cut off, or begins before [`ColdEncoder::next`].
+    /// [`LogError::Undecodable`] if a batch header is invalid. [`LogError::Corrupt`] if a batch is truncated, or begins
+    /// before [`ColdEncoder::next`].
     pub fn push(&mut self, mut batches: &[u8]) -> Result<(), LogError> {
         while !batches.is_empty() {
             let header = BatchHeader::parse(batches)
@@ -76,8 +77,8 @@ impl ColdEncoder {
         Ok(())
     }
 
-    /// Returns the file's description and its bytes, or `None` if it holds no record. The file covers the offsets up to
-    /// `end`, and at least those of its batches.
+    /// Completes the file and returns its description and its bytes, or `None` if it holds no record. The file's offset
+    /// range ends at `end` or after its last batch, whichever is later.
     pub fn finish(mut self, end: Offset, now: Timestamp) -> Option<(ColdFile, Vec<u8>)> {
         self.close_block();
         let newest = self.blocks.iter().map(|block| block.newest).max()?;

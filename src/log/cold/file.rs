@@ -1,4 +1,5 @@
-//! The header of a cold file. It also serves as the file's entry in the list and determines its name.
+//! The header of a cold file. The header also determines the file's name, and serves as the file's entry in the
+//! replica's list of cold files.
 
 use super::rows::FixedRowLayout;
 use super::table::ENTRY_BYTES;
@@ -26,14 +27,15 @@ pub struct ColdFile {
     /// The length of the file.
     pub bytes: u64,
     pub(super) layout: ColdFileLayout,
-    /// CRC-32C of the table, or of the checksums of all blocks of rows.
+    /// The CRC-32C that identifies the content. In a file of batches it covers the block table, and in a file of rows
+    /// it covers the checksums of all blocks.
     pub(super) content_crc: u32,
 }
 
 /// The layout of the data after the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColdFileLayout {
-    /// Blocks of record batches, and their table.
+    /// Blocks of record batches, followed by a table that describes each block.
     Batches { blocks: u32 },
     /// Blocks of fixed-length rows.
     Rows(FixedRowLayout),
@@ -92,7 +94,8 @@ impl ColdFile {
         Ok(u16::from_be_bytes([header[4], header[5]]))
     }
 
-    /// Decodes a header. All positions derived from an accepted header lie within the file's `bytes`.
+    /// Decodes and validates a header. If this succeeds, every byte position computed from the header lies within the
+    /// file length that the header states.
     pub(super) fn decode(header: &[u8; HEADER_BYTES]) -> Result<Self, &'static str> {
         if Self::version(header)? != VERSION {
             return Err("a cold file has an unknown version");

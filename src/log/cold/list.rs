@@ -1,4 +1,4 @@
-//! The list of a replica's cold files, as a value and as the file `cold`.
+//! The list of a replica's cold files, and its encoding in the file named `cold`.
 
 use super::file::{ColdFile, HEADER_BYTES, NUMBER_MAX};
 use crate::log::commit_log::write_failed;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(super) const NAME: &str = "cold";
-/// The name of the file that holds a snapshot's list until the log is reset to that snapshot.
+/// The name of the file in which a Raft snapshot's list of cold files waits until the log is reset to that snapshot.
 pub(in crate::log) const AHEAD: &str = "cold.ahead";
 const MAGIC: [u8; 4] = *b"DCLS";
 const VERSION: u32 = 1;
@@ -29,24 +29,25 @@ pub struct ColdList {
     pub end: Offset,
     /// Below this offset each key has at most one record.
     pub compacted: Offset,
-    /// The number of bytes that compaction has reclaimed. Retention does not count.
+    /// The number of bytes that compaction has reclaimed, excluding bytes that retention has removed.
     pub reclaimed_bytes: u64,
-    /// The number of records and markers that compaction has removed.
+    /// The number of records and transaction markers that compaction has removed.
     pub removed_records: u64,
     /// The time at which a compaction run last changed the list.
     pub compacted_at: Option<Timestamp>,
     /// Tombstones below this offset have expired. An expired tombstone is still kept if it is the last record.
     pub(in crate::log) expired: Offset,
-    /// Pairs of an offset and the time by which the unexpired tombstones below it were compacted, in ascending order of
-    /// offsets.
+    /// The times from which the retention of unexpired tombstones counts. A pair `(offset, time)` means that compaction
+    /// had processed all tombstones below `offset` by `time`. The pairs are sorted by offset.
     pub(in crate::log) tombstone_times: Vec<(Offset, Timestamp)>,
 }
 
 impl ColdList {
-    /// Reads the list in a log's directory, or returns an empty list if there is none. Blocks; changes nothing.
+    /// Reads the list of cold files from a log's directory, or returns an empty list if none is stored. Blocks on disk
+    /// I/O, but writes nothing.
     ///
     /// # Errors
-    /// As [`stable::read`]. [`LogError::FileMissing`] only when there are cold files without a list.
+    /// Fails like [`stable::read`], but returns [`LogError::FileMissing`] only if cold files exist without a list.
     pub fn load(disk: &dyn Disk, directory: &Path) -> Result<Self, LogError> {
         let path = directory.join(NAME);
         match stable::read(disk, &path, MAGIC, VERSION) {
@@ -139,7 +140,8 @@ impl ColdList {
             && times.iter().all(|(offset, _)| self.expired < *offset && *offset <= self.compacted)
     }
 
-    /// Moves the start up to `offset`, and the end too if that is below it.
+    /// Advances the start offset to `offset`, and drops the files that lie entirely below it from the list. The end
+    /// offset also advances if it is below `offset`.
     pub(in crate::log) fn remove_before(&mut self, offset: Offset) {
         self.start = self.start.max(offset);
         self.end = self.end.max(offset);
@@ -157,8 +159,8 @@ impl ColdList {
         let times = &mut self.tombstone_times;
         times.extend(tombstones_at.map(|at| (offset, at)));
         if times.len() > TOMBSTONE_TIMES_MAX {
-            // The pair whose neighbours are closest in time is removed. Its tombstones take the next pair's time, so they
-            // expire later, never earlier.
+            // To stay within the length limit, drop the entry whose neighbours are closest in time. Its tombstones take
+            // the next entry's time, so they can only expire later, never earlier.
             let span = |at: &usize| times[at + 1].1.0.abs_diff(times[at - 1].1.0);
             let closest = (1..times.len() - 1).min_by_key(span).expect("there are more than two");
             times.remove(closest);
@@ -171,21 +173,22 @@ impl ColdList {
         old.last().map_or(self.expired, |(offset, _)| *offset)
     }
 
-    /// Returns the offset below which this replica allows all replicas to remove tombstones. The records that those
-    /// tombstones delete have been gone from this replica for `retention`.
+    /// Returns the offset below which this replica no longer needs any replica to keep tombstones. This replica removed
+    /// the records that those tombstones delete at least `retention` ago.
     pub(crate) fn tombstones_due_before(&self, retention: Duration, now: Timestamp) -> Offset {
         let is_all = self.tombstone_times.iter().all(|(_, at)| is_older(*at, retention, now));
         if is_all { self.compacted } else { self.expiring(retention, now) }
     }
 
-    /// Returns the offset below which the oldest tombstones lie, if they have been kept for `retention`.
+    /// Returns the offset in the oldest entry of `tombstone_times` if its tombstones have been kept for `retention`,
+    /// and are therefore due to expire.
     pub(crate) fn oldest_due(&self, retention: Duration, now: Timestamp) -> Option<Offset> {
         let (offset, at) = self.tombstone_times.first()?;
         is_older(*at, retention, now).then_some(*offset)
     }
 
-    /// Returns this list as adopted by another replica at `now`. Tombstone times are moved up to `now`, because that
-    /// replica may have served deleted keys until then.
+    /// Returns a copy of this list for a replica that adopts it at `now`. The retention of tombstones restarts at
+    /// `now`, because the adopting replica may have served the deleted keys until then.
     pub(crate) fn adopted_at(&self, now: Timestamp) -> Self {
         let times = self.tombstone_times.iter().map(|(offset, at)| (*offset, now.max(*at)));
         Self { tombstone_times: times.collect(), ..self.clone() }
@@ -208,8 +211,8 @@ pub(crate) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
     i128::from(now.0) - i128::from(at.0) >= age.as_millis() as i128
 }
 
-/// Renames a snapshot's list into place during a reset. Does nothing if there is no such list or it was already
-/// renamed. The caller makes the rename durable.
+/// Makes the cold file list of a Raft snapshot the current list, as part of resetting the log. Does nothing if no such
+/// list is waiting. The list's file is only renamed, so the caller must sync the directory.
 pub(in crate::log) fn install_snapshot_list(
     disk: &dyn Disk,
     directory: &Path,

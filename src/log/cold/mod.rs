@@ -1,8 +1,8 @@
 //! Cold files: immutable files with the records that lie before the start of a Raft log. In Raft's
-//! terms they are the snapshot. `docs/formats/cold.md` draws the bytes.
+//! terms they are the snapshot. `docs/formats/cold.md` describes the file format.
 //!
-//! A [`ColdStore`] holds the [`ColdList`] of one replica. A file counts only while the list names it;
-//! every change writes its file first and then replaces the list. Readers take a [`ColdView`], without
+//! A [`ColdStore`] holds the [`ColdList`] of one replica. A file is part of the partition only while it is in that
+//! list, so every change first writes its new file and then replaces the list. Readers take a [`ColdView`], without
 //! a lock. [`super::compact`] writes the files, and [`Incoming`] copies those of another replica.
 
 mod copy;
@@ -55,7 +55,7 @@ fn read_failed(path: &Path, position_bytes: u64, source: io::Error) -> LogError 
     }
 }
 
-/// Converts the failure of a write or sync of a file that is not listed yet.
+/// Converts an I/O error from writing or syncing a new cold file into `DiskFull` or `WriteFailed`.
 fn write_error(disk: &dyn Disk, path: &Path, needed_bytes: u64, source: io::Error) -> LogError {
     if !is_full(&source) {
         return write_failed("write", path, source);

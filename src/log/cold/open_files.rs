@@ -1,5 +1,5 @@
 //! Opens cold files when they are read, and keeps only a few of them open in the whole process.
-//! That bounds file descriptors and the memory of tables, however many partitions there are.
+//! This bounds the number of file descriptors and the memory for block tables, however many partitions there are.
 
 use super::{ColdFile, ColdReader};
 use crate::log::LogError;
@@ -11,13 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-/// The maximum number of cold files that stay open between reads. The table of a 256 MiB file takes 128 KiB of memory.
+/// The maximum number of cold files that stay open between reads. Each open file keeps its block table in memory,
+/// which takes 128 KiB for a 256 MiB file.
 pub(super) const OPEN_FILES_MAX: usize = 64;
 
 /// The open files. The next candidate for closing is at the front.
 static OPEN: Mutex<VecDeque<Weak<ColdFileHandle>>> = Mutex::new(VecDeque::new());
 
-/// A file of the list, shared by the views that name it. Closed when the last of them is dropped.
+/// A cold file that is opened on demand. All views that contain the file share this handle, and dropping the last of
+/// them closes the file.
 #[derive(Debug)]
 pub(super) struct ColdFileHandle {
     pub file: ColdFile,
@@ -54,8 +56,8 @@ impl ColdFileHandle {
     }
 }
 
-/// Registers `opened` as open. At the limit, returns a file to close, preferably one that has not been read since it
-/// was last considered.
+/// Adds `opened` to the process-wide queue of open files. If the queue is full, evicts a file and returns it for the
+/// caller to close. Recently read files get a second chance before they are evicted.
 fn register_open_file(opened: &Arc<ColdFileHandle>) -> Option<Arc<ColdFileHandle>> {
     let mut open = OPEN.lock();
     open.retain(|file| file.strong_count() > 0);

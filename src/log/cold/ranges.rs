@@ -34,7 +34,7 @@ impl ColdIndex {
     pub const HEADER: Range<u64> = 0..HEADER_BYTES as u64;
 
     /// Decodes the header of a file that is `bytes` long. Returns the file's description and the byte range of its
-    /// table. `name` is used in errors.
+    /// block table. `name` identifies the file in errors.
     ///
     /// # Errors
     /// [`LogError::Corrupt`].
@@ -55,7 +55,7 @@ impl ColdIndex {
         }
     }
 
-    /// Reads the table.
+    /// Builds the index of `file` by decoding the bytes of its block table.
     ///
     /// # Errors
     /// [`LogError::Corrupt`].
@@ -69,16 +69,16 @@ impl ColdIndex {
         Ok(Self { path, file, blocks })
     }
 
-    /// Skips the blocks that are older than `at`. Returns an offset, `from` or later, such that all records between
-    /// `from` and it are older than `at`.
+    /// Returns the offset at which to continue a search for the timestamp `at`. Starting at `from`, this skips the
+    /// blocks whose records are all older than `at`.
     pub fn skip_older(&self, at: Timestamp, from: Offset) -> Offset {
         let first = self.blocks.partition_point(|block| block.next <= from);
         let older = self.blocks[first..].iter().take_while(|block| block.newest < at);
         older.last().map_or(from, |block| block.next)
     }
 
-    /// Returns the part to fetch for `offset`. A part consists of the blocks that begin in the same `part_bytes`-sized
-    /// section of the file.
+    /// Returns the blocks to fetch in order to read `offset`. The file is divided into sections of `part_bytes`, and
+    /// all blocks that begin in the same section are fetched together.
     pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdPart {
         let all = &self.blocks;
         let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
@@ -100,7 +100,7 @@ impl ColdIndex {
 }
 
 impl ColdReader {
-    /// Opens a whole file of batches in memory, and checks its header and table.
+    /// Opens a cold file of batches whose whole content is in `bytes`, and verifies its header and block table.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], with `name` as the file.

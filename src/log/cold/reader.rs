@@ -21,7 +21,7 @@ pub(super) const STEP_BYTES: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 64 << 20;
 const DAMAGED: &str = "the checksum of the block does not match";
 
-/// An open cold file, with its table in memory.
+/// An open cold file, with its block table in memory.
 #[derive(Debug)]
 pub struct ColdReader {
     path: PathBuf,
@@ -34,7 +34,7 @@ pub struct ColdReader {
 #[derive(Debug)]
 enum ColdReaderSource {
     Disk(Arc<dyn DiskFile>),
-    /// The file's bytes from this position on.
+    /// A part of the file that is held in memory: its starting position in the file, and its bytes.
     Memory(u64, Bytes),
 }
 
@@ -50,7 +50,8 @@ impl ColdReader {
         Self { path, source: ColdReaderSource::Memory(position_bytes, bytes), file, blocks }
     }
 
-    /// Opens a file, and checks its header and table. If `listed` is given, the header must match it. Blocks.
+    /// Opens a cold file, and verifies its header and block table. If the expected description `listed` is given, the
+    /// header must match it. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::FileMissing`], [`LogError::Corrupt`], [`LogError::UnknownVersion`], [`LogError::ReadFailed`].
@@ -99,11 +100,12 @@ impl ColdReader {
         &self.file
     }
 
-    /// Reads whole batches that end after `from` and not after `until`. `None` when the file has no
-    /// record from `from` on. The chunk is empty when a hole reaches `until`.
+    /// Reads whole batches that end after `from` and at or before `until`. Returns `None` if the file has no record at
+    /// or after `from`. Returns an empty chunk if a gap in the offsets extends from `from` to `until`.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`]: the first block is damaged. A later one only ends the read. [`LogError::ReadFailed`].
+    /// - [`LogError::Corrupt`] if the first block to read is damaged. Damage in a later block only shortens the result.
+    /// - [`LogError::ReadFailed`] for an I/O error.
     pub fn read(
         &self,
         from: Offset,
@@ -122,7 +124,7 @@ impl ColdReader {
         }
     }
 
-    /// Checks every block and batch, and that they add up to what the header says. Blocks.
+    /// Verifies every block and batch, and checks that the content as a whole matches the header. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], [`LogError::ReadFailed`].
@@ -142,8 +144,8 @@ impl ColdReader {
             .ok_or_else(|| corrupt(&self.path, 0, "its blocks belong to another file"))
     }
 
-    /// Skips the blocks that are older than `at`. Returns an offset, `from` or later, such that all records between
-    /// `from` and it are older than `at`. Blocks.
+    /// Returns the offset at which to continue a search for the timestamp `at`. Starting at `from`, this skips the
+    /// blocks whose records are all older than `at`. May wait for disk I/O.
     pub(super) fn skip_older(&self, at: Timestamp, from: Offset) -> Result<Offset, LogError> {
         let ColdFileLayout::Rows(rows) = self.file.layout else {
             let first = self.blocks.partition_point(|block| block.next <= from);
@@ -324,7 +326,8 @@ impl ColdReader {
         rows.position_bytes(blocks.start)..rows.position_bytes(blocks.end).min(self.file.bytes)
     }
 
-    /// Checks a block of rows. Returns the newest timestamp up to its end, and its checksum.
+    /// Reads and verifies a block of rows, and returns the fields of its trailer: the newest timestamp in this or any
+    /// earlier block, and the block's checksum.
     fn trailer(&self, rows: FixedRowLayout, block: u64) -> Result<(Timestamp, u32), LogError> {
         let range = self.range_of(rows, block..block + 1);
         let bytes = self.read_unverified(range.clone(), ReadMode::Blocking)?;

@@ -12,15 +12,16 @@ pub(super) const TRAILER_BYTES: usize = 12;
 const TIMESTAMP_BYTES: usize = 8;
 /// The maximum size of the rows in a block, and thus also of one value.
 const BLOCK_BYTES_MAX: u64 = 1 << 30;
-/// The size at which a read closes the batch that it builds. It is far below the limits of anything that decodes or
-/// stores the batch.
+/// The target size of the batches that a read builds from rows. It is far below the size limits of any code that
+/// decodes or stores those batches.
 const BATCH_BYTES: usize = 64 << 10;
 /// The maximum number of bytes that a row adds to a read besides its value: a batch header and the fields of a record.
 const OVERHEAD_BYTES_MAX: usize = 61 + 26;
-/// Kafka's "no epoch". Clients compare any other value with the leader's history.
+/// Kafka's value for "no leader epoch". Batches built from rows use it, because clients would validate any other value
+/// against the leader's epoch history.
 const NO_EPOCH: u32 = u32::MAX;
 
-/// The shape of the rows of one file.
+/// The layout of the fixed-length rows in one cold file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FixedRowLayout {
     pub record_bytes: u32,
@@ -93,7 +94,8 @@ impl FixedRowLayout {
         let mut closed_bytes = 0;
         for mut row in rows.take(wanted.end).skip(wanted.start) {
             let timestamp = Timestamp(row.get_i64());
-            // A batch has a single append time. Other timestamps are stored as 64-bit deltas.
+            // With log append time, all records of a batch must share one timestamp. Otherwise, a record's distance
+            // from the batch's first timestamp must fit into 64 bits.
             let fits = if self.has_append_time {
                 timestamp == first
             } else {
@@ -123,8 +125,8 @@ impl FixedRowLayout {
     }
 }
 
-/// Computes the checksum of a block's rows and timestamp. It covers the offset of the first row, so that a block is
-/// valid in one place only.
+/// Computes the checksum of a block's rows and timestamp. The checksum also covers the offset of the first row, so an
+/// intact block at the wrong position fails verification.
 pub(super) fn checksum(first: Offset, covered: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&first.0.to_be_bytes()), covered)
 }

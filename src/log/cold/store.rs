@@ -1,4 +1,4 @@
-//! Manages a replica's list of cold files: loads it, replaces it, and removes the files that it does not name.
+//! Loads and replaces a replica's list of cold files, and removes the files that are not in the list.
 
 use super::copy::PARTIAL;
 use super::file::EXTENSION;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 const REPEATS_MAX: u32 = 8;
 
 /// The cold files of one replica. Any thread may read. [`ColdStore::switch`], [`ColdStore::save_ahead`]
-/// and [`ColdStore::reload`] belong to the thread that owns the log.
+/// and [`ColdStore::reload`] may be called only by the thread that owns the log.
 #[derive(Debug)]
 pub struct ColdStore {
     pub(super) disk: Arc<dyn Disk>,
@@ -57,11 +57,12 @@ impl Change {
 }
 
 impl ColdStore {
-    /// Loads the list, and removes the cold files that it does not name. Creates nothing. Call it
-    /// after [`crate::log::Log::open`], which finishes an interrupted reset. Blocks.
+    /// Loads the list of cold files, and removes leftover files that are not in it. Creates no file, and blocks on disk
+    /// I/O. Call [`crate::log::Log::open`] first, so that an interrupted reset of the log has been completed.
     ///
     /// # Errors
-    /// As [`ColdList::load`]; [`LogError::FileMissing`] for a listed file. Then nothing was removed.
+    /// The errors of [`ColdList::load`], and [`LogError::FileMissing`] if a listed file does not exist. In these cases
+    /// no file has been removed.
     pub fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, LogError> {
         let list = ColdList::default();
         let files = Vec::new();
@@ -74,7 +75,7 @@ impl ColdStore {
         Ok(store)
     }
 
-    /// Makes the store share its log's accounting of free disk space instead of tracking it separately.
+    /// Makes the cold store claim disk space from `space`, the account that its log uses, instead of a private account.
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }
@@ -107,13 +108,14 @@ impl ColdStore {
         self.with_view(&|view| view.find_time(at, until))
     }
 
-    /// Replaces the list, durably, and then removes the files that it no longer names. Blocks.
+    /// Applies `change`: durably replaces the list of cold files, and then removes the files that are no longer listed.
+    /// Blocks on disk I/O.
     ///
-    /// Returns false and does nothing if the list was replaced since the change was made, or if
-    /// retention has moved `log_start` past records that the change would bring back.
+    /// Returns false and does nothing if the change is stale. That is the case if the list was replaced after the
+    /// change was prepared, or if retention has moved `log_start` past records that the change would bring back.
     ///
     /// # Errors
-    /// [`LogError::DiskFull`]: nothing changed. After other errors the next start finds either list.
+    /// After [`LogError::DiskFull`], nothing has changed. After other errors, a restart finds the old or the new list.
     pub fn switch(&self, change: Change, log_start: Offset) -> Result<bool, LogError> {
         let _changing = self.changing.lock();
         let disk = self.disk.as_ref();
@@ -144,12 +146,12 @@ impl ColdStore {
         Ok(true)
     }
 
-    /// Saves the list of a snapshot. Call this before every reset of the log. The list has no effect until the reset
-    /// puts it in place. Blocks until the list is durable.
+    /// Saves the cold file list of a Raft snapshot, which must be done before every reset of the log. The saved list
+    /// takes effect only when the reset installs it. Blocks until the list is durable.
     ///
     /// # Errors
-    /// [`LogError::FileMissing`] for a file that was not copied; as [`crate::log::stable::write`].
-    /// Then the log must not be reset.
+    /// [`LogError::FileMissing`] if a listed file has not been copied to this replica, and the errors of
+    /// [`crate::log::stable::write`]. After an error, the log must not be reset.
     pub fn save_ahead(&self, list: &ColdList) -> Result<(), LogError> {
         let _changing = self.changing.lock();
         self.check_present(list)?;
@@ -159,7 +161,7 @@ impl ColdStore {
         list.write(self.disk.as_ref(), &self.directory.join(AHEAD))
     }
 
-    /// Loads the list again after a reset of the log, and removes all cold files that it does not name. Blocks.
+    /// Reloads the list of cold files after a reset of the log, and removes all unlisted files. Blocks on disk I/O.
     ///
     /// # Errors
     /// As [`ColdStore::open`].
@@ -179,21 +181,22 @@ impl ColdStore {
         });
         self.publish(list, &[]);
         if !unlisted.is_empty() {
-            // After a process crash the list may not be durable yet, and the previous list may still name these files.
+            // Make the list durable before removing files. After a process crash it may still be unsynced, so a power
+            // cut could bring back the previous list, which may need these files.
             self.sync_directory()?;
         }
         unlisted.iter().try_for_each(|name| remove(disk, &self.directory.join(name)))
     }
 
-    /// Starts a file for [`Change::new`].
+    /// Returns a writer for a new cold file that begins at `base`. Pass the finished file to [`Change::new`].
     pub(in crate::log) fn writer(&self, base: Offset, shape: ColdWriterLimits) -> ColdFileWriter {
         ColdFileWriter::new(self, base, shape)
     }
 
     /// Durably renames a complete, synced file to its final name. The caller holds `changing`.
     pub(super) fn rename_into_place(&self, from: &Path, file: &ColdFile) -> Result<(), LogError> {
-        // Write the list first. A cold file without a list then always means damage, and is never mistaken for a
-        // leftover at start-up.
+        // Create the list file before the first cold file appears. Startup can then treat cold files without a list
+        // as damage, and never mistakes them for leftovers to remove.
         if !self.exists(NAME)? {
             self.view().list.write(self.disk.as_ref(), &self.directory.join(NAME))?;
         }
@@ -216,7 +219,7 @@ impl ColdStore {
         Err(LogError::FileMissing { file: self.directory.join(gone).display().to_string() })
     }
 
-    /// Publishes `list` to readers. Those of its files that are in `known` stay open.
+    /// Publishes `list` to readers as a new view. Reuses the handles in `known`, so that open files stay open.
     fn publish(&self, list: ColdList, known: &[Arc<ColdFileHandle>]) -> Arc<ColdView> {
         let listed = |file: &ColdFile| {
             find(known, file)

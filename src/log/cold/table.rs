@@ -6,7 +6,7 @@ use duramen_model::{Offset, Timestamp};
 
 pub(super) const ENTRY_BYTES: usize = 24;
 
-/// A run of whole batches under one checksum.
+/// The description of one block, which is a sequence of whole batches that share a checksum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ColdBlockEntry {
     /// The offset after the block's last record.
@@ -35,7 +35,8 @@ pub(super) fn encode(blocks: &[ColdBlockEntry]) -> Vec<u8> {
     table
 }
 
-/// Reads the table of `file`. Accepted blocks ascend, and fill the file between header and table.
+/// Decodes the block table of `file`. Checks that the blocks are in ascending order of offsets, and that they exactly
+/// fill the space between the header and the table.
 pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<ColdBlockEntry>, &'static str> {
     if crc32c::crc32c(table) != file.content_crc {
         return Err("the checksum of the table does not match");

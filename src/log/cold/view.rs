@@ -11,15 +11,15 @@ use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An immutable list, and its files. A file that a later list replaced may be gone:
-/// [`super::ColdStore::read`] then tries the newer view.
+/// An immutable view of a replica's cold files. A file may be deleted while an old view still refers to it, in which
+/// case [`super::ColdStore::read`] retries with the current view.
 #[derive(Debug)]
 pub struct ColdView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) list: ColdList,
     /// One entry for each file of the list.
     pub(super) files: Vec<Arc<ColdFileHandle>>,
-    /// A counter that grows with each view that the store publishes.
+    /// The version of this view. Each view that the `ColdStore` publishes has a higher one.
     pub(in crate::log) generation: u64,
 }
 
@@ -44,7 +44,8 @@ impl ColdView {
         self.list.size_bytes()
     }
 
-    /// Returns whether the view covers no offset. Only then may retention remove segments.
+    /// Returns whether the view covers no offset. Cold files hold the oldest records, so retention may remove log
+    /// segments only if this is true.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -54,12 +55,14 @@ impl ColdView {
         if self.list.end >= log_start { self.list.start } else { log_start }
     }
 
-    /// Reads whole batches, from the first that ends after `from`, up to `until`. The chunk may
-    /// have holes. It has no batch only when none lies between `from` and its `next`, which is then
-    /// `until` or the end.
+    /// Reads whole batches up to `until`, starting with the first batch that ends after `from`.
+    ///
+    /// The offsets in the returned chunk may have gaps. The chunk is empty only if the requested range has no batch.
+    /// Its `next` offset is then `until` or the end offset of the cold files.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`] below the start; as [`super::ColdReader::open`].
+    /// [`LogError::OffsetOutOfRange`] if `from` is below the start offset, and the errors of
+    /// [`super::ColdReader::open`].
     pub fn read(
         &self,
         from: Offset,
@@ -108,9 +111,10 @@ impl ColdView {
 
     /// Returns the change that applies retention, or `None` if there is nothing to remove.
     ///
-    /// The oldest file is removed as long as all its records are older than `age_max`, or at least `bytes_max` remain
-    /// without it. This is Kafka's rule, and it matters because a restored file can be larger than the limit and hold
-    /// all records. `log_bytes` is the size of the records after the files.
+    /// Files are removed oldest first. A file is removed if all its records are older than `age_max`, or if the
+    /// partition still holds at least `bytes_max` without it. As in Kafka, exceeding the size limit is not enough,
+    /// because one restored file can exceed the limit and hold all records. `log_bytes` is the size of the records in
+    /// the log that follow the cold files.
     pub fn retain(
         &self,
         age_max: Option<Duration>,
@@ -144,8 +148,8 @@ impl ColdView {
         })
     }
 
-    /// Removes the oldest files while they are expired or surplus. `is_surplus` receives the total size that is left
-    /// and the size of the oldest remaining file.
+    /// Returns the change that removes the oldest files for as long as they are older than `age_max` or `is_surplus`
+    /// returns true. `is_surplus` receives the remaining total size and the size of the oldest remaining file.
     fn remove_oldest(
         &self,
         age_max: Option<Duration>,
@@ -166,8 +170,8 @@ impl ColdView {
         self.remove_before(self.end())
     }
 
-    /// Returns the change that advances the start to `offset`, but not beyond the end. Returns `None` if the start
-    /// would not move.
+    /// Returns the change that advances the start offset to `offset`, or at most to the end offset of the cold files.
+    /// Returns `None` if the start offset would not move.
     pub fn remove_before(&self, offset: Offset) -> Option<Change> {
         let offset = offset.min(self.end());
         (offset > self.start()).then(|| {

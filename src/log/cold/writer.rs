@@ -17,7 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) const TEMPORARY: &str = ".tmp";
 /// A block of batches is closed once it has this size.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
-/// The maximum size of the rows in a block with more than one row. Reading one row verifies the whole block.
+/// The maximum total size of the rows in a block, unless a single row is larger. Blocks are small because reading one
+/// row requires verifying its whole block.
 const ROW_BLOCK_BYTES: u64 = 4 << 10;
 /// The number of bytes that are buffered for one write.
 const WRITE_BYTES: usize = 256 << 10;
@@ -47,7 +48,7 @@ impl Drop for TemporaryColdFile {
     }
 }
 
-/// A complete, synced file that is not listed yet.
+/// A complete, synced cold file that has not been added to the replica's list yet.
 #[derive(Debug)]
 pub(in crate::log) struct UnlistedColdFile {
     pub file: ColdFile,
@@ -66,7 +67,7 @@ pub(in crate::log) struct ColdFileWriter {
     next: Offset,
     records: u64,
     newest: Timestamp,
-    /// The closed blocks that are not written yet, followed by the open block from `block_at` on.
+    /// The write buffer. It holds completed blocks up to `block_at`, followed by the block that is being filled.
     pending: Vec<u8>,
     block_at: usize,
     block_newest: Timestamp,

@@ -9,8 +9,8 @@ use crate::log::{LocalRecordReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
 
-/// The bytes of a replica, classified by what compaction may do with them. The classes follow each other in the log in
-/// the order of the fields.
+/// The size of a replica's data, broken down by whether it can be compacted. The byte counts describe consecutive
+/// ranges of the partition, from the oldest (`clean_bytes`) to the newest (`open_bytes`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// The offset up to which a compaction run may go.
@@ -19,13 +19,14 @@ pub struct Backlog {
     pub clean_bytes: u64,
     /// The bytes below `until` that have not been compacted yet.
     pub dirty_bytes: u64,
-    /// The bytes in sealed segments, starting at the first one with a record younger than [`Rules::lag_min`].
+    /// The bytes in sealed segments that are too recent to compact. They begin with the first segment that has a record
+    /// younger than [`Rules::lag_min`].
     pub young_bytes: u64,
-    /// The bytes in sealed segments, starting at the first one that reaches beyond the stable offset.
+    /// The bytes in sealed segments that cannot be compacted yet because they extend beyond the last stable offset.
     pub unstable_bytes: u64,
     /// The bytes in the open segment, if it has records.
     pub open_bytes: u64,
-    /// The stable offset.
+    /// The last stable offset at the time of the measurement.
     pub stable: Offset,
     /// The timestamp of the first batch that has not been compacted. Measured only if [`Rules::lag_max`] is set.
     pub dirty_since: Option<Timestamp>,
@@ -38,7 +39,8 @@ pub struct Backlog {
 pub enum Verdict {
     /// Start a compaction run.
     Due,
-    /// The open segment has a record older than [`Rules::lag_max`]: close it, and measure again.
+    /// The caller should close the open segment and measure again, because that segment has a record older than
+    /// [`Rules::lag_max`].
     CloseSegment,
     /// Do nothing for now.
     Wait(Wait),
@@ -61,7 +63,8 @@ pub enum Wait {
 }
 
 impl Backlog {
-    /// Measures a replica's backlog. Blocks only if a minimum or maximum lag is set, to read a time index or one batch.
+    /// Measures a replica's compaction backlog. If a minimum or maximum compaction lag is set, this may block to read a
+    /// time index or one batch. Otherwise it does no I/O.
     ///
     /// # Errors
     /// As [`LogView::read`] and [`ColdView::read`].
@@ -185,7 +188,8 @@ fn first_timestamp(
             Ok(Some(batches)) => {
                 return Ok(BatchHeader::parse(&batches.bytes).ok().map(|header| header.newest()));
             }
-            // Retention has removed the batch, or the log of a new replica has not reached its cold end yet.
+            // There is no batch to read. Either retention has removed it, or this is a new replica whose log has not
+            // yet reached the end offset of its cold files.
             Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }

@@ -1,5 +1,5 @@
-//! One round of compaction by key: maps the keys of as many dirty records as fit, and then rewrites
-//! the cold files and these records, oldest first.
+//! One round of compaction by key. A round first builds a key map from as many uncompacted (dirty) records as fit into
+//! memory. It then rewrites the cold files and those records, oldest first, and drops the superseded records.
 
 use super::Rules;
 use super::key_map::KeyMap;
@@ -14,11 +14,12 @@ use std::ops::Range;
 
 pub(super) struct KeyCompactionRound {
     map: KeyMap,
-    /// The records whose keys are in the map.
+    /// The offsets of the records whose keys are in the key map.
     dirty: Range<Offset>,
     /// Tombstones below this offset are removed.
     expiring: Offset,
-    /// The cold end after the round. The record or marker just before it is always kept.
+    /// The end offset of the cold files after this round. The record or transaction marker just before it is always
+    /// kept, so that consumers reach the end.
     end: Offset,
     /// The offset below which everything has been rewritten.
     done: Offset,
@@ -34,8 +35,8 @@ enum BatchCompactionOutcome {
 }
 
 impl KeyCompactionRound {
-    /// Maps the keys from the compacted offset on, up to `until` or until the map is full.
-    /// No tombstone from `kept_from` on expires.
+    /// Starts a compaction round by building its key map. Reads from the first uncompacted offset up to `until`, or
+    /// until the map is full. The round keeps tombstones at or after `kept_from`, however old they are.
     pub fn begin(
         source: &mut CompactionBatchScanner<'_>,
         list: &ColdList,
@@ -64,13 +65,13 @@ impl KeyCompactionRound {
         Ok(Self { map, dirty: from..upto, expiring, end: upto.max(list.end), done: list.start })
     }
 
-    /// Returns whether the round has mapped no offsets.
+    /// Returns whether the round has no new records to compact.
     pub fn is_idle(&self) -> bool {
         self.dirty.is_empty()
     }
 
-    /// Writes the next file that changes, and records the progress of compaction in `list`. Returns `None` when the
-    /// round is complete.
+    /// Compacts the next range of offsets into a new cold file, and records the progress in `list`. Skips files that
+    /// compaction would leave unchanged. Returns `None` when the round is complete.
     pub fn advance(
         &mut self,
         source: &mut CompactionBatchScanner<'_>,
@@ -123,7 +124,7 @@ impl KeyCompactionRound {
                 Ok(true)
             })?;
             if end == range.start {
-                // The log was reset, and has lost records that the round has mapped.
+                // The scan made no progress, so a reset of the log has removed records that are in the key map.
                 return Err(
                     LogError::OffsetOutOfRange { offset: end, start: end, next: end }.into()
                 );
@@ -143,8 +144,8 @@ impl KeyCompactionRound {
         Ok(None)
     }
 
-    /// Returns the adjacent files that are merged into the next file, and the offsets that it covers. The range extends
-    /// into the log if there is room.
+    /// Chooses the input of the next cold file: the adjacent cold files to merge, and the range of offsets to rewrite.
+    /// The range also includes records from the log if they fit within the file size limit.
     fn next_merge_range<'l>(
         &self,
         source: &CompactionBatchScanner<'_>,
@@ -203,8 +204,8 @@ impl KeyCompactionRound {
             }
         }
         let mut keeps = |record: &RawRecord<'_>| {
-            // Records below `self.done` are dropped. A batch may begin before the start of the range, and its rebuilt
-            // form must not end before that start.
+            // The batch may begin before `self.done`, where the range being rewritten starts. Drop those earlier
+            // records, because the rebuilt batch could otherwise lie entirely before the range.
             record.offset >= self.done
                 && if is_dirty { self.map.stays(record.offset) } else { self.keeps_clean(record) }
         };
@@ -212,7 +213,8 @@ impl KeyCompactionRound {
         staying.map(fate_of).map_err(undecodable(header.base_offset))
     }
 
-    /// Returns whether to keep a record that an earlier round has kept.
+    /// Returns whether to keep a record that was already compacted in an earlier round. It is dropped if a newer record
+    /// has its key, or if it is an expired tombstone and not the last record.
     fn keeps_clean(&self, record: &RawRecord<'_>) -> bool {
         let Some(key) = record.key else { return true };
         let has_expired = record.value.is_none() && record.offset < self.expiring;

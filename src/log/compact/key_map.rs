@@ -11,14 +11,15 @@ use std::ops::Range;
 /// The number of keys that are hashed before their slots are looked up.
 const GROUP_KEYS: usize = 32;
 
-/// Four words of the hash, followed by the offset relative to `origin` plus one. A slot of zeros is free.
+/// A slot of the hash table. The first four words are the key's hash. The fifth is `offset - origin + 1` for the key's
+/// newest record, or zero if the slot is free.
 type KeyMapSlot = [u32; 5];
 
 pub(super) struct KeyMap {
     bytes_max: usize,
-    /// The maximum number of offsets that the round may have to cover.
+    /// The maximum number of offsets that the map may have to cover, which limits how much memory it allocates.
     span: u64,
-    /// A hash table with linear probing, at most four fifths full. It is allocated for the first batch.
+    /// A hash table with linear probing, at most four fifths full. It is allocated when the first batch is admitted.
     slots: Vec<KeyMapSlot>,
     keys: usize,
     /// An odd multiplier that spreads hashes over the slots, so that crafted keys cannot cause long probe sequences.
@@ -63,7 +64,7 @@ impl KeyMap {
         true
     }
 
-    /// Inserts the records of a batch that was admitted.
+    /// Inserts the keys of a batch's records. `admit` must have returned true for the batch.
     pub fn insert(&mut self, batch: &Unpacked) -> Result<(), BatchError> {
         let mut group = [[0; 5]; GROUP_KEYS];
         let mut count = 0;
@@ -92,7 +93,8 @@ impl KeyMap {
         self.has_tombstones
     }
 
-    /// True when the record at `offset` was inserted, and no later one has its key.
+    /// Returns whether compaction keeps the record at `offset`, which it does if the record was inserted and no later
+    /// record has the same key.
     pub fn stays(&self, offset: Offset) -> bool {
         let Some(relative) = offset.0.checked_sub(self.origin.0) else { return false };
         self.stays
@@ -124,7 +126,7 @@ impl KeyMap {
         ((u128::from(spread) * self.slots.len() as u128) >> 64) as usize
     }
 
-    /// The slot that holds `hash`, or the free one that would.
+    /// Returns the index of the slot that holds `hash`, or of the free slot where `hash` would be inserted.
     fn find_slot(&self, hash: &[u32]) -> usize {
         let mut place = self.home_slot(hash);
         while self.slots[place][4] != 0 && self.slots[place][..4] != *hash {

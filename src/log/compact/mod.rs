@@ -2,10 +2,13 @@
 //! needed. The code is synchronous, works on a disk, and takes the time as an argument.
 //!
 //! [`Backlog`] decides whether a compaction run is due. A run, called a [`Pass`], works in steps. Each step writes at
-//! most one unlisted file and hands a new list to its caller, so a crash at any point leaves a valid list.
+//! most one new cold file, and returns a new list of cold files for the caller to apply. The new file is unused until
+//! then, so a crash at any point leaves a valid list.
 //!
-//! Invariants: files are rewritten oldest first, so a tombstone outlives the values that it deletes. The last record or
-//! marker is always kept, so that consumers reach the end. No empty batch is written.
+//! Invariants:
+//! - Files are rewritten oldest first, so a tombstone outlives the values that it deletes.
+//! - The last record or transaction marker is always kept, so that consumers reach the end offset.
+//! - No empty batch is written.
 
 mod backlog;
 mod by_key;

@@ -20,14 +20,15 @@ pub struct Pass {
     until: Offset,
     /// The offset from which all tombstones are kept.
     kept_from: Offset,
-    /// The generation and the list of cold files that the next step expects. If they differ, the run is superseded.
+    /// The generation and list of cold files that the next step expects to find. If it finds others, the compaction run
+    /// ends as superseded.
     expected: Option<(u64, ColdList)>,
     round: Option<KeyCompactionRound>,
     rounds: u32,
     progress: Progress,
 }
 
-/// The result of a step.
+/// The result of one step of a compaction run.
 #[derive(Debug)]
 pub enum Step {
     /// Pass this change to [`ColdStore::switch`], then take the next step.
@@ -36,7 +37,8 @@ pub enum Step {
     Finished,
     /// The caller cancelled the run.
     Cancelled,
-    /// Something else changed the list or the log's start, or the last change was not applied.
+    /// The compaction run is out of date and has stopped. Either other code changed the list of cold files or the log's
+    /// start offset, or the caller did not apply the previous step's change.
     Superseded,
 }
 
@@ -45,7 +47,8 @@ pub enum Step {
 pub struct Progress {
     /// The bytes read so far.
     pub done_bytes: u64,
-    /// An estimate of the total, never below `done_bytes`. It grows if the keys do not fit into one round.
+    /// An estimate of the total bytes to read, never below `done_bytes`. It grows if the key map fills up and
+    /// compaction needs another round.
     pub total_bytes: u64,
 }
 
@@ -61,8 +64,8 @@ pub(super) struct RewrittenOffsetRange {
 type NextColdList = Option<(ColdList, Option<UnlistedColdFile>)>;
 
 impl Pass {
-    /// Creates a run up to `until`, which must be sealed and stable, as [`super::Backlog::until`] is. Does not touch
-    /// the disk.
+    /// Creates a compaction run for the records below `until`, without touching the disk. Those records must be in
+    /// sealed segments and below the last stable offset, which [`super::Backlog::until`] guarantees.
     pub fn new(log: Arc<LogView>, cold: Arc<ColdStore>, rules: Rules, until: Offset) -> Self {
         let progress = Progress::default();
         let kept_from = Offset(u64::MAX);
@@ -86,8 +89,8 @@ impl Pass {
         Self { kept_from: offset, ..self }
     }
 
-    /// Writes the next file. Blocks. After any result but [`Step::Switch`] the run is over, and has left no file
-    /// behind.
+    /// Executes the next step of the compaction run, which writes at most one cold file. Blocks on disk I/O. Any result
+    /// other than [`Step::Switch`] ends the run, and leaves no temporary file behind.
     ///
     /// # Arguments
     /// - `is_aborted`: returns whether a batch belongs to an aborted transaction. It is never called for markers.
@@ -174,7 +177,8 @@ impl Pass {
         if let Some(age) = self.rules.retention_age_max
             && self.expected.is_none()
         {
-            // Do not move the start past a hole. A consumer positioned there has missed nothing, and must not be reset.
+            // Advance the start offset only to the end of the last expired batch, not across an offset gap that follows
+            // it. A consumer positioned in that gap has missed nothing, so its offset must stay in range.
             let mut start = list.start;
             source.scan(list.start..self.until, &mut |header, _| {
                 let is_old = header.newest() >= Timestamp(0) && is_older(header.newest(), age, now);
@@ -224,7 +228,7 @@ impl Pass {
 }
 
 impl RewrittenOffsetRange {
-    /// Replaces the files that held these offsets.
+    /// Updates `list` so that the new file replaces the cold files that held the rewritten offsets.
     fn apply(self, mut list: ColdList) -> (ColdList, Option<UnlistedColdFile>) {
         let file = self.added.as_ref().map(|added| added.file);
         let first = list.files.partition_point(|old| old.end <= self.offsets.start);

@@ -3,7 +3,8 @@
 use crate::log::cold::ColdWriterLimits;
 use std::time::Duration;
 
-/// The way in which compaction treats records. Every mode drops aborted batches, and all markers but the last.
+/// The way in which compaction treats records. Every mode drops the batches of aborted transactions, and all
+/// transaction markers except the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Keeps the newest record of each key, and records without a key.
@@ -28,13 +29,15 @@ pub struct Rules {
     pub lag_min: Duration,
     /// Kafka's `max.compaction.lag.ms`. Default: none.
     pub lag_max: Option<Duration>,
-    /// Kafka's `delete.retention.ms`, counted from the run that first kept a tombstone on this replica. Default: a day.
+    /// How long tombstones are kept, like Kafka's `delete.retention.ms`. The time counts from when this replica first
+    /// compacted the tombstone. Default: a day.
     pub tombstone_retention: Duration,
-    /// Compaction by key first removes the leading batches that are older than this. Default: none.
+    /// The retention time. Before compacting by key, a run removes batches older than this from the beginning of the
+    /// partition. Default: none.
     pub retention_age_max: Option<Duration>,
     /// The memory limit for the keys of one round. It is exceeded only if a single batch needs more. Default: 64 MiB.
     pub map_bytes_max: usize,
-    /// The size at which files are closed. Adjacent files that together fit into it are merged. Default: 256 MiB.
+    /// The target size of a cold file. Adjacent files are merged if their combined size is within it. Default: 256 MiB.
     pub file_bytes_max: u64,
     /// The free disk space that compaction must leave. A run stops before going below it. Default: 64 MiB.
     pub reserve_free_bytes: u64,

@@ -1,4 +1,4 @@
-//! Scans the batches that a step reads, and reports its progress.
+//! Reads the input batches of a compaction step, and reports the progress.
 
 use super::Progress;
 use crate::log::batch::{BatchError, BatchHeader};
@@ -10,7 +10,7 @@ use std::ops::Range;
 /// The number of bytes per read, and thus between two progress reports.
 const STEP_BYTES: usize = 256 << 10;
 
-/// The reason why a step stopped without a result.
+/// The reason why a compaction step stopped without a result.
 pub(super) enum CompactionStopReason {
     Cancelled,
     Failed(LogError),
@@ -34,8 +34,8 @@ pub(super) struct CompactionBatchScanner<'s> {
 }
 
 impl CompactionBatchScanner<'_> {
-    /// Gives `take` the batches that end within `range`, in order. Returns the offset that was reached:
-    /// the end of `range`, or the start of the first batch that was not taken.
+    /// Calls `take` with each batch that ends within `range`, in order, until `take` returns false. Returns the end of
+    /// `range`, or the base offset of the first batch that was not taken.
     pub fn scan(
         &mut self,
         range: Range<Offset>,

@@ -26,7 +26,8 @@ pub(super) fn read_at(file: &File, buffer: &mut [u8], position_bytes: u64) -> io
     }
 }
 
-/// Reads the blocks around the wanted bytes into aligned memory. Returns `Ok(false)` if the file ends too early.
+/// Fills `rest` from `position_bytes`. Direct I/O must be aligned, so this reads the enclosing blocks into an aligned
+/// buffer and copies from there. Returns `Ok(false)` if the file ends too early.
 fn read_blocks(file: &File, mut rest: &mut [u8], mut position_bytes: u64) -> Result<bool, Errno> {
     let mut memory = vec![0; rest.len().min(PART_BYTES_MAX) + 3 * BLOCK_BYTES];
     let address = memory.as_ptr().addr();

@@ -30,25 +30,25 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A file system. All methods block; none is called from an actor's handler.
+/// A file system. All methods block, so they must not be called from an actor's message handler.
 pub trait Disk: Send + Sync + fmt::Debug + 'static {
-    /// Creates a directory and its parents, durably; `Ok` when it is there already.
+    /// Durably creates a directory and its parents. Succeeds if the directory already exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// The file names in a directory, sorted. Directories in it are left out.
+    /// Returns the sorted names of the files in a directory, excluding subdirectories.
     fn list(&self, directory: &Path) -> io::Result<Vec<String>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Creates a file that must not exist yet.
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// True when the name exists.
+    /// Returns whether `path` exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
     /// Renames within a file system, replacing the target.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file's name. Open handles and mappings stay usable.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a directory durable, as far as its file system offers that.
+    /// Makes file creations, renames and removals in `directory` durable, if the file system supports that.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
-    /// Bytes free for this process on the file system of `path`; `u64::MAX` where that is unknown.
+    /// Returns the bytes available to this process on the file system of `path`, or `u64::MAX` if that is unknown.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
 }
 
@@ -60,35 +60,35 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Fills `buffer` from `position_bytes`. `UnexpectedEof` when the file ends before that.
+    /// Fills `buffer` with the bytes at `position_bytes`. Fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()>;
-    /// As [`DiskFile::read_at`], but never waits for the device. `Ok(false)`: the read would have to wait,
-    /// or it goes beyond the end of the file. Then call [`DiskFile::read_at`] on a thread that may block.
+    /// Reads from the page cache only, and never waits for the device. Returns `Ok(false)` if the data is not cached or
+    /// the file is too short. The caller should then call [`DiskFile::read_at`] on a thread that may block.
     fn read_cached_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<bool>;
-    /// As [`DiskFile::read_at`], but from the device, and without filling the page cache, where that is possible.
-    /// No other thread may use this handle meanwhile.
+    /// Like [`DiskFile::read_at`], but bypasses the page cache if the file system allows it. No other thread may use
+    /// this handle during the call.
     fn read_direct_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
         self.read_at(buffer, position_bytes)
     }
     /// Writes all parts, one after another, from `position_bytes`, growing the file as needed.
-    /// Short writes and interruptions are handled inside.
+    /// The implementation retries short and interrupted writes.
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()>;
     /// Makes all that was written durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
-    /// Drops the file's clean pages from the page cache, so that later reads show what
-    /// the disk holds. After a failed sync that may be less than was read before.
+    /// Drops the file's clean pages from the page cache, so that later reads show what the disk holds. After a failed
+    /// sync, data that was readable from the cache may then turn out to be missing.
     fn drop_cache(&self) -> io::Result<()>;
     /// Shortens or lengthens the file.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
-    /// Reserves real blocks for `[0, len_bytes)` and lengthens the file to at least that
-    /// (`posix_fallocate`). A copy-on-write file system may still find no room when they are written.
+    /// Allocates disk blocks for the first `len_bytes` bytes, and extends the file if it is shorter
+    /// (`posix_fallocate`). On a copy-on-write file system, writing to those blocks may still run out of space.
     fn allocate(&self, len_bytes: u64) -> io::Result<()>;
-    /// Maps `[0, len_bytes)`, which the file must have, for reading and writing.
+    /// Maps the first `len_bytes` bytes into memory for reading and writing. The file must be at least that long.
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>>;
 }
 
-/// A shared mapping of a file's first bytes: one writer, many readers. Ranges outside the
-/// mapping panic: callers know the length they mapped.
+/// A shared memory mapping of the beginning of a file, for one writer and many readers. An access outside the mapping
+/// is a bug in the caller, and panics.
 pub trait Map: Send + Sync + fmt::Debug + 'static {
     /// The mapped length in bytes.
     fn len(&self) -> usize;
@@ -98,13 +98,16 @@ pub trait Map: Send + Sync + fmt::Debug + 'static {
     }
     /// Copies `target.len()` bytes from `at`.
     fn load(&self, at: usize, target: &mut [u8]);
-    /// Copies `source` to `at`. Readers must not look at a range before it is published to them. On a full
-    /// copy-on-write file system this kills the process (SIGBUS): the log writes with
+    /// Copies `source` into the mapping at position `at`. Readers must not read that range until the writer has
+    /// published it.
+    ///
+    /// On a full copy-on-write file system this call kills the process with SIGBUS, so the log writes with
     /// [`DiskFile::write_at`] instead.
     fn store(&self, at: usize, source: &[u8]);
-    /// Makes the stores durable (msync).
+    /// Makes the writes to the mapping durable (msync).
     fn sync(&self) -> io::Result<()>;
-    /// Releases the mapping's pages from the process's memory. The next access loads them again, stores included.
+    /// Releases the mapping's pages from the process's memory. No written data is lost, and the next access loads the
+    /// pages again.
     fn rest(&self) -> io::Result<()> {
         Ok(())
     }

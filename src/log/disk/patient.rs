@@ -14,8 +14,8 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(20);
 /// The number of attempts before the error is returned. They take ten seconds in total.
 const TRIES_MAX: u32 = 500;
-/// The number of ancestors that may be created for a log: the directories of its partition, its topic and all
-/// partitions.
+/// The number of parent directories that may be created along with a log's directory: one for the partition, one for
+/// the topic, and the root directory of all partitions.
 const PARENTS: usize = 3;
 
 /// Wraps a disk, and retries the calls that fail because too many files are open.
@@ -40,7 +40,8 @@ impl<D: Disk> Disk for PatientDisk<D> {
             was_short |= made.is_err();
             made
         })?;
-        // If only the sync failed, the retry finds the directory and does not sync, so sync its parents here.
+        // An earlier attempt may have created the directories and then failed to sync them. A retry that finds them
+        // may skip that sync, so sync the parent directories here.
         let above = path.ancestors().skip(1).take(if was_short { PARENTS } else { 0 });
         above
             .filter(|parent| !parent.as_os_str().is_empty())

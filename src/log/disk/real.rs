@@ -1,5 +1,5 @@
-//! The machine's file system. On macOS syncs are `F_FULLFSYNC` wherever the file system has it: a plain `fsync`
-//! leaves the data in the drive's cache there.
+//! The `Disk` implementation for the real file system. On macOS it syncs with `F_FULLFSYNC` where that is supported,
+//! because a plain `fsync` leaves the data in the drive's cache.
 
 use super::write_behind::WriteBackTracker;
 use super::{Disk, DiskFile, Map, page_cache};
@@ -16,13 +16,13 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The maximum number of buffers that one `pwritev` accepts (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
-/// The size of one write of zeros, where blocks cannot be reserved.
+/// The number of zeros per write when space must be allocated by writing, because `fallocate` is unavailable.
 const ZEROS_BYTES: usize = 64 * 1024;
 
 #[allow(clippy::cast_possible_wrap, reason = "a flag, in the type of the system call")]
 const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
 
-/// The real file system, reached by path.
+/// The `Disk` that uses the operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
@@ -31,8 +31,9 @@ impl Disk for RealDisk {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let sync_name = || self.sync_dir(parent.unwrap_or(Path::new(".")));
         if path.is_dir() {
-            // Nothing is put into a directory before its name is synced, so an empty one may be from a process that was
-            // killed before that sync. If the parent cannot be opened, someone else created the directory.
+            // If the directory is empty, an earlier process may have been killed between creating it and syncing its
+            // parent, so sync now. A non-empty directory is durable, because files are added only after that sync.
+            // A permission error on the parent is ignored, because it means that someone else created the directory.
             let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
             return match is_empty.then(sync_name) {
                 Some(Err(error)) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
@@ -44,7 +45,7 @@ impl Disk for RealDisk {
         }
         match fs::create_dir(path) {
             Ok(()) => sync_name(),
-            // Another thread or process was faster, and may not have synced yet.
+            // Another thread or process has just created the directory, and may not have synced its parent yet.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {
                 sync_name()
             }
@@ -130,8 +131,8 @@ impl DiskFile for RealFile {
         match read_cached(buffer, position_bytes, |rest, position| {
             page_cache::read_cached(&self.file, rest, position)
         }) {
-            // The file system or kernel does not know the flag (tmpfs, some FUSE and network file systems). Read
-            // anyway, because reporting a cache miss every time would be slower.
+            // The kernel or file system (tmpfs, some FUSE and network file systems) does not support `RWF_NOWAIT`.
+            // Fall back to an ordinary read, because reporting a cache miss every time would be slower.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => match self.read_at(buffer, position_bytes) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
                 outcome => outcome.map(|()| true),
@@ -217,7 +218,7 @@ impl RealFile {
 }
 
 /// Fills `buffer` with calls of `read`, which may return fewer bytes than requested.
-/// `Ok(false)` when it would have to wait.
+/// Returns `Ok(false)` if the caller must fall back to a blocking read.
 fn read_cached(
     buffer: &mut [u8],
     position_bytes: u64,
@@ -226,8 +227,8 @@ fn read_cached(
     let mut filled = 0;
     while filled < buffer.len() {
         match read(&mut buffer[filled..], position_bytes + filled as u64) {
-            // 0 is not always the end of the file: Linux 5.9 and 5.10 also return it at a page that
-            // starts a read-ahead (preadv2(2), BUGS). A blocking read shows the difference.
+            // Treat a read of 0 bytes as a cache miss, because Linux 5.9 and 5.10 also return 0 at a page that starts
+            // a read-ahead (preadv2(2), BUGS). The caller's blocking read then detects a real end of file.
             Ok(0) | Err(Errno::AGAIN) => return Ok(false),
             Ok(count) => filled += count,
             Err(Errno::INTR) => {}
@@ -246,7 +247,7 @@ pub(in crate::log) fn write_all(
     for chunk in parts.chunks(PARTS_MAX) {
         let mut slices: Vec<IoSlice<'_>> = chunk.iter().map(|part| IoSlice::new(part)).collect();
         let mut rest = &mut slices[..];
-        // Skip empty parts at the front: writing nothing would look like a full device.
+        // Skip leading empty parts, because a write of 0 bytes would be mistaken for a full device.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             match write(rest, position_bytes) {
@@ -317,7 +318,8 @@ impl Map for RealMap {
 mod tests {
     use super::*;
 
-    /// Writes `parts` to a device whose calls first return the given results, in turn, and then write everything.
+    /// Runs `write_all` against a fake device, and returns the result and the bytes written. The device's first writes
+    /// return the results in `answers`, and later writes succeed in full.
     fn write_to(parts: &[&[u8]], answers: Vec<io::Result<usize>>) -> (io::Result<()>, Vec<u8>) {
         let mut device = Vec::new();
         let mut answers = answers.into_iter();

@@ -5,7 +5,7 @@ use super::*;
 use std::io::ErrorKind;
 use std::thread;
 
-/// Checks a promise on both disks, each with an empty directory.
+/// Runs the test `promise` on the real disk and on the simulated disk, each time in an empty directory.
 fn on_both(promise: impl Fn(&dyn Disk, &Path)) {
     let temporary = tempfile::tempdir().unwrap();
     promise(&RealDisk, temporary.path());

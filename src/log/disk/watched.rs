@@ -6,22 +6,22 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The calls that change a disk, or that precede a change, and have not returned yet.
+/// Tracks the disk calls of the write path that have not returned yet, in order to detect a stalled disk.
 ///
-/// Their age is counted in rounds, which are the periodic checks for a stall. So a call reads no clock, and a pause of
-/// the whole process is not mistaken for a stall.
+/// A call's age is measured in *rounds*, the number of periodic stall checks since it began. Disk calls therefore need
+/// not read a clock, and a pause of the whole process is not mistaken for a disk stall.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites(Mutex<PendingWriteRounds>);
 
 #[derive(Debug, Default)]
 struct PendingWriteRounds {
     current: u64,
-    /// The round in which each pending call began. There is at most one for each thread.
+    /// The round of stall checks in which each pending call began. Each thread has at most one pending call.
     began: Vec<u64>,
 }
 
 impl PendingWrites {
-    /// Begins the next round. Returns the number of whole rounds for which the oldest call has been pending.
+    /// Begins the next round of stall checks. Returns how many whole rounds the oldest call has been pending for.
     pub(crate) fn next_round(&self) -> u64 {
         let mut rounds = self.0.lock();
         let age = rounds.began.iter().min().map_or(0, |oldest| rounds.current - oldest);
@@ -59,7 +59,7 @@ impl Drop for PendingDiskCallGuard<'_> {
     }
 }
 
-/// Wraps a disk, a file or a mapping, and records its changing calls in [`PendingWrites`].
+/// Wraps a disk, a file or a mapping, and tracks its mutating calls in [`PendingWrites`] so that stalls are detected.
 #[derive(Debug)]
 pub(crate) struct StallTrackingDisk<T> {
     inner: T,
@@ -107,7 +107,8 @@ impl Disk for StallTrackingDisk<Arc<dyn Disk>> {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        // An append may begin with this call, and on a network file system it is the first to hang.
+        // This call writes nothing, but is tracked because an append may begin with it. On a stalled network file
+        // system, it is then the first call to hang.
         self.pending.track_call(|| self.inner.free_bytes(path))
     }
 }

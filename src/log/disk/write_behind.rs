@@ -1,13 +1,14 @@
 //! Decides when to start the write-back of a file. Does no I/O.
 //!
-//! A sync that finds megabytes in the page cache keeps the device busy, and the syncs of clients' appends wait behind it.
-//! So each file is written back in small steps while it grows. That makes nothing durable.
+//! A sync that finds megabytes in the page cache keeps the device busy, and the syncs of clients' appends wait behind
+//! it. So each file is written back in small steps while it grows. That makes nothing durable.
 
 use std::ops::Range;
 
 /// The number of written bytes that triggers a write-back.
 const STEP_BYTES: u64 = 256 << 10;
-/// The last block of this size is not written back, because the next append would dirty it again.
+/// A write-back ends at a multiple of this size. That excludes the file's tail, which the next append would dirty
+/// again.
 const TAIL_BYTES: u64 = 64 << 10;
 
 /// The writes since the last sync or write-back.
@@ -18,8 +19,8 @@ pub(super) struct WriteBackTracker {
 }
 
 impl WriteBackTracker {
-    /// Records a write. Returns a range of earlier writes to write back, if enough have accumulated. The current write
-    /// is excluded, so a write that is synced at once costs no further call.
+    /// Records a write. Returns a range of earlier writes to write back, if enough have accumulated. The range excludes
+    /// the current write, which avoids a needless system call if the caller is about to sync that write anyway.
     pub fn wrote(&mut self, written: Range<u64>) -> Option<Range<u64>> {
         let end = written.start - written.start % TAIL_BYTES;
         let step = self.lowest.filter(|lowest| self.bytes >= STEP_BYTES && *lowest < end);

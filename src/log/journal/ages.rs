@@ -1,17 +1,17 @@
 //! Tracks how long each of the journal's files has held copies of log entries. Does no I/O.
 //!
-//! A reused file keeps its age, because data from its earlier use may remain after the new rounds.
+//! Reusing a file does not reset its age, because new writes may overwrite only part of the old data.
 
 use super::FILES_MAX;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct JournalFileAges {
-    /// A bit for each file that may hold copies.
+    /// A bitmask of the journal files that may hold copies of log entries.
     written: u8,
     /// A bit for each file that has expired and must be erased.
     expired: u8,
-    /// The monotonic time at which each file was first seen to be written.
+    /// For each file, the monotonic time of the first expiry check that found data in it.
     since: [Option<Duration>; FILES_MAX],
 }
 
@@ -29,12 +29,13 @@ impl JournalFileAges {
         self.expired
     }
 
-    /// Marks a file as written. Call this before the file gets its first round.
+    /// Marks a journal file as holding data. Call this before the first write to the file.
     pub fn write(&mut self, slot: usize) {
         self.written |= 1 << slot;
     }
 
-    /// Expires the files that were first seen to be written at least `age_max` ago.
+    /// Marks the files that have held data for at least `age_max` as expired. A file's age counts from the first call
+    /// after it was written.
     pub fn look(&mut self, now: Duration, age_max: Duration) {
         for (slot, since) in self.since.iter_mut().enumerate() {
             let is_written = self.written & 1 << slot != 0;
@@ -51,7 +52,7 @@ impl JournalFileAges {
     }
 }
 
-/// The numbers of the files whose bits are set.
+/// Returns the numbers of the journal files in the bitmask `slots`.
 pub(super) fn slots_in(slots: u8) -> impl Iterator<Item = usize> {
     (0..FILES_MAX).filter(move |slot| slots & 1 << slot != 0)
 }

@@ -1,6 +1,6 @@
-//! Erases old files of the journal, so that records which their logs have removed do not stay readable here.
+//! Erases old journal files, so that records which were deleted from their logs do not stay readable in the journal.
 //!
-//! A file is erased only when no log needs it, and after the list has stopped naming it.
+//! A file is erased only when no log needs it, and only after it has been removed from the `JOURNAL` list.
 
 use super::ages::slots_in;
 use super::writer::{Journal, JournalWriterState};
@@ -10,8 +10,8 @@ use crate::log::commit_log::{sync_failed, write_failed};
 use std::time::Duration;
 
 impl Journal {
-    /// Expires the files that have held copies for `age_max`, counted from the first call that saw them. Returns
-    /// whether [`Journal::erase_expired`] has work. Does not block.
+    /// Marks the journal files that have held data for `age_max` as expired. A file's age counts from the first call
+    /// after it was written. Returns whether any file awaits [`Journal::erase_expired`]. Does not block.
     pub fn expire(&self, now: Duration, age_max: Duration) -> bool {
         let mut state = self.state.lock();
         state.ages.look(now, age_max);
@@ -34,7 +34,7 @@ impl Journal {
         state.pins.holding(state.ages.expired()).collect()
     }
 
-    /// Whether any file may hold copies.
+    /// Returns whether any journal file may hold copies of log entries.
     pub fn has_files(&self) -> bool {
         self.state.lock().ages.written() != 0
     }
@@ -51,8 +51,8 @@ impl Journal {
         self.erase(&mut writing, written)
     }
 
-    /// Stops writing rounds to these files, and erases those that no log needs. A log only begins to need a file during
-    /// a round, and holding `writing` excludes rounds.
+    /// Stops writing to the journal files in the bitmask `slots`, and erases those that no log needs. No log can begin
+    /// to need a file meanwhile, because that takes a journal write, and the caller holds the `writing` lock.
     pub(super) fn erase(
         &self,
         writing: &mut JournalWriterState,
@@ -74,8 +74,8 @@ impl Journal {
         {
             current.listed.end_bytes = None;
         }
-        // Write the list even if none of these files is known to be listed, because an earlier write of the list may
-        // have failed half-way.
+        // Always rewrite the `JOURNAL` list before removing files. If an earlier write of the list failed half-way, the
+        // list on disk may name files that the list in memory does not.
         self.write_list(&listed, salt)?;
         self.state.lock().held.files = kept;
         for path in slots_in(going).map(|slot| file_path(&self.data_dir, slot)) {

@@ -1,7 +1,7 @@
-//! Reads the journal's files without changing them. Finds the copies of each log, and distinguishes damage from a torn
-//! round.
+//! Reads the journal's files without changing them, and locates the copies of each log's entries.
 //!
-//! A round is written only after the one before it was synced. So a bad round with a round after it is damage.
+//! The journal is written in *rounds* (group commits), and each round is synced before the next is written. Only the
+//! last round can therefore be torn by a crash. An invalid round that is followed by a valid one is damage.
 
 use super::list::{JournalFileList, JournalListEntry};
 use super::round::{self, ALIGN_BYTES, HEADER_BYTES, Header, JournalEntryCopy};
@@ -34,12 +34,12 @@ pub(super) struct OpenJournalFile {
     pub file: Arc<dyn DiskFile>,
 }
 
-/// The files of a journal, and the copies in them.
+/// The files of a journal, and the locations of the log entries that were copied into them.
 #[derive(Debug, Default)]
 pub struct JournalFiles {
     /// The listed files, oldest first.
     pub(super) files: Vec<OpenJournalFile>,
-    /// The locations of each log's copies, in the order of its appends.
+    /// For each log, the locations of its entries in the journal, in the order in which they were appended.
     pub(super) places: HashMap<LogKey, Vec<JournalEntryLocation>>,
     /// The last salt that was issued, or `None` if there never was a journal. Each reuse of a file gets a new salt,
     /// which tells its data apart from older data in the same file.
@@ -47,10 +47,11 @@ pub struct JournalFiles {
 }
 
 impl JournalFiles {
-    /// Reads and checks the journal of a data directory. Empty if there is none. Blocks.
+    /// Reads and verifies the journal of a data directory. The result is empty if there is no journal. Blocks on I/O.
     ///
     /// # Errors
-    /// [`LogError::FileDamaged`] if a part is missing or damaged, [`LogError::ReadFailed`].
+    /// [`LogError::FileDamaged`] if a journal file or the `JOURNAL` list is missing or damaged, and
+    /// [`LogError::ReadFailed`] for an I/O error.
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Self, LogError> {
         let Some(list) = JournalFileList::read(disk, data_dir)? else {
             let mut paths = (0..FILES_MAX).map(|slot| file_path(data_dir, slot));
@@ -71,7 +72,7 @@ impl JournalFiles {
         Ok(Self { salt: Some(list.salt), ..Self::scan(files, None)? })
     }
 
-    /// Finds the copies of all logs, or of `only` one.
+    /// Scans `files` to locate the entries of each log. If `only` is given, the entries of other logs are ignored.
     pub(super) fn scan(
         files: Vec<OpenJournalFile>,
         only: Option<LogKey>,
@@ -94,12 +95,12 @@ impl JournalFiles {
         Ok(Self { files, places, salt: None })
     }
 
-    /// Returns the logs that have copies in the journal, each with its number of copies.
+    /// Returns each log that has entries in the journal, with the number of those entries.
     pub fn logs(&self) -> impl Iterator<Item = (LogKey, usize)> {
         self.places.iter().map(|(key, places)| (*key, places.len()))
     }
 
-    /// Reads one copy again.
+    /// Reads the log entry at `place` from its journal file.
     pub(super) fn entry(&self, place: &JournalEntryLocation) -> Result<Entry, LogError> {
         let file = self.files.iter().find(|file| file.listed.slot == usize::from(place.slot));
         let OpenJournalFile { path, file, .. } = file.expect("the file is listed");

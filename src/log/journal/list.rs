@@ -1,5 +1,5 @@
-//! The file `JOURNAL`, which lists the journal's valid files, oldest first. It lies outside their folder, so that the
-//! loss of either is noticed.
+//! The file `JOURNAL`, which lists the journal's valid files, oldest first. It is stored outside the journal's folder,
+//! so that losing either the list or the whole folder is detected.
 
 use super::FILES_MAX;
 use crate::log::disk::Disk;
@@ -17,15 +17,15 @@ const OPEN: u64 = u64::MAX;
 pub(super) struct JournalListEntry {
     /// The number in the file's name.
     pub slot: usize,
-    /// A value that distinguishes the rounds of the file's current use from those of its earlier uses.
+    /// A value that changes each time the file is reused, so that leftover data is not mistaken for current data.
     pub salt: u64,
-    /// The end of the file's synced rounds, or `None` if the last round may be torn.
+    /// The length of the synced data, or `None` if the file is still being written and may end in a torn write.
     pub end_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct JournalFileList {
-    /// The last salt that was issued.
+    /// The salt most recently assigned to a journal file, from which the next salt is derived.
     pub salt: u64,
     pub files: Vec<JournalListEntry>,
 }
@@ -64,7 +64,7 @@ impl JournalFileList {
         Some(list)
     }
 
-    /// Replaces the file. Blocks; durable when it returns.
+    /// Replaces the `JOURNAL` file with this list, and blocks until the change is durable.
     pub fn write(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), LogError> {
         stable::write(disk, &Self::path(data_dir), MAGIC, VERSION, &self.encode())
     }

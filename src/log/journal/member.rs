@@ -1,7 +1,7 @@
-//! A log's side of the journal: staging its appends, replaying them, and counting its truncations and resets (cuts).
+//! A log's use of the journal: it copies appended entries into the journal, and replays them after a crash.
 //!
-//! Copies stay in the journal's files after a cut has removed their entries. Each copy therefore records the number of
-//! cuts before it, and only copies with the log's current count are replayed.
+//! The copies stay in the journal even after a *cut*, a truncation or reset, has removed their entries from the log.
+//! Each copy therefore records the log's number of cuts, and only copies with the current number are replayed.
 
 use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
@@ -23,12 +23,13 @@ pub(in crate::log) struct JournalMembership {
     journal: Arc<Journal>,
     key: LogKey,
     cuts: u64,
-    /// The last staged entry and its round, until the segment is synced.
+    /// The last entry copied to the journal, and a flag that is set once the journal has synced it. Syncing the segment
+    /// clears this field.
     staged: Option<(RaftIndex, JournalSyncedFlag)>,
 }
 
 impl JournalMembership {
-    /// Releases the log's copies. Call this once the segment holds all entries durably.
+    /// Tells the journal that it need no longer keep this log's entries. Call this once the segment is synced.
     pub fn segment_synced(&mut self) {
         if self.staged.take().is_some() {
             self.journal.release(self.key);
@@ -43,11 +44,12 @@ impl JournalMembership {
 }
 
 impl Log {
-    /// Joins the journal. Appends and syncs the entries that the journal has beyond the log's end, adds them to
-    /// `recovered`, and returns their number. Call this right after [`Log::open`]. Blocks.
+    /// Attaches the log to the journal, and restores the entries that survived only in the journal. Those entries are
+    /// appended, synced and added to `recovered`. Returns how many there were. Call this right after [`Log::open`].
+    /// Blocks on disk I/O.
     ///
     /// # Errors
-    /// As [`JournalFiles::replay_into`]. The journal then keeps the log's copies.
+    /// Fails like [`JournalFiles::replay_into`]. The journal then keeps its copies of the log's entries.
     #[doc(hidden)]
     pub fn join(
         &mut self,
@@ -59,8 +61,8 @@ impl Log {
         let before = self.last_index();
         if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
             self.replay(&copies, key, cuts, &mut recovered.terms)?;
-            // Copies that the log's previous writer staged are invalidated, because their round may still be in
-            // progress and hold entries that the log has lost.
+            // Invalidate the entries that this log staged before it was reopened. The journal may still be writing
+            // them, and they may include entries that the log no longer has.
             if has_staged {
                 cuts += 1;
                 self.write_cuts(cuts)?;
@@ -78,18 +80,22 @@ impl Log {
         Ok(replayed)
     }
 
-    /// Copies the entries that were just appended into the journal's next round, if that can make the whole log
-    /// durable. Returns whether it did: then call [`Journal::sync`], and then [`Log::sync_staged`].
+    /// Queues the entries that were just appended for the journal's next sync.
+    ///
+    /// If this returns true, call [`Journal::sync`] and then [`Log::sync_staged`]. It returns false if a journal sync
+    /// could not make the whole log durable, in which case the caller must sync the segment.
     #[doc(hidden)]
     pub fn stage(&mut self, entries: &[Entry]) -> bool {
         let last = self.last_index();
         let durable = self.durable_index();
         let (Some(member), Some(first)) = (&mut self.member, entries.first()) else { return false };
-        // At a weaker durability, earlier entries are neither synced nor in the journal.
+        // All earlier entries must be durable already. That may not hold if they were appended at a weaker durability
+        // level, which uses neither a sync nor the journal.
         let is_rest_durable = durable.max(member.last_durable_index().unwrap_or_default()).next()
             >= first.index
             || is_injected(InjectedBug::JournalAfterGap);
-        // Remains of truncated frames in the segment would be recovered instead of the copies.
+        // The journal is also unsafe after an unsynced truncation. A power cut could bring the removed frames back, and
+        // recovery would use them instead of the journal's entries.
         if !is_rest_durable
             || self.active.may_have_remains
             || entries.last().is_some_and(|entry| entry.index != last)
@@ -103,14 +109,14 @@ impl Log {
         true
     }
 
-    /// Whether the journal has synced all entries that the segment has not.
+    /// Returns whether the journal has made the log durable up to its last entry, so the segment needs no sync.
     #[doc(hidden)]
     pub fn is_covered(&self) -> bool {
         self.member.as_ref().and_then(JournalMembership::last_durable_index)
             == Some(self.last_index())
     }
 
-    /// Whether the log has staged entries since it last synced its segment.
+    /// Returns whether the log has copied entries to the journal since it last synced its segment.
     #[doc(hidden)]
     pub fn needs_journal(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.staged.is_some())
@@ -130,14 +136,15 @@ impl Log {
         }
     }
 
-    /// Syncs the segment, so that the journal can reuse the files with this log's copies. Blocks.
+    /// Syncs the active segment, so that the journal can reuse the files that hold this log's entries. Blocks on I/O.
     ///
     /// # Errors
     /// As [`Log::sync`].
     #[doc(hidden)]
     pub fn release_copies(&mut self) -> Result<(), LogError> {
         let _synced = self.sync()?;
-        // The explicit release also covers copies that the log's previous writer staged.
+        // `sync` releases the journal's copies only if this `Log` staged any, so release those from before it was
+        // reopened too.
         self.member.iter().for_each(|member| member.journal.release(member.key));
         Ok(())
     }
@@ -191,8 +198,8 @@ impl Log {
         let missing: Vec<_> = places.filter(|at| at.cuts >= cuts && at.index > last).collect();
         for some in missing.chunks(REPLAYED_AT_ONCE) {
             let entries = some.iter().map(|at| copies.entry(at)).collect::<Result<Vec<_>, _>>()?;
-            // The entries were acknowledged, so neither the disk reserve nor a limit that was lowered since may reject
-            // them.
+            // These entries were already acknowledged, so they must not be rejected. Let them use the disk reserve, and
+            // lift the frame size limit, which may have been lowered since they were written.
             let frame_bytes_max = std::mem::replace(&mut self.options.frame_bytes_max, u64::MAX);
             let appended = self.append_as(Priority::Freeing, &entries);
             self.options.frame_bytes_max = frame_bytes_max;
@@ -206,7 +213,8 @@ impl Log {
         self.sync().map(drop)
     }
 
-    /// Reports copies that do not continue the log as corruption, because the log must have lost synced entries.
+    /// Converts a replay error into `Corrupt` if the journal's entries do not follow the log's last entry, because the
+    /// log must then have lost synced entries. Returns other errors unchanged.
     fn lost_before_replay(&self, error: LogError) -> LogError {
         if !matches!(error, LogError::NotContiguous { .. } | LogError::TermWentBack { .. }) {
             return error;
@@ -220,11 +228,11 @@ impl Log {
 }
 
 impl JournalFiles {
-    /// Appends to a log that was just opened the copies that follow its last entry, and syncs it. Returns their
-    /// number. Blocks.
+    /// Restores the entries that the journal has beyond the end of a newly opened `log`, and syncs the log. Returns the
+    /// number of restored entries. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] if they do not continue the log, and as [`Log::append`].
+    /// [`LogError::Corrupt`] if the entries do not directly follow the log's end, and the errors of [`Log::append`].
     pub fn replay_into(&self, log: &mut Log, key: LogKey) -> Result<u64, LogError> {
         let before = log.last_index();
         log.replay(self, key, log.read_cuts()?, &mut Vec::new())?;

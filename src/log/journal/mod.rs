@@ -1,9 +1,10 @@
-//! The node's journal: one sync makes the small appends of many logs durable. `docs/formats/journal.md` draws
-//! the bytes.
+//! The node's journal, which makes the small appends of many logs durable with a single sync.
+//! `docs/formats/journal.md` describes the file format.
 //!
-//! A log writes its entries to its segment as always, and copies them into the next *round* of the journal
-//! ([`super::Log::stage`]). [`Journal::sync`] writes the round and syncs it. The copy stays until the log has synced
-//! its segment. After a crash the log appends the copies that follow its last entry ([`super::Log::join`]).
+//! A log writes its entries to its segment as usual, and also copies them into the journal's next group commit, called
+//! a *round* ([`super::Log::stage`]). [`Journal::sync`] writes and syncs the round. The journal keeps the copies until
+//! the log has synced its segment. After a crash, the log restores its missing entries from them
+//! ([`super::Log::join`]).
 
 mod ages;
 mod erase;
@@ -26,8 +27,8 @@ const FILES_MAX: usize = 4;
 /// The folder in the data directory that holds the journal files.
 const FOLDER: &str = "journal";
 
-/// Identifies a log in the journal. The log's own identity would not do, because an empty log picks a new one after a
-/// power cut.
+/// Identifies a log in the journal. The log id in the frame headers cannot serve as this key, because a log that a
+/// power cut leaves empty chooses a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogKey {
     /// The Raft group, as [`GroupId::raw`].
@@ -46,13 +47,13 @@ impl LogKey {
 /// The options of the journal.
 #[derive(Debug, Clone, Copy)]
 pub struct JournalOptions {
-    /// The maximum total size of the files. With 0 the journal accepts no new copies, but existing ones are still
-    /// replayed.
+    /// The maximum total size of the journal files. If it is 0, the journal accepts no new entries, but the entries in
+    /// existing files are still replayed.
     pub bytes_max: u64,
     /// The free-space reserve. A journal file is added only if the free space is at least the reserve plus twice
     /// `bytes_max`.
     pub reserve_free_bytes: u64,
-    /// A random number, which keeps users' records from looking like rounds.
+    /// A random seed for the salts in the journal's headers. It keeps user data from being mistaken for such a header.
     pub seed: u64,
 }
 

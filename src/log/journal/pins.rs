@@ -5,23 +5,25 @@ use duramen_metadata::injected;
 use duramen_model::RaftIndex;
 use std::collections::{BTreeSet, HashMap};
 
-/// A log is due to sync once the journal has written between these percentages of its size since the log's first copy.
-/// The log's oldest file is needed again at 75 % at the earliest. The range spreads the syncs of logs that began
-/// together.
+/// The earliest point at which a log is asked to sync its segment, measured as the bytes that the journal has written
+/// since the log's first unsynced entry, in percent of the journal's size. Each log gets its own point between this and
+/// `DUE_UPTO_PERCENT`, so that logs do not all sync at once.
 const DUE_FROM_PERCENT: u64 = 35;
+/// The latest point at which a log is asked to sync its segment, in the same unit as `DUE_FROM_PERCENT`. It stays below
+/// 75 %, where the journal may need to reuse the file with the oldest entries of that log.
 const DUE_UPTO_PERCENT: u64 = 65;
-/// The number of steps in which logs become due during one cycle through the journal, so that they are notified in
-/// groups.
+/// The points at which logs must sync are rounded to this many steps per cycle through the journal, so that several
+/// logs are notified at a time.
 const STEPS: u64 = 256;
-/// The maximum number of logs for which all pins are checked after each change. Checking more would make tests slow.
+/// The full invariant check after each change runs only up to this number of logs, because it would slow tests down.
 const CHECKED_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
 struct JournalFilePin {
-    /// A bit for each file with copies that the log's segment may lack.
+    /// A bitmask of the journal files that hold entries which the log has not synced to its segment yet.
     slots: u8,
     due_at_bytes: u64,
-    /// The highest entry that has a copy.
+    /// The index of the log's last entry in the journal.
     last: RaftIndex,
 }
 
@@ -29,15 +31,15 @@ struct JournalFilePin {
 #[derive(Debug, Default)]
 pub(super) struct JournalFilePins {
     by_log: HashMap<LogKey, JournalFilePin>,
-    /// The logs that have not been notified yet, ordered by when they are due.
+    /// The logs that have not been asked to sync yet, ordered by the value of `written_bytes` at which they are due.
     by_due: BTreeSet<(u64, LogKey)>,
     /// The total number of bytes that the journal has written since start-up.
     written_bytes: u64,
 }
 
 impl JournalFilePins {
-    /// Records that a log has copies up to `last` in the files `slots`. If `slots` is 0, the copies are in a round that
-    /// is not written yet.
+    /// Pins the journal files in the bitmask `slots`, which hold a log's entries up to index `last`. `slots` is 0 if
+    /// the entries are staged but not yet written to a file.
     pub fn add(&mut self, key: LogKey, last: RaftIndex, slots: u8, journal_bytes: u64) {
         let pin = self.by_log.entry(key).or_insert_with(|| {
             let spread = (key.group ^ self.written_bytes).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
@@ -60,17 +62,18 @@ impl JournalFilePins {
         self.check();
     }
 
-    /// The files that a log needs if it ends at `last`; `None` if it has no copy after that.
+    /// Returns the bitmask of the journal files needed to restore a log whose last entry is `last`. Returns `None` if
+    /// the journal has no later entry of that log.
     pub fn slots_after(&self, key: LogKey, last: RaftIndex) -> Option<u8> {
         self.by_log.get(&key).filter(|pin| pin.last > last).map(|pin| pin.slots)
     }
 
-    /// The files that any log needs.
+    /// Returns the bitmask of the journal files that at least one log still needs.
     pub fn slots(&self) -> u8 {
         self.by_log.values().fold(0, |slots, pin| slots | pin.slots)
     }
 
-    /// The logs that need any of these files.
+    /// Returns the logs that still need any journal file in the bitmask `slots`.
     pub fn holding(&self, slots: u8) -> impl Iterator<Item = LogKey> {
         self.by_log.iter().filter(move |(_, pin)| pin.slots & slots != 0).map(|(key, _)| *key)
     }

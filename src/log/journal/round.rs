@@ -10,13 +10,13 @@ use duramen_model::{RaftIndex, Term};
 /// The alignment of rounds in a file, which ensures that writing a round touches no sector of the previous round.
 pub(super) const ALIGN_BYTES: u64 = 512;
 pub(super) const HEADER_BYTES: usize = 28;
-/// The size of a copy's header, which precedes its payload.
+/// The size of the header that precedes each log entry's payload in the journal.
 pub(super) const COPY_HEADER_BYTES: usize = 45;
 
 const DATA: u8 = 1;
 const INTERNAL: u8 = 2;
 
-/// A round's header whose checksum, salt and position are right.
+/// The header of a journal round, after its checksum, salt and position have been verified.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Header {
     pub body_bytes: usize,
@@ -36,7 +36,8 @@ impl Header {
         bytes
     }
 
-    /// Reads the header at the start of `bytes`, if this use of the file wrote it at this position.
+    /// Parses the round header at the start of `bytes`. Returns `None` unless it is intact and has the given salt and
+    /// position, which rules out headers left over from before the file was reused.
     pub fn parse(bytes: &[u8], salt: u64, position_bytes: u64) -> Option<Self> {
         let mut rest = bytes.get(..HEADER_BYTES)?;
         if (rest.get_u64(), rest.get_u64()) != (salt, position_bytes) {
@@ -51,12 +52,12 @@ impl Header {
     }
 }
 
-/// The bytes that a round with this body takes in a file.
+/// Returns the size on disk of a journal round with a body of `body_bytes`, including its header and padding.
 pub(super) fn round_bytes(body_bytes: usize) -> u64 {
     ((HEADER_BYTES + body_bytes) as u64).next_multiple_of(ALIGN_BYTES)
 }
 
-/// Adds a copy of `entry` to the body of a round. Its batches get their offsets again when they are replayed.
+/// Appends a copy of `entry` to the body of a journal round. No offsets are recorded, because replay reassigns them.
 pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entry) {
     for field in [key.group, key.replica, cuts, entry.term.0, entry.index.0] {
         body.put_u64(field);
@@ -74,7 +75,7 @@ pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entr
     }
 }
 
-/// The copy of one entry.
+/// A log entry as it is stored in the journal.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct JournalEntryCopy<'a> {
     pub key: LogKey,
@@ -87,7 +88,7 @@ pub(super) struct JournalEntryCopy<'a> {
 }
 
 impl<'a> JournalEntryCopy<'a> {
-    /// Reads the copy at the start of `bytes`.
+    /// Parses the journal entry at the start of `bytes`. Returns `None` if it is incomplete or invalid.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (mut header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
         let key = LogKey { group: header.get_u64(), replica: header.get_u64() };
@@ -110,7 +111,7 @@ impl<'a> JournalEntryCopy<'a> {
 
     /// Rebuilds the entry. Returns `None` if the payload does not consist of whole batches.
     pub fn entry(&self) -> Option<Entry> {
-        // The entry was acknowledged, so limits that were lowered since do not apply to it.
+        // Apply no size limits. They may have been lowered since the entry was acknowledged, and must not reject it.
         let most = i32::MAX as usize;
         let unlimited = BatchLimits {
             batch_bytes_max: most,
@@ -127,7 +128,8 @@ impl<'a> JournalEntryCopy<'a> {
     }
 }
 
-/// Calls `visit` with each copy in the body of a round, and its position there. False if the body is not whole copies.
+/// Calls `visit` with the position and content of each entry in the body of a journal round. Returns false if an entry
+/// is incomplete or invalid.
 pub(super) fn each_copy(body: &[u8], mut visit: impl FnMut(usize, JournalEntryCopy<'_>)) -> bool {
     let mut at = 0;
     while at < body.len() {

@@ -1,5 +1,5 @@
-//! Writes the journal. Any thread can stage copies of log entries. One thread at a time writes everything that is staged
-//! and syncs it once; this is called a round.
+//! Writes the journal. Any thread can stage copies of log entries. One thread at a time writes everything that is
+//! staged and syncs it once; this is called a round.
 
 use super::ages::JournalFileAges;
 use super::files::{JournalFiles, OpenJournalFile};
@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The maximum size of a round in bytes. A round is also limited to half of a file.
+/// The maximum size of a round, one group commit of the journal. A round is also limited to half of a journal file.
 const ROUND_BYTES_MAX: u64 = 4 << 20;
-/// A new file grows by this many zeros at a time, so that most syncs change no metadata.
+/// A new journal file is extended with zeros in steps of this size, so that most syncs change no file metadata.
 const ZERO_STEP_BYTES: u64 = 1 << 20;
-/// After a round has failed, this many appends sync their own segments before the journal is tried again.
+/// After a journal write has failed, this many appends sync their own segments before the journal is tried again.
 const PAUSE_APPENDS: u32 = 256;
 
 /// A reason why logs must sync their own segments instead of using the journal.
@@ -32,9 +32,9 @@ pub enum JournalTrouble {
     Failed(String),
     /// The disk has too little free space.
     NoRoom,
-    /// The process has too many files open to begin the next file.
+    /// The next journal file cannot be opened, because the process has too many open files.
     ShortOfFiles,
-    /// All files hold copies that logs still need. The listed logs need the oldest file.
+    /// No journal file can be reused, because all hold entries that logs still need. The listed logs need the oldest.
     AllNeeded(Vec<LogKey>),
 }
 
@@ -65,7 +65,7 @@ pub struct JournalStatus {
     pub trouble: Option<JournalTrouble>,
 }
 
-/// A flag that is set once the round with a log's copies is synced.
+/// A flag that is set once the journal has synced the entries that a log staged.
 pub(super) type JournalSyncedFlag = Arc<AtomicBool>;
 
 /// Copies of log entries that wait to be written and synced in the journal's next round.
@@ -82,15 +82,15 @@ pub(super) struct JournalSharedState {
     staged: StagedJournalRound,
     pub pins: JournalFilePins,
     pub ages: JournalFileAges,
-    /// The listed files, with the current one up to its last synced round, and the locations of the copies of logs that
-    /// are not open yet.
+    /// The files in the `JOURNAL` list, and the locations of the entries to replay into logs that are not open yet. The
+    /// recorded length of the active file includes only synced data.
     pub held: JournalFiles,
     /// The number of further appends to reject before the journal is tried again.
     paused_for: u32,
     status: JournalStatus,
 }
 
-/// The file that takes the next round. It is the last listed one.
+/// The journal file that is currently being appended to. It is the last file in the `JOURNAL` list.
 #[derive(Debug)]
 pub(super) struct ActiveJournalFile {
     pub open: OpenJournalFile,
@@ -98,7 +98,7 @@ pub(super) struct ActiveJournalFile {
     len_bytes: u64,
 }
 
-/// The state that only the thread that writes a round uses.
+/// The state that is private to the thread that is currently writing to the journal.
 #[derive(Debug, Default)]
 pub(super) struct JournalWriterState {
     pub current: Option<ActiveJournalFile>,
@@ -121,8 +121,8 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Reads the journal of a data directory, if it has one, and changes nothing. Only copies of logs for which
-    /// `exists` is true are kept. Blocks.
+    /// Opens the journal of a data directory, and reads its files if there are any. Ignores the entries of logs for
+    /// which `exists` returns false. Blocks on disk I/O, but writes nothing.
     ///
     /// # Errors
     /// As [`JournalFiles::read`].
@@ -164,8 +164,8 @@ impl Journal {
         Self { space, ..self }
     }
 
-    /// Allows the journal to accept copies. Call this once the data directory has a format that versions without a
-    /// journal reject.
+    /// Allows the journal to accept entries. Upgrade the data directory's format first, so that older releases, which
+    /// would not replay the journal, refuse to open the directory.
     pub fn allow(&self) {
         self.is_allowed.store(self.options.bytes_max > 0, Ordering::SeqCst);
     }
@@ -174,12 +174,12 @@ impl Journal {
         self.is_allowed.store(false, Ordering::SeqCst);
     }
 
-    /// Returns whether the journal may hold copies, now or after a round that is in progress.
+    /// Returns whether the journal may hold any log entries, including entries that are still being written.
     pub(super) fn may_hold_copies(&self) -> bool {
         self.is_allowed.load(Ordering::SeqCst) || self.state.lock().held.salt.is_some()
     }
 
-    /// Returns how many times a round had to begin the next file.
+    /// Returns how many times the journal has had to move on to another file.
     pub(crate) fn files_begun(&self) -> u64 {
         self.files_begun.load(Ordering::Relaxed)
     }
@@ -194,7 +194,8 @@ impl Journal {
         status
     }
 
-    /// Copies entries into the next round; `None` if the log must sync its segment instead.
+    /// Queues copies of `entries` for the journal's next sync, and returns a flag that is set once they are durable.
+    /// Returns `None` if the journal cannot accept them, in which case the log must sync its own segment.
     pub(super) fn stage(
         &self,
         key: LogKey,
@@ -221,8 +222,10 @@ impl Journal {
         Some(Arc::clone(&state.staged.ticket))
     }
 
-    /// Writes and syncs all that was staged, as one round. Blocks. If that fails, [`Journal::status`] says why, and
-    /// the logs of the round sync their own segments. Returns the logs that should sync theirs soon, to free a file.
+    /// Writes all staged entries, and blocks while one sync makes them durable. Returns the logs that should sync their
+    /// segments soon, so that a journal file can be reused.
+    ///
+    /// If the write or sync fails, [`Journal::status`] reports why, and the affected logs sync their own segments.
     pub fn sync(&self) -> Vec<LogKey> {
         let mut writing = self.writing.lock();
         let next = StagedJournalRound {
@@ -298,7 +301,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Lists the files that logs still need, and one more for the next rounds.
+    /// Creates or reuses a journal file for the next writes. Rewrites the `JOURNAL` list to name that file and the
+    /// files that logs still need.
     fn next_file(
         &self,
         writing: &mut JournalWriterState,
@@ -324,7 +328,7 @@ impl Journal {
             return Err(JournalTrouble::NoRoom);
         }
         if last_salt.is_none() {
-            // Write the list first, because files without a list would look as if the list had been lost.
+            // Create the `JOURNAL` list before the first journal file, because files without a list count as damage.
             JournalFileList::default().write(disk, &self.data_dir).map_err(to_journal_failure)?;
         }
         let folder = self.data_dir.join(FOLDER);
@@ -352,8 +356,8 @@ impl Journal {
         state.held.salt = Some(salt);
         state.status.reused_files += u64::from(is_reused);
         drop(state);
-        // The configured size may have been lowered. The file can only be trimmed now, because the previous list may
-        // have named it with its old length.
+        // Shrink a reused file if the configured size was lowered. This must follow the write of the new list, because
+        // the previous list may have recorded the file's old length.
         let file_bytes = self.options.file_bytes();
         if len_bytes > file_bytes {
             let cut = open.file.set_len(file_bytes);
@@ -362,7 +366,7 @@ impl Journal {
         Ok(ActiveJournalFile { open, end_bytes: 0, len_bytes: len_bytes.min(file_bytes) })
     }
 
-    /// The files that logs need, and the last salt.
+    /// Returns the journal files that logs still need, and the salt most recently assigned to a file.
     fn needed_files(&self) -> (Vec<OpenJournalFile>, Option<u64>) {
         let state = self.state.lock();
         let slots = if is_injected(InjectedBug::ReuseNeededFiles) { 0 } else { state.pins.slots() };
@@ -375,15 +379,16 @@ impl Journal {
         JournalFileList { salt, files }.write(&*self.disk, &self.data_dir)
     }
 
-    /// Notes that a log needs none of its copies: it has synced its segment, or it was deleted.
+    /// Allows the journal to discard a log's entries. Call this after the log has synced its segment or was deleted.
     pub fn release(&self, key: LogKey) {
         let mut state = self.state.lock();
         state.pins.remove(key);
         state.held.places.remove(&key);
     }
 
-    /// Returns the copies of a log that is being opened, and whether the log has staged any since the node started.
-    /// Returns `None` if no copy lies after `last`. Blocks.
+    /// Locates the journal entries to replay into a log that is being opened and ends at index `last`. Also returns
+    /// whether the log has staged entries since the node started. Returns `None` if the journal has no entry after
+    /// `last`. Blocks on disk I/O.
     pub(super) fn copies_after(
         &self,
         key: LogKey,
@@ -423,7 +428,7 @@ fn to_journal_failure(error: LogError) -> JournalTrouble {
     }
 }
 
-/// Returns a salt that differs from the earlier ones, even if every start has the same seed.
+/// Derives the next salt from the previous one, so that salts differ even if the node always starts with the same seed.
 fn next_salt(last: u64, seed: u64) -> u64 {
     (last ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29).wrapping_add(1)
 }

@@ -6,10 +6,12 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The number of ranges in a block. An abort copies one block, and a pointer for each of the others.
+/// The number of aborted ranges per block. Blocks are shared between clones, so adding a range copies only the last
+/// block and the pointers to the others.
 const BLOCK_RANGES: usize = 256;
 
-/// One aborted transaction. Other producers' batches may lie in between.
+/// The offsets of an aborted transaction, from its first record to its abort marker. The range may also contain
+/// batches of other producers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AbortedRange {
     pub producer_id: i64,
@@ -73,7 +75,7 @@ impl Aborted {
         self.blocks_from(Offset(0)).iter().flat_map(|block| block.ranges.iter())
     }
 
-    /// Adds a range, whose marker lies after all others.
+    /// Adds an aborted transaction. Its abort marker must have a higher offset than all those added before.
     pub(super) fn push(&mut self, range: AbortedRange) {
         let blocks = Arc::make_mut(self.blocks.get_or_insert_default());
         match blocks.last_mut().filter(|last| last.ranges.len() < BLOCK_RANGES) {
@@ -102,7 +104,7 @@ impl Aborted {
         true
     }
 
-    /// The blocks with a marker at or after `offset`.
+    /// Returns the blocks that contain a transaction whose abort marker is at or after `offset`.
     fn blocks_from(&self, offset: Offset) -> &[AbortedRangeBlock] {
         let blocks = self.blocks.as_deref().map_or(&[][..], Vec::as_slice);
         let is_before =
@@ -126,7 +128,7 @@ impl fmt::Debug for Aborted {
 }
 
 impl AbortedWithin {
-    /// Whether a batch holds aborted records. False for markers.
+    /// Returns whether `batch` holds records of an aborted transaction. Always false for a transaction marker.
     pub fn holds(&self, batch: &BatchHeader) -> bool {
         if !batch.is_transactional() || batch.is_control() {
             return false;

@@ -1,9 +1,9 @@
-//! The producer table as bytes: for its file, and for a follower that starts from a snapshot.
+//! The encoding of the producer table, which is used for its file and in Raft snapshots.
 //!
 //! Big-endian: limit u32 | applied u64 | producers u32 | per producer, by ascending id: id i64,
 //! epoch i16, batches u8 (1 to 5) | per batch, oldest first: first sequence i32, last sequence i32,
 //! base offset u64, latest timestamp i64. That is format 1. Once a partition has seen a transaction its table has
-//! format 2, in which [`super::transactions_codec`] follows.
+//! format 2, which appends the fields described in [`super::transactions_codec`].
 
 use super::table::{BATCHES_KEPT, ProducerSequenceState, ProducerTable, RecentBatch};
 use super::transactions::PartitionTransactionTable;
@@ -13,12 +13,12 @@ use duramen_model::{Offset, Timestamp};
 use std::collections::VecDeque;
 
 const SNAPSHOT_MAGIC: [u8; 4] = *b"DPST";
-/// The newest format, of the file and of the snapshot.
+/// The newest format version of the producer table, both in its file and in a Raft snapshot.
 pub(super) const VERSION: u32 = 2;
 const HEAD_BYTES: usize = 16;
 const PRODUCER_BYTES: usize = 11;
 const KEPT_BYTES: usize = 24;
-/// The highest limit of producers that a decoded table may have.
+/// The highest value of `producers_max` that decoding accepts.
 const LIMIT_MAX: u32 = 1 << 20;
 
 /// An error in decoding a producer table.
@@ -53,12 +53,13 @@ impl From<TryGetError> for ProducersError {
 }
 
 impl ProducerTable {
-    /// Returns the oldest format that can hold the table. Older versions read only format 1.
+    /// Returns the oldest format version that can represent this table, so that older releases, which know only
+    /// format 1, can read it whenever possible.
     pub(super) fn version(&self) -> u32 {
         if self.has_transactions() { VERSION } else { 1 }
     }
 
-    /// The table as bytes; equal tables give equal bytes.
+    /// Encodes the producer table. Equal tables always produce the same bytes.
     pub fn encode(&self) -> Bytes {
         let most = self.len() * (PRODUCER_BYTES + BATCHES_KEPT * KEPT_BYTES);
         let mut bytes = BytesMut::with_capacity(HEAD_BYTES + most);
@@ -82,7 +83,8 @@ impl ProducerTable {
         bytes.freeze()
     }
 
-    /// Decodes the result of [`ProducerTable::encode`]. Allocates no more than the input justifies.
+    /// Decodes the result of [`ProducerTable::encode`]. Memory use is bounded by the input's length, even if the counts
+    /// in it are corrupt.
     ///
     /// # Errors
     /// [`ProducersError::Damaged`]: the bytes are not a valid table.
@@ -152,9 +154,10 @@ fn decode_producer(
     Ok((ProducerSequenceState { epoch, kept }, Offset(next.0 - 1)))
 }
 
-/// Encodes the state that a follower needs to start from a snapshot, besides index and term: the offset of the next
-/// record, and the producers as of that offset or later. A later table is fine, because applying an entry again does
-/// not change it. The result has a checksum.
+/// Encodes the state in a Raft snapshot, with a checksum: the offset of the next record, and the producer table.
+///
+/// The table must include all batches below `offset`. It may also include later ones, because the follower's table
+/// ignores batches that were already applied.
 pub fn snapshot_state(offset: Offset, table: &ProducerTable) -> Bytes {
     let mut content = BytesMut::new();
     content.put_u64(offset.0);

@@ -1,10 +1,11 @@
-//! The producer table on disk, beside the log, with the index of the last entry applied
-//! to it. A start applies only the entries after that.
+//! Saves and loads the producer table in the log's directory. The file records the index of the last applied entry, so
+//! that a restart replays only the later entries.
 //!
 //! To reset a log to a snapshot, first save the snapshot's table under a separate name with [`save_ahead`].
-//! [`super::super::Log::reset`] renames it once the reset is durable; after a crash, recovery does. A saved table is
-//! ignored if the entries after it are missing, or if the log ends before it. If such a table has transactions, it
-//! counts as damage instead.
+//! [`super::super::Log::reset`] renames that file once the reset is durable, or recovery does so after a crash.
+//!
+//! A saved table is unusable if the log lacks the entries that follow it, or ends before its last applied entry. Such a
+//! table is reported as damage if it has transactions, and is ignored otherwise.
 
 use super::codec::{ProducersError, VERSION};
 use super::table::ProducerTable;
@@ -17,14 +18,14 @@ use std::path::Path;
 
 const MAGIC: [u8; 4] = *b"DPRD";
 const NAME: &str = "producers";
-/// The name of the file that holds a snapshot's table until the log is reset to that snapshot.
+/// The name of the file that holds a snapshot's producer table until the log is reset to that snapshot.
 pub(in crate::log) const AHEAD: &str = "producers.ahead";
 
-/// Replaces the table from which the next start continues. All entries up to `upto`
-/// must be applied to it, and only committed ones. Blocks; durable when it returns.
+/// Saves the producer table for the next restart, and blocks until it is durable. The table must include all entries up
+/// to `upto`, and no uncommitted entry.
 ///
 /// # Errors
-/// As [`stable::write`]. Then either the old or the new table is in place.
+/// Fails like [`stable::write`]. After an error, the file holds either the old or the new table.
 pub fn save(
     disk: &dyn Disk,
     directory: &Path,
@@ -34,11 +35,11 @@ pub fn save(
     write(disk, &directory.join(NAME), upto, table)
 }
 
-/// Saves the table of a snapshot. Call it before every reset of the log to `upto`; it
-/// has no effect until then. Blocks; durable when it returns.
+/// Saves the producer table of a Raft snapshot that ends at `upto`, which must be done before every reset of the log.
+/// The saved table takes effect only when the reset installs it. Blocks until the file is durable.
 ///
 /// # Errors
-/// As [`stable::write`]; then the log must not be reset.
+/// Fails like [`stable::write`]. After an error, the log must not be reset.
 pub fn save_ahead(
     disk: &dyn Disk,
     directory: &Path,
@@ -48,8 +49,9 @@ pub fn save_ahead(
     write(disk, &directory.join(AHEAD), upto, table)
 }
 
-/// Loads the saved table, and the index of the last entry applied to it. The caller applies the entries after that. If
-/// no saved table fits the log, returns an empty table as of the log's start. Blocks; changes nothing.
+/// Loads the saved producer table and the index of the last entry applied to it. The caller must apply the later
+/// entries. If no saved table matches the log's range of entries, returns an empty table and the index before `first`.
+/// Blocks on disk I/O, but writes nothing.
 ///
 /// # Arguments
 /// - `first`, `last`: the log's first and last entry, as in [`super::super::Recovered`].
@@ -66,8 +68,8 @@ pub fn load(
     Ok(or_empty(saved.filter(|(upto, _)| fits(*upto, first, last)), first))
 }
 
-/// Like [`load`], but for a replica that will serve reads. A table with transactions that does not fit the log is an
-/// error, because readers could get aborted records with an empty table.
+/// Like [`load`], but fails if the saved producer table has transactions and does not match the log. A replica that
+/// serves reads needs this, because falling back to an empty table could expose aborted records.
 pub(crate) fn load_matching(
     disk: &dyn Disk,
     directory: &Path,
@@ -98,8 +100,8 @@ fn or_empty(
     saved.unwrap_or_else(|| (RaftIndex(first.0.saturating_sub(1)), ProducerTable::default()))
 }
 
-/// Puts the table of [`save_ahead`] in place during a reset, unless that is done
-/// already. The caller makes the name durable.
+/// Makes the producer table from [`save_ahead`] the current one, as part of resetting the log. Does nothing if it is
+/// already installed. The file is only renamed, so the caller must sync the directory.
 pub(in crate::log) fn install_snapshot_table(
     disk: &dyn Disk,
     directory: &Path,

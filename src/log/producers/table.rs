@@ -11,7 +11,7 @@ pub const PRODUCERS_MAX: u32 = 1000;
 /// The number of batches remembered for each producer. A client has at most this many in flight.
 pub const BATCHES_KEPT: usize = 5;
 
-/// The result of checking a batch against the table.
+/// The result of checking a batch's epoch and sequence numbers against the producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The batch is the producer's next one.
@@ -31,8 +31,8 @@ pub enum Verdict {
         /// The later epoch.
         epoch: i16,
     },
-    /// The batch is rejected because it is not a first batch, and its producer is unknown or was evicted. The table
-    /// cannot tell whether it is already stored.
+    /// The batch is rejected because its producer is unknown or was evicted, and its sequence does not start at 0. The
+    /// producer table cannot tell whether such a batch is a duplicate.
     Unknown {
         /// The producer's id.
         producer_id: i64,
@@ -70,7 +70,7 @@ pub struct ProducerTable {
     /// All batches below this offset are applied.
     pub(super) applied: Offset,
     pub(super) producers: BTreeMap<i64, ProducerSequenceState>,
-    /// The producers' ids, by the base offset of their last batch; without those that use transactions.
+    /// The ids of the non-transactional producers in eviction order, keyed by the base offset of their last batch.
     pub(super) by_position: BTreeMap<Offset, i64>,
     pub(super) transactions: PartitionTransactionTable,
 }
@@ -82,7 +82,7 @@ impl Default for ProducerTable {
 }
 
 impl ProducerTable {
-    /// An empty table for this many producers. All replicas of a partition must have the same limit.
+    /// Creates an empty table for up to `producers_max` producers. All replicas of a partition must use the same limit.
     ///
     /// # Panics
     /// If `producers_max` is 0.
@@ -107,7 +107,7 @@ impl ProducerTable {
         self.producers.is_empty()
     }
 
-    /// Decides what happens to a batch. Changes nothing.
+    /// Checks whether a batch is new, is a duplicate or must be rejected, without updating the table.
     pub fn check(&self, batch: &BatchFacts) -> Verdict {
         let Some(producer) = self.producers.get(&batch.producer_id) else {
             return match batch.first_sequence {
@@ -139,8 +139,8 @@ impl ProducerTable {
         }
     }
 
-    /// Remembers a batch that is in the log at `base_offset`. Batches must come in the order of the
-    /// log. Those applied before are ignored, so that the log may be replayed from any position.
+    /// Records a batch that is stored at `base_offset`. Batches must be applied in log order. A batch that was already
+    /// applied is ignored, so the log can be replayed from any earlier position.
     pub fn apply(&mut self, batch: &BatchFacts, base_offset: Offset) {
         if base_offset < self.applied {
             return;

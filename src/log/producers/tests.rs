@@ -1,4 +1,4 @@
-//! Each batch is stored once, however often it is sent. Forgotten producers are rejected.
+//! Tests that the producer table lets each batch be stored only once, and rejects the batches of evicted producers.
 
 use super::*;
 use crate::log::batch::{self, BatchBuilder, BatchFacts, ValidBatches, sequence_after};
@@ -106,7 +106,7 @@ enum ProducerTestAction {
     Skip(i64, i32),
     /// A restart with a new epoch.
     Restart(i64),
-    /// The table is encoded and decoded, and the log replayed from this position (in percent).
+    /// Encodes and decodes the producer table, and then replays the log from this percentage of its length.
     Recover(usize),
 }
 
@@ -262,7 +262,7 @@ fn a_changed_byte_of_a_snapshot_is_refused() {
 fn a_table_that_says_what_cannot_be_is_refused() {
     let right = some_table().encode();
     assert!(ProducerTable::decode(&right).is_ok());
-    // The bytes corrupt, in turn: the limit, the count, the order of ids, the number of batches, and an offset.
+    // Each pair corrupts one field: the producer limit, the producer count, an id's order, a batch count, an offset.
     for (at, value) in [(3, 0), (15, 200), (23, 99), (26, 6), (42, 255)] {
         let mut wrong = right.to_vec();
         wrong[at] = value;
@@ -294,7 +294,7 @@ fn open(disk: &SimDisk) -> (Log, RaftIndex, RaftIndex) {
     (log, recovered.first_index, recovered.last_index)
 }
 
-/// The producer table after a start: the saved one, with the later entries applied.
+/// Simulates a restart: opens the log, loads the saved producer table, and applies the later entries to it.
 fn started(disk: &SimDisk) -> (ProducerTable, Log) {
     let (log, first, last) = open(disk);
     let (upto, mut table) = load(disk, directory(), first, last).unwrap();
@@ -351,8 +351,8 @@ fn the_error_for_a_damaged_table_says_what_to_do() {
     assert!(error.to_string().contains("remove it"), "{error}");
 }
 
-/// Goal: a log that was reset has the table of its snapshot, one that was not keeps its
-/// own. Method: the machine stops after each change to the disk in turn.
+/// After a crash during a reset, the log must have the snapshot's producer table if the reset took effect, and its old
+/// table otherwise. The test crashes the simulated machine after each disk change in turn.
 #[test]
 fn no_crash_while_beginning_anew_leaves_a_table_of_another_log() {
     for ahead in [true, false] {

@@ -8,11 +8,11 @@ use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The time for which a producer's last marker is kept when the table is over its limit. Once the marker is forgotten,
-/// a late batch or marker of that transaction is no longer recognised.
+/// How long an idle producer's last transaction marker is remembered when the producer table is over its limit. Once
+/// the marker is forgotten, a late batch or marker of that transaction is no longer recognised.
 pub(super) const MARKER_KEPT_MS: i64 = 3_600_000;
-/// The maximum number of producers that are kept for their last marker. This limit ensures that the table fits into a
-/// snapshot.
+/// The maximum number of idle producers whose last transaction marker is remembered. This limit ensures that the
+/// producer table fits into a Raft snapshot.
 pub(super) const MARKERS_MAX: usize = 50_000;
 /// The placeholder start time of a transaction that was opened after the last
 /// [`ProducerTable::stamp_open_transactions`].
@@ -23,7 +23,7 @@ const UNDATED: Timestamp = Timestamp(i64::MIN);
 pub(super) struct TransactionalProducerEntry {
     /// The highest epoch of the producer's transactional batches and markers.
     pub epoch: i16,
-    /// The number of the producer's last marker, or 0 if it has none yet.
+    /// The transaction number in the producer's last commit or abort marker, or 0 if it has no marker yet.
     pub last_marker: u32,
     pub marked_at: Timestamp,
 }
@@ -44,14 +44,14 @@ pub(crate) struct TransactionState {
     /// The producer's highest transactional epoch, below which batches are fenced. `None` if the producer has used no
     /// transactions in this partition.
     pub epoch: Option<i16>,
-    /// The number of the producer's last marker, or 0 if there is none.
+    /// The transaction number in the producer's last commit or abort marker, or 0 if there is no marker.
     pub last_marker: u32,
     /// The epoch of the producer's open transaction, if it has one.
     pub open_epoch: Option<i16>,
 }
 
 impl TransactionState {
-    /// The state once this batch is stored.
+    /// Returns the transaction state that the producer will have once `batch` is stored.
     pub fn after(self, batch: &ProducerBatch) -> Self {
         let epoch = self.epoch.max(Some(batch.facts.epoch));
         match batch.kind {
@@ -120,12 +120,14 @@ impl PartitionTransactionTable {
 }
 
 impl ProducerTable {
-    /// Whether the partition has seen a transaction. Then the table has format 2, and readers depend on it.
+    /// Returns whether the partition has seen a transaction. If so, the producer table is encoded in format 2, and
+    /// readers need it to filter out aborted records.
     pub(crate) fn has_transactions(&self) -> bool {
         !self.transactions.producers.is_empty()
     }
 
-    /// As [`ProducerTable::apply`], for a batch of any kind. Returns false if it was applied before.
+    /// Like [`ProducerTable::apply`], but also handles transactional batches and transaction markers. Returns false if
+    /// the batch was already applied.
     pub(crate) fn apply_batch(&mut self, batch: &ProducerBatch, base_offset: Offset) -> bool {
         if base_offset < self.applied {
             return false;
@@ -147,15 +149,16 @@ impl ProducerTable {
         true
     }
 
-    /// Exempts a producer from the limit for producers without transactions.
+    /// Removes a producer from the eviction order of non-transactional producers, so their limit no longer applies.
     pub(super) fn exempt(&mut self, id: i64) {
         if let Some(newest) = self.producers.get(&id).and_then(|producer| producer.kept.back()) {
             self.by_position.remove(&newest.base_offset);
         }
     }
 
-    /// While the table is over its limit, forgets producers whose last marker is an hour old, or of any age beyond
-    /// `MARKERS_MAX`. Returns whether it forgot any.
+    /// Evicts idle transactional producers, oldest first, while there are more than `producers_max` of them. A producer
+    /// is kept for an hour after its last transaction marker, unless more than `MARKERS_MAX` producers are idle.
+    /// Returns whether any were evicted.
     pub(crate) fn forget_idle(&mut self, now: Timestamp) -> bool {
         let PartitionTransactionTable { producers, idle, .. } = &mut self.transactions;
         let before = idle.len();
@@ -212,8 +215,8 @@ impl ProducerTable {
         }
     }
 
-    /// Calls `each` with every producer by ascending id: its id, epoch, last sequence in that epoch, the time of its
-    /// last batch or marker, and the number of its last marker.
+    /// Calls `each` for every producer, in order of ids. The arguments are the producer's id, its epoch, its last
+    /// sequence number in that epoch, the time of its last batch or marker, and its last marker's transaction number.
     pub(crate) fn each_producer(
         &self,
         mut each: impl FnMut(i64, i16, Option<i32>, Timestamp, u32),

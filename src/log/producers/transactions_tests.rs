@@ -1,4 +1,4 @@
-//! Tests of the table with transactions.
+//! Tests how the producer table tracks transactions.
 
 use super::aborted::AbortedRange;
 use super::transactions::{MARKER_KEPT_MS, MARKERS_MAX};

@@ -25,7 +25,7 @@ impl ColdFileCheck {
         Some(Self { log, store, file, reader: None, next: file.base })
     }
 
-    /// Whether the file is still listed. It is removed only after it has left the list.
+    /// Returns whether the file is still in the replica's list of cold files. A listed file is never deleted.
     pub fn is_current(&self) -> bool {
         self.store.view().list().files.contains(&self.file)
     }

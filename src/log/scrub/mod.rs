@@ -1,8 +1,8 @@
 //! Checks the files of a running log for damage, in steps, from the device and not from the page cache.
 //!
 //! [`Files`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller sets the pace. A file that
-//! the log has removed or truncated during the check is never reported. Readers pass their errors to [`Suspects`], as
-//! hints.
+//! the log has removed or truncated during the check is never reported as damaged. Readers report their errors to
+//! [`Suspects`], as hints about which files to check.
 
 mod cold;
 mod segment;
@@ -45,7 +45,7 @@ pub struct Listed {
     pub bytes: u64,
 }
 
-/// The check of one file.
+/// An integrity check of one file, which proceeds in steps.
 #[derive(Debug)]
 pub struct FileCheck(FileCheckKind);
 
@@ -55,10 +55,10 @@ enum FileCheckKind {
     Cold(ColdFileCheck),
 }
 
-/// The result of one step.
+/// The result of one step of a file's integrity check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// This many more bytes are intact.
+    /// The step has verified this many bytes, and the check is not finished yet.
     Read(u64),
     /// The check is complete.
     Ended(Verdict),
@@ -90,7 +90,7 @@ impl Files {
         &self.log.directory
     }
 
-    /// Lists the cold files, then the non-empty stores, each in order of offsets. Does no I/O.
+    /// Lists the cold files and then the non-empty segment data files, each in order of offsets. Does no I/O.
     pub fn list(&self) -> Vec<Listed> {
         let mut all = Vec::new();
         if let Some(view) = self.cold.as_ref().map(|store| store.view()) {
@@ -121,7 +121,8 @@ impl Files {
         Some(FileCheck(kind))
     }
 
-    /// Drops a file's pages from the page cache, where they may be wrong although the device is right. Blocks.
+    /// Evicts a file from the page cache, because its cached pages may be corrupt even if the data on the device is
+    /// intact. Blocks on disk I/O.
     pub fn drop_cache(&self, name: &str) {
         let _ = self.log.disk.open(&self.directory().join(name)).and_then(|file| file.drop_cache());
     }
@@ -146,8 +147,8 @@ impl FileCheck {
         })
     }
 
-    /// Returns whether the log still has the file. A reset removes files before this method reflects it, so call it
-    /// again after a reset.
+    /// Returns whether the checked file is still part of the log. During a reset of the log, this may return true for a
+    /// file that is already deleted, so call it again once the reset has finished.
     pub fn is_current(&self) -> bool {
         match &self.0 {
             FileCheckKind::Segment(check) => check.is_current(),
@@ -155,8 +156,8 @@ impl FileCheck {
         }
     }
 
-    /// Whether the check has rebuilt the segment's time index, which the log's next checkpoint writes. That is no sign
-    /// of damage: the file is never synced, so a power cut can leave it incomplete.
+    /// Returns whether the check has rebuilt the segment's time index, which the log's next checkpoint saves. A rebuild
+    /// does not indicate damage, because time index files are never synced and a power cut can leave them incomplete.
     pub fn has_rebuilt_times(&self) -> bool {
         matches!(&self.0, FileCheckKind::Segment(check) if check.has_new_times)
     }

@@ -1,4 +1,4 @@
-//! Checks the frames of a segment, and compares its indexes with them.
+//! Verifies the frames of a segment, and checks that the segment's indexes match those frames.
 
 use super::uncached::UncachedFile;
 use super::{STEP_BYTES, Step, Verdict, damage_in};
@@ -23,10 +23,11 @@ pub(super) struct SegmentCheck {
     /// The segment's extent when the check began.
     extent: SegmentExtent,
     store: Option<UncachedFile>,
-    /// The number of frames found intact. The next two fields are their end position and the offset after their
-    /// records.
+    /// The number of frames verified so far.
     frames: u64,
+    /// The position in the data file at which the verified frames end.
     position_bytes: u64,
+    /// The offset after the last verified record.
     pub next: Offset,
     has_wrong_index: bool,
     pub has_new_times: bool,
@@ -48,7 +49,8 @@ impl SegmentCheck {
         })
     }
 
-    /// Whether the log still has this segment. The writer publishes a new list before it cuts or removes one.
+    /// Returns whether the log still has this segment, untruncated. Comparing pointers suffices, because the writer
+    /// publishes a new list of segments before it truncates or removes one.
     pub fn is_current(&self) -> bool {
         self.log.segments.load().iter().any(|listed| Arc::ptr_eq(listed, &self.segment))
     }
@@ -69,7 +71,7 @@ impl SegmentCheck {
             {
                 Ok(header) => header,
                 Err(fault) if at == 0 => return Err(self.segment.corrupt(start, fault)),
-                // The next step begins with this frame.
+                // Stop before this frame. The next step reads it again, and reports it if it is damaged.
                 Err(_) => break,
             };
             // Offsets relative to a segment's base fit into 32 bits: see `Log::append`.
@@ -114,7 +116,8 @@ impl SegmentCheck {
         }
     }
 
-    /// Whether the index file does not hold `expected` from entry `first` on, as far as those were written.
+    /// Returns whether the index file differs from `expected`, the encoded index entries from number `first` on.
+    /// Entries that the writer is still buffering are not compared.
     fn index_differs(&self, first: u64, expected: &[u8]) -> bool {
         let written = self.segment.index.written().saturating_sub(first);
         let written_bytes = written.saturating_mul(INDEX_ENTRY_BYTES as u64);
@@ -123,7 +126,8 @@ impl SegmentCheck {
         let position_bytes = first * INDEX_ENTRY_BYTES as u64;
         match UncachedFile::open(&*self.log.disk, &self.segment.index.path) {
             Ok(file) => file.read_at(&mut found, position_bytes).is_err() || found != expected,
-            // The next start rebuilds a missing index; writing to the open handle would not bring it back.
+            // Do not request a rewrite of a missing index file, because writing to the log's open handle would not
+            // recreate it. Recovery rebuilds the file after the next restart.
             Err(_) => false,
         }
     }
@@ -139,7 +143,7 @@ impl SegmentCheck {
         }
     }
 
-    /// Marks the indexes that were found wrong, so that the log rewrites them.
+    /// Completes the check and returns its verdict. Flags any index that was wrong, so that the log rewrites it.
     fn finish(&mut self) -> Verdict {
         let LogView { disk, directory, .. } = &*self.log;
         self.has_new_times =

@@ -1,8 +1,8 @@
-//! A file without content that holds disk space back from other programs. The reserve cannot do that, because only the
-//! node respects it.
+//! The ballast is a placeholder file that occupies disk space, which the node can reclaim when the disk is full. The
+//! free-space reserve alone is not enough, because other programs do not respect it.
 //!
-//! The file is given up in small steps, and only when a write needs them: a program that goes on writing takes whatever
-//! is free.
+//! The file shrinks in small steps, and only when a write needs the space. Otherwise a program that keeps filling the
+//! disk would take all of that space.
 
 use crate::log::LogError;
 use crate::log::commit_log::write_failed;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) const NAME: &str = "BALLAST";
-/// The number of bytes that the file gives up at a time.
+/// The number of bytes by which the ballast file shrinks at a time.
 pub(super) const STEP_BYTES: u64 = 512 << 10;
 
 #[derive(Debug)]
@@ -51,9 +51,11 @@ impl BallastFile {
         self.wanted_bytes.saturating_sub(self.bytes())
     }
 
-    /// Shrinks the file by one step, but not below `kept_bytes`, after a write has found the disk full. Returns whether
-    /// a retry may succeed. `before_bytes` is the file's size when that write began, so that writes which fail together
-    /// free only one step. Blocks.
+    /// Frees space for a write that found the disk full, by shrinking the ballast file one step but not below
+    /// `kept_bytes`. Returns whether the write is worth retrying. Blocks on disk I/O.
+    ///
+    /// `before_bytes` is the ballast's size when the write began. If the file has shrunk since, it is left alone, so
+    /// that concurrent failures free only one step.
     pub fn shrink(&self, before_bytes: u64, kept_bytes: u64) -> bool {
         let _resizing = self.resizing.lock();
         let bytes = self.bytes();
@@ -70,7 +72,8 @@ impl BallastFile {
             return false;
         }
         self.bytes.store(rest_bytes, Ordering::Release);
-        // Some file systems reuse blocks only after their release is durable. The next attempt shows whether it is.
+        // Sync, because some file systems reuse freed blocks only once the truncation is durable. An error is ignored,
+        // since the caller's retry shows whether the space is available.
         let _ = file.sync_data();
         true
     }

@@ -1,7 +1,8 @@
 //! Tracks a file system's free space. All writers of a node share one account, so that together they leave the
 //! configured reserve free. A log that is opened outside a node has its own.
 //!
-//! The reserve belongs to the writes that free space. Each [`Priority`] may use more of it than the one before.
+//! The reserve is kept so that a node with a full disk can still make the writes that free space. A write's
+//! [`Priority`] determines how much of the reserve it may use.
 
 mod ballast;
 #[cfg(test)]
@@ -25,10 +26,10 @@ const REFRESH_BYTES: u64 = 8 << 20;
 pub(crate) const RESUME_BYTES: u64 = 4 << 20;
 /// The maximum margin that optional writes leave free beyond the reserve.
 const OPTIONAL_MARGIN_BYTES: u64 = 16 << 20;
-/// The maximum part of the reserve that [`Priority::Upkeep`] leaves free.
+/// Writes of [`Priority::Upkeep`] must leave this much space free, or half of the reserve if that is less.
 const UPKEEP_FLOOR_BYTES: u64 = 8 << 20;
-/// The maximum part of the reserve and the ballast that only [`Priority::Freeing`] may use. It is enough for the
-/// catalogue's snapshot and a new `replicas.json` of a node with the largest number of partitions.
+/// The space kept exclusively for [`Priority::Freeing`], unless a quarter of the reserve is less. It is enough to write
+/// a catalogue snapshot and a new `replicas.json` on a node with the maximum number of partitions.
 const FREEING_BYTES: u64 = 4 << 20;
 
 /// The priority of a write, which determines how much of the remaining space it may use.
@@ -36,19 +37,20 @@ const FREEING_BYTES: u64 = 4 << 20;
 pub enum Priority {
     /// Writes that only save time later, such as preallocation and the journal. They stop well before the reserve.
     Optional,
-    /// Clients' records. They stop at the reserve.
+    /// Appends of clients' records, which must leave the whole reserve free.
     #[default]
     Records,
-    /// Small files that each partition gets once, such as its first checkpoint. Thousands of partitions would fill the
-    /// reserve with them, so they use only its upper half.
+    /// Small files that each partition writes once, such as its first checkpoint. They may use only part of the
+    /// reserve, because thousands of partitions could otherwise exhaust it.
     Upkeep,
-    /// Writes without which a group cannot commit. Retention removes only what is committed.
+    /// Writes that a Raft group needs in order to commit. They may use most of the reserve, because retention can free
+    /// space only by removing committed records.
     Commit,
     /// Writes that free space, or that cause it to be freed. They may use all remaining space.
     Freeing,
 }
 
-/// The free space of the file system that holds a directory.
+/// Tracks the free space of a file system, and the part of it that writes in progress have claimed.
 #[derive(Debug)]
 pub struct SpaceAccount {
     disk: Arc<dyn Disk>,
@@ -61,21 +63,23 @@ pub struct SpaceAccount {
 
 #[derive(Debug, Default)]
 struct DiskSpaceLedger {
-    /// The sum of all claims so far. `settled_bytes` is the sum of those whose writes have completed.
+    /// The total size of all claims so far.
     claimed_bytes: u64,
+    /// The total size of the claims whose writes have completed.
     settled_bytes: u64,
     measurement: Option<FreeSpaceMeasurement>,
     /// Whether the next claim must measure the free space again.
     is_stale: bool,
-    /// Whether records were rejected, and too little space has been freed since for appends to resume.
+    /// Whether appends are being rejected for lack of space. It stays set until `RESUME_BYTES` beyond the reserve are
+    /// free.
     is_refusing: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct FreeSpaceMeasurement {
     free_bytes: u64,
-    /// The value of [`DiskSpaceLedger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later
-    /// write.
+    /// The value of [`DiskSpaceLedger::settled_bytes`] just before the measurement. Claims beyond this total must be
+    /// subtracted from `free_bytes`, because the measurement may have missed their writes.
     settled_bytes: u64,
 }
 
@@ -87,7 +91,7 @@ pub struct SpaceClaim {
     bytes: u64,
 }
 
-/// An amount of free space that a full replica waits for.
+/// The amount of free space that a replica waits for after it has found the disk full.
 #[derive(Debug)]
 pub(crate) struct FreeSpaceWaiter {
     account: Arc<SpaceAccount>,
@@ -95,14 +99,14 @@ pub(crate) struct FreeSpaceWaiter {
 }
 
 impl FreeSpaceWaiter {
-    /// Returns `None` if the account does not show a shortage, because it then cannot detect the end of the shortage
-    /// either.
+    /// Creates a waiter for `free_bytes` of free space. Returns `None` if the account is unaware of any shortage,
+    /// because the wait would then be over at once.
     pub fn new(account: &Arc<SpaceAccount>, free_bytes: u64) -> Option<Self> {
         let wait = Self { account: Arc::clone(account), free_bytes };
         (!wait.is_over()).then_some(wait)
     }
 
-    /// Whether the space was free at the last measurement. Does not block.
+    /// Returns whether the last measurement found the awaited amount of free space. Does not block.
     pub fn is_over(&self) -> bool {
         let measurement = self.account.ledger.lock().measurement;
         measurement.is_none_or(|last| last.free_bytes >= self.free_bytes)
@@ -116,7 +120,7 @@ impl Drop for SpaceClaim {
 }
 
 impl DiskSpaceLedger {
-    /// The bytes that are still free if all claims are written.
+    /// Estimates the free space after all claimed writes have completed. Returns `None` before the first measurement.
     fn free_bytes(&self) -> Option<u64> {
         let FreeSpaceMeasurement { free_bytes, settled_bytes } = self.measurement?;
         Some(free_bytes.saturating_sub(self.claimed_bytes - settled_bytes))
@@ -136,7 +140,8 @@ impl SpaceAccount {
         Self { disk, directory, reserve_bytes, ballast: None, ledger: Mutex::default() }
     }
 
-    /// Adds a ballast file of this size, which [`SpaceAccount::maintain`] creates. Reads the size of an existing one.
+    /// Configures a ballast file of `bytes`, which holds disk space for emergencies. This call only reads the size of
+    /// any existing file. [`SpaceAccount::maintain`] creates or resizes it.
     #[must_use]
     pub fn with_ballast(self, bytes: u64) -> Self {
         let ballast = BallastFile::open(Arc::clone(&self.disk), &self.directory, bytes);
@@ -198,8 +203,8 @@ impl SpaceAccount {
         !self.claim(BLOCK_BYTES, priority).is_err_and(|error| error.is_disk_full())
     }
 
-    /// Runs `write`. While it fails for lack of space, gives up a part of the ballast and runs it again, as far as
-    /// `priority` allows. So a failed attempt must leave nothing that the next one cannot replace. Blocks.
+    /// Runs `write`, and retries it with space from the ballast file if the disk is full. The ballast shrinks by one
+    /// step per retry, as far as `priority` allows. `write` must be safe to repeat after a failure. Blocks on disk I/O.
     ///
     /// # Errors
     /// Returns the error of the last attempt.
@@ -226,10 +231,10 @@ impl SpaceAccount {
         }
     }
 
-    /// Measures the free space, and brings the ballast file to its size if there is room to spare. Blocks.
+    /// Measures the free space, and restores the ballast file to its configured size if there is room. Blocks on I/O.
     ///
     /// # Errors
-    /// The file system does not respond, or the file cannot be written.
+    /// Fails if the free space cannot be measured or the ballast file cannot be written.
     pub fn maintain(self: &Arc<Self>) -> Result<(), LogError> {
         self.measure()?;
         let Some(ballast) = self.ballast.as_ref().filter(|ballast| !ballast.is_whole()) else {
@@ -240,13 +245,13 @@ impl SpaceAccount {
         if claim.is_ok() || missing_bytes == 0 { ballast.restore() } else { Ok(()) }
     }
 
-    /// Makes the next claim measure the free space, because files were removed or a write found no room.
+    /// Makes the next claim measure the free space again. Call this after removing files, or after a disk-full error.
     pub fn forget(&self) {
         self.ledger.lock().is_stale = true;
     }
 
-    /// As [`SpaceAccount::forget`], after files were removed. A full disk is measured at once, so that every
-    /// [`FreeSpaceWaiter`] learns of the room. Blocks.
+    /// Tells the account that files were removed. If the disk was full, this blocks to measure the free space at once,
+    /// so that every [`FreeSpaceWaiter`] sees it. Otherwise it acts like [`SpaceAccount::forget`].
     pub(super) fn note_removal(&self) {
         if !self.is_full() || self.measure().is_err() {
             self.forget();
@@ -272,7 +277,7 @@ impl SpaceAccount {
             LogError::ReadFailed { file, position_bytes: 0, source }
         })?;
         let mut ledger = self.ledger.lock();
-        // Another thread may have measured later and finished earlier.
+        // Do not overwrite a newer measurement that another thread has stored in the meantime.
         if ledger.measurement.is_none_or(|last| last.settled_bytes <= settled_bytes) {
             ledger.measurement = Some(FreeSpaceMeasurement { free_bytes, settled_bytes });
         }
@@ -311,7 +316,7 @@ fn is_out_of_space(error: &(dyn Error + 'static)) -> bool {
 }
 
 impl Log {
-    /// Replaces the log's own account with one that it shares with other writers.
+    /// Replaces the log's private disk space account with one that it shares with other writers.
     pub(crate) fn share_space(&mut self, account: Arc<SpaceAccount>) {
         self.space = account;
     }
@@ -320,7 +325,7 @@ impl Log {
         &self.space
     }
 
-    /// As [`Log::append`], with another priority than that of records.
+    /// Like [`Log::append`], but claims disk space with the given `priority` instead of `Priority::Records`.
     pub(crate) fn append_as(
         &mut self,
         priority: Priority,
@@ -329,7 +334,8 @@ impl Log {
         self.with_priority(priority, |log| log.append(entries))
     }
 
-    /// Runs `change` with the space that `priority` may use. `change` must have no effect if it fails on a full disk.
+    /// Runs `change` with its disk space claimed at `priority`. If the disk is full, `change` may be retried with space
+    /// from the ballast file, so a failed attempt must have no effect.
     pub(super) fn with_priority<T>(
         &mut self,
         priority: Priority,

@@ -21,7 +21,7 @@ fn open(disk: &SimDisk, ballast_bytes: u64) -> Arc<SpaceAccount> {
     Arc::new(account.with_ballast(ballast_bytes))
 }
 
-/// Writes a new file, or leaves nothing.
+/// Creates a file of `bytes` bytes, and removes it again if the write fails.
 fn write(disk: &SimDisk, name: &str, bytes: u64) -> io::Result<()> {
     let path = directory().join(name);
     let written = disk.create_new(&path)?.write_at(&[&vec![1; bytes as usize]], 0);

@@ -185,7 +185,7 @@ fn a_truncated_end_is_gone_for_good_and_written_over() {
     }
 }
 
-/// A checkpoint may lie at the very start of a segment, and cover none of it.
+/// Covers the edge case in which the checkpoint points at the very beginning of the removed segment.
 #[test]
 fn a_truncation_that_removes_the_segment_of_the_checkpoint_leaves_a_log_that_opens() {
     let options = LogOptions { segment_entries_max: 2, ..small() };
@@ -365,8 +365,8 @@ fn a_log_without_a_record_takes_a_block_for_each_of_its_files() {
     assert_eq!(disk.used_bytes(), 3 * 4096, "store, index and checkpoint");
 }
 
-/// On the machine's own disk: readers follow a writer that syncs, rolls and checkpoints, and see
-/// each record once, in order, whole.
+/// Concurrent readers must see each record exactly once, in order and intact, while the writer syncs, rolls segments
+/// and writes checkpoints. The test uses the real disk.
 #[test]
 fn readers_follow_a_writer_without_a_lock_and_miss_nothing() {
     use crate::log::batch::{BatchLimits, records};

@@ -1,4 +1,4 @@
-//! Reads by Raft index, as for followers: runs of entries, and the offsets at which they end.
+//! Tests of the reads by Raft index that replication uses: consecutive entries, and the offset at which an entry ends.
 
 use super::harness::*;
 use crate::log::disk::SimDisk;
@@ -160,7 +160,7 @@ fn a_wrong_index_is_not_believed() {
 }
 
 /// While the writer appends, truncates and resets, reads by index must show a consistent state and never report damage.
-/// Each entry has three records, so the index determines every valid result.
+/// Each entry has three records, so a reader can compute the expected offsets from the Raft index alone.
 #[test]
 fn readers_by_index_are_never_shown_a_mixture() {
     const ROUNDS: u64 = 3000;

@@ -1,5 +1,5 @@
-//! Full disks on file systems that need new blocks to overwrite old ones (btrfs, ZFS,
-//! snapshots): there, reserved or written blocks do not guarantee free space.
+//! Tests of a full disk on copy-on-write file systems (btrfs, ZFS, snapshots). On those, even overwriting allocated
+//! blocks needs free space.
 
 use super::harness::*;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault, SimDisk};
@@ -79,7 +79,8 @@ fn a_log_opens_for_reading_on_a_full_copy_on_write_disk_after_every_kind_of_cras
     }
 }
 
-/// The page cache shows what a failed sync lost, and there is no space to write it again.
+/// After a failed sync, some records exist only in the page cache, and the full disk keeps recovery from rewriting
+/// them.
 #[test]
 fn records_that_only_the_page_cache_holds_are_not_taken_for_durable_on_a_full_disk() {
     let disk = SimDisk::new();
@@ -96,13 +97,13 @@ fn records_that_only_the_page_cache_holds_are_not_taken_for_durable_on_a_full_di
     disk.set_capacity(disk.used_bytes());
     assert!(matches!(open(&disk, &small()), Err(LogError::DiskFull { .. })));
 
-    // The log opens with what the disk holds, although it is full.
+    // Although the disk is full, the log opens with the entries that really are durable.
     let (log, recovered) = open(&disk, &small()).unwrap();
     assert_eq!(recovered.last_index.0, model.durable);
     assert_eq!(log.durable_index(), recovered.last_index);
 }
 
-/// Some shared and network file systems offer no shared maps, and the system has a limit of maps.
+/// Mapping an index can fail on some shared and network file systems, or at the system's limit of memory mappings.
 #[test]
 fn a_log_whose_indexes_cannot_be_mapped_is_written_and_read_all_the_same() {
     let disk = SimDisk::new();

@@ -1,6 +1,5 @@
-//! Crash points: the machine stops after each mutating call of a workload in turn, and loses,
-//! keeps or tears what was not synced. Nothing acknowledged may be lost, nothing unwritten found,
-//! and the log must open.
+//! Tests a crash after each mutating disk call of a workload, with unsynced data lost, kept or torn. Afterwards the log
+//! must open, hold every acknowledged entry, and hold no entry that was never written.
 
 use super::harness::*;
 use crate::log::disk::SimDisk;
@@ -11,7 +10,8 @@ use duramen_model::{Chance, Offset, RaftIndex};
 /// The result of a workload, which is an error if the machine stopped.
 pub type Ended = Result<(), LogError>;
 
-/// The moment at which the writer acknowledges. Acknowledging before the sync is the negative control.
+/// When the test's writer acknowledges an entry. Acknowledging before the sync is a deliberate bug that the test must
+/// detect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum AckPolicy {
     AcknowledgesAfterSync,
@@ -38,8 +38,7 @@ pub fn workload(log: &mut Log, model: &mut Model, seed: u64, ack_policy: AckPoli
                     model.durable = model.durable.min(to);
                     log.truncate_after(RaftIndex(to))?;
                     if cuts {
-                        // A truncation also makes everything before it durable. Without
-                        // entries to remove, nothing was synced.
+                        // A truncation that removes entries also syncs the remaining ones, so they are now durable.
                         model.cut(to);
                         model.durable = to;
                     }
@@ -97,7 +96,7 @@ fn one_crash(
     for round in 0..2 {
         let (mut log, recovered) = open(&disk, options).map_err(|e| format!("open: {e}"))?;
         model.check_recovered(&log, &recovered)?;
-        // Terms of a later leader, so that stale frames cannot pass for new ones.
+        // Continue in a much later term, so that frames from before the crash cannot be mistaken for new ones.
         model.term += 10;
         for _ in 0..3 {
             let entry = model.propose(2, 150);
@@ -162,8 +161,8 @@ fn a_writer_that_acknowledges_before_the_sync_is_caught() {
     assert!(caught);
 }
 
-/// After a failed sync the page cache shows what the disk does not have. Recovery without
-/// a reboot must write it again, or a later crash loses it after it was acknowledged.
+/// After a failed sync, data may exist only in the page cache. If the log is reopened without a reboot, recovery must
+/// rewrite that data. Otherwise it could be acknowledged, and then lost in a later crash.
 #[test]
 fn what_a_failed_sync_left_in_the_page_cache_is_written_again_at_the_next_open() {
     let disk = SimDisk::new();

@@ -7,14 +7,14 @@ use crate::log::disk::SimDisk;
 use crate::log::segment::SegmentFileKind;
 use duramen_model::{Chance, ManualClock, Offset, Timestamp};
 
-/// One segment of entries, each synced by itself, as a crash leaves it.
+/// Builds the files of a log with one segment. Each entry is synced separately, and the log is not closed cleanly.
 fn one_segment(entries: u64) -> (Files, Model, LogOptions) {
     let options = LogOptions { segment_bytes_max: 1 << 20, ..small() };
     let (disk, model) = write(&options, entries);
     (files_of(&disk), model, options)
 }
 
-/// Several segments, as a crash leaves them.
+/// Builds the files of a log that has several segments and was not closed cleanly.
 fn segments(entries: u64) -> (Files, Model, LogOptions) {
     let options = LogOptions { segment_bytes_max: 4096, ..small() };
     let (disk, model) = write(&options, entries);
@@ -48,7 +48,7 @@ fn store(base: u64) -> String {
     SegmentFileKind::Store.name(Offset(base))
 }
 
-/// Returns the start of each frame in a store, and the end of the last one.
+/// Returns the position of each frame in a segment's data file, followed by the end position of the last frame.
 fn frame_places(store: &[u8]) -> Vec<usize> {
     let mut places = vec![0];
     loop {
@@ -61,7 +61,7 @@ fn frame_places(store: &[u8]) -> Vec<usize> {
     }
 }
 
-/// The content after the last byte that reached the disk.
+/// The content of a file after the point at which a write was torn.
 #[derive(Clone, Copy)]
 enum TrailingFileContent {
     /// The file ends at the tear.
@@ -70,8 +70,8 @@ enum TrailingFileContent {
     Zeros,
 }
 
-/// Tears the store at every byte of its last three entries. Fails when recovery finds
-/// anything but the longest whole prefix.
+/// Simulates a torn write at every byte of the segment's last three entries. Fails unless recovery keeps exactly the
+/// entries that are complete.
 fn tear_all(behind: TrailingFileContent) -> Result<(), String> {
     let (files, model, options) = one_segment(12);
     let name = store(0);
@@ -103,7 +103,7 @@ fn a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefix()
     tear_all(TrailingFileContent::Zeros).unwrap();
 }
 
-/// Negative controls: a recovery that keeps half an entry, and one that drops a whole one.
+/// Negative controls: the torn-write check must fail if recovery keeps a partial entry or drops a complete one.
 #[test]
 fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
     let kept = with_injected(InjectedBug::IgnoreChecksums, || tear_all(TrailingFileContent::Zeros));
@@ -114,7 +114,7 @@ fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
     }
 }
 
-/// Truncates each index at every byte. Fails when that loses anything.
+/// Truncates each index file at every byte in turn. Fails if the reopened log has lost any entry.
 fn cut_indexes(files: &Files, model: &Model, options: &LogOptions) -> Result<(), String> {
     for name in files.keys().filter(|name| name.ends_with(".index")) {
         for cut in 0..files[name].len() {
@@ -144,7 +144,7 @@ fn an_index_cut_at_any_byte_or_gone_loses_nothing() {
     }
 }
 
-/// An index entry is four bytes of offset and eight of position.
+/// Writes impossible positions into index entries. Each entry has 12 bytes, of which the last eight are the position.
 #[test]
 fn an_index_whose_places_no_file_can_have_loses_nothing() {
     let (files, model, options) = segments(60);
@@ -160,7 +160,7 @@ fn an_index_whose_places_no_file_can_have_loses_nothing() {
     }
 }
 
-/// Negative control: a recovery that trusts an index that ends early must be seen to lose entries.
+/// Negative control: the check must detect lost entries if recovery trusts a truncated index.
 #[test]
 fn a_recovery_that_trusts_a_cut_index_is_caught() {
     let (files, model, options) = segments(60);
@@ -277,7 +277,7 @@ fn each_flipped_bit_of_the_checkpoint_is_refused() {
     flip_all(&files, "checkpoint", bits, &model, &options, refused).unwrap();
 }
 
-/// Negative control: with checksums ignored, the sweep must find wrong bytes.
+/// Negative control: the bit-flip check must detect wrong data if the log ignores checksums.
 #[test]
 fn a_recovery_that_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(14);
@@ -291,7 +291,8 @@ fn a_recovery_that_ignores_checksums_is_caught() {
     assert!(outcome.is_err());
 }
 
-/// All ways to zero a block, copy one over another, or swap two, each as a set of files.
+/// Returns damaged copies of `files`, one for each way to zero a 512-byte block of the file `name`, overwrite it with
+/// another block, or swap two blocks.
 fn mixed_blocks(files: &Files, name: &str, blocks: usize) -> Vec<(usize, String, Files)> {
     let block = |number: usize| number * 512..(number + 1) * 512;
     let mut all = Vec::new();
@@ -317,7 +318,7 @@ fn mixed_blocks(files: &Files, name: &str, blocks: usize) -> Vec<(usize, String,
     all
 }
 
-/// Tries every change of `mixed_blocks` on a log as a crash leaves it. Fails at the first wrong outcome.
+/// Opens each damaged copy that `mixed_blocks` makes of an uncleanly closed log. Fails at the first wrong outcome.
 fn mix_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), String> {
     let name = store(0);
     let places = frame_places(&files[&name]);
@@ -325,8 +326,8 @@ fn mix_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), Str
     let last_frame = places[places.len() - 2];
     for (last_block, what, mixed) in mixed_blocks(files, &name, blocks) {
         let opened = outcome_of_open(&mixed, model, options);
-        // A whole frame after the damage shows that everything before it was durable.
-        // Without one, only a checkpoint could show it.
+        // Recovery can tell this damage from a torn write only if an intact frame follows it and proves that the
+        // damaged data had been synced. No checkpoint provides that proof here.
         let is_detectable = last_frame >= (last_block + 1) * 512;
         let right = match opened {
             Ok(OpenOutcome::Refused) => true,
@@ -355,7 +356,7 @@ fn zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
     }
 }
 
-/// Negative controls: a recovery that truncates at any damage, and one that accepts damaged data.
+/// Negative controls: the check must fail if recovery truncates the log at any damage, or accepts damaged data.
 #[test]
 fn a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(40);
@@ -365,7 +366,7 @@ fn a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
     }
 }
 
-/// Repeats each frame after the end of the log. Fails when one is accepted as a new entry.
+/// Appends a copy of each frame in turn to the data file. Fails if recovery accepts the stale copy as a new entry.
 fn repeat_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), String> {
     let name = store(0);
     let places = frame_places(&files[&name]);
@@ -388,7 +389,7 @@ fn stale_and_doubled_frames_behind_the_end_are_cut_not_read() {
     repeat_all(&files, &model, &options).unwrap();
 }
 
-/// Negative control: a recovery that checks only checksums must be seen to accept stale frames.
+/// Negative control: the stale-frame check must fail if recovery accepts any frame with a valid checksum.
 #[test]
 fn a_recovery_that_takes_stale_frames_is_caught() {
     let (files, model, options) = one_segment(12);
@@ -456,12 +457,13 @@ fn a_segment_that_is_missing_empty_or_another_is_refused() {
     }
 }
 
-/// A record may hold a whole log; a torn write of it must not make recovery see its frames.
+/// A record's value may contain the frames of another log. If the write of that record is torn, recovery must not
+/// mistake the embedded frames for its own.
 #[test]
 fn a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     let (inner, _, _) = one_segment(40);
     let inner = inner[&store(0)].clone();
-    // This log was created at another time than the inner one.
+    // Use a different creation time, so that this log gets a different id from the embedded one.
     let clock = std::sync::Arc::new(ManualClock::at(Timestamp(NOW.0 + 1)));
     let options = LogOptions { segment_bytes_max: 1 << 20, frame_bytes_max: 1 << 20, ..small() };
     let disk = SimDisk::new();
@@ -476,7 +478,8 @@ fn a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     bytes[at] ^= 1;
     model.propose(1, 10);
     assert_eq!(outcome_of_open(&files, &model, &options), Ok(OpenOutcome::Cut(1)));
-    // Negative control: accepted as this log's frames, they would claim that the torn entry was durable.
+    // Negative control: if recovery ignores log ids, the embedded frames make the torn entry appear to have been
+    // synced.
     let opened =
         with_injected(InjectedBug::IgnoreIdentity, || outcome_of_open(&files, &model, &options));
     assert_ne!(opened, Ok(OpenOutcome::Cut(1)));

@@ -1,4 +1,4 @@
-//! Segments that are closed for the sake of a limit on the log's size.
+//! Tests that segments are rolled early when the log's retention size is small.
 
 use super::harness::{data, internal, open, small, value};
 use crate::log::disk::SimDisk;

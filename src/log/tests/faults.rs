@@ -9,8 +9,8 @@ use crate::log::{Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Disposition, Offset, RaftIndex};
 use std::time::Duration;
 
-/// Appends, rolls, checkpoints, truncates at both ends and zeroes ahead. Stops at the first error other than a full
-/// disk. It continues after a full disk, since that must not change anything.
+/// Runs a workload of appends, rolls, checkpoints, truncations and preallocation. Counts disk-full errors and continues
+/// after them, because they must leave the log unchanged. Stops at any other error.
 fn workload(log: &mut Log, model: &mut Model) -> Result<u64, LogError> {
     let mut refused = 0;
     let mut tolerate = |outcome: Result<(), LogError>| match outcome {
@@ -62,7 +62,7 @@ fn workload(log: &mut Log, model: &mut Model) -> Result<u64, LogError> {
     Ok(refused)
 }
 
-/// Reads what was acknowledged; the log may be poisoned.
+/// Checks that all acknowledged records can be read, even if the log is poisoned.
 fn acknowledged_is_served(log: &Log, model: &Model) -> Result<(), String> {
     let until = Offset(model.next_after(model.durable.min(log.last_index().0)));
     let wanted = until.0 - log.log_start().0.min(until.0);
@@ -70,7 +70,7 @@ fn acknowledged_is_served(log: &Log, model: &Model) -> Result<(), String> {
     if found.len() as u64 == wanted { Ok(()) } else { Err(format!("{} records", found.len())) }
 }
 
-/// One fault in one run, then a crash, then recovery. Returns whether the fault occurred.
+/// Runs the workload with `fault` injected, then crashes and recovers the log. Returns whether the fault was triggered.
 fn one_fault(fault: &Fault, mode: CrashMode, seed: u64) -> Result<bool, String> {
     let disk = SimDisk::new();
     disk.fail(fault.clone());
@@ -168,8 +168,8 @@ fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     assert!(model.check_recovered(&log, &recovered).is_err());
 }
 
-/// Fails each call of a kind in turn with a full disk, along with up to three following calls. Returns the number of
-/// runs that hit the fault.
+/// Runs the workload many times, and each time makes a different series of one to four `call`s fail with `ENOSPC`.
+/// Returns how many times the fault was triggered.
 fn full_disks(call: DiskCall) -> Result<u64, String> {
     let mut met = 0;
     for n in 3..=100 {
@@ -191,7 +191,7 @@ fn each_allocation_may_meet_a_full_disk_and_the_next_append_goes_on() {
     assert!(met > 150, "only {met} full disks were met");
 }
 
-/// Negative control: the remains of a refused write must be seen to come back as entries.
+/// Negative control: the check must fail if a write that hit a full disk leaves data that recovery takes for entries.
 #[test]
 fn a_writer_that_leaves_half_of_a_refused_write_is_caught() {
     let outcome = with_injected(InjectedBug::LeaveHalfAWrite, || full_disks(DiskCall::Write));
@@ -227,7 +227,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_return
         // A restart on the full disk serves reads as well.
         let (after, recovered) = open(&disk.after_crash(1, CrashMode::Clean), &options).unwrap();
         model.clone().check_recovered(&after, &recovered).unwrap();
-        // Deleting works with the little space that others left of the reserve, and frees more.
+        // Deleting segments must work even if other programs have used all but one block of the reserve.
         disk.set_capacity(disk.used_bytes() + 4096);
         let removed = log.truncate_before(Offset(u64::MAX)).unwrap();
         model.start = (removed.log_start.0, removed.log_start.0);
@@ -274,8 +274,8 @@ fn space_kept_in_reserve_is_not_taken_by_appends() {
     log.checkpoint().unwrap();
 }
 
-/// Several segments whose records are all too old, and an active one over its age. Reopened, so
-/// that no time index is in memory.
+/// Builds a log whose sealed segments have all expired, and whose active segment is past its maximum age. The log is
+/// reopened, so that the sealed segments' time indexes are not in memory.
 fn expired(disk: &SimDisk) -> (Log, Model) {
     let options = LogOptions {
         retention_age_max: Some(Duration::from_secs(60)),
@@ -376,7 +376,7 @@ fn retention_by_size_passes_over_a_segment_that_cannot_be_read() {
     assert_eq!(log.view().segments(), 1);
 }
 
-/// A log of three entries of one record each, and the positions of their frames in the store.
+/// Builds a log of three single-record entries, and also returns the positions of their frames in the data file.
 fn three() -> (SimDisk, Log, Vec<u64>) {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
@@ -427,7 +427,7 @@ fn a_read_that_the_disk_refuses_is_an_error_and_the_log_goes_on() {
     assert_eq!(show(&log, 0).unwrap(), 3);
 }
 
-/// Negative control: readers that ignore checksums must be seen to show wrong bytes.
+/// Negative control: if checksums are ignored, the injected damage must reach the reader as wrong data.
 #[test]
 fn a_reader_that_ignores_checksums_is_caught() {
     let (disk, log, places) = three();

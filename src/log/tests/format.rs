@@ -1,5 +1,5 @@
-//! The log writes the bytes that `docs/formats/segment.md` describes: its worked
-//! example is made here. Also tests the small files, and the offline tools.
+//! Tests that the log writes exactly the bytes of the worked example in `docs/formats/segment.md`. Also tests the
+//! metadata files and the offline inspection tools.
 
 use super::harness::*;
 use crate::log::batch;
@@ -12,7 +12,7 @@ use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A log of one no-op and one entry of one batch of two records.
+/// Writes the documented example log: a no-op entry, followed by an entry with one batch of two records.
 fn example() -> SimDisk {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
@@ -28,7 +28,7 @@ fn example() -> SimDisk {
     disk
 }
 
-/// Bytes as the document shows them: 16 a line, with their position.
+/// Formats a hex dump as in the format documentation, with a position and 16 bytes on each line.
 fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (line, bytes) in bytes.chunks(16).enumerate() {

@@ -1,5 +1,5 @@
-//! Shared by the tests: small logs on simulated disks, records that are all different,
-//! and a model that knows what must and what may be found after a crash.
+//! Helpers for the log's tests: small logs on simulated disks, unique record values, and a model of which entries must
+//! or may survive a crash.
 
 use crate::log::batch::{self, BatchBuilder, BatchLimits, ValidBatches};
 use crate::log::disk::{Disk, SimDisk};
@@ -23,7 +23,7 @@ pub fn store_path(base: u64) -> PathBuf {
     directory().join(format!("{base:020}.store"))
 }
 
-/// Segments of 4 KiB, an index that has to grow, little zeroing ahead.
+/// Returns options with tiny limits, so that a few appends roll a segment, grow the index and use up the preallocation.
 pub fn small() -> LogOptions {
     LogOptions {
         segment_bytes_max: 4096,
@@ -59,7 +59,7 @@ pub fn open_on(
     Log::open(disk, clock, directory(), options.clone(), &mut |_, _| {})
 }
 
-/// One batch of these values, one millisecond apart from `at` on.
+/// Builds a batch of `values`, with timestamps that start at `at` and are one millisecond apart.
 pub fn batch_at(values: &[Vec<u8>], at: Timestamp) -> ValidBatches {
     let mut builder = BatchBuilder::new();
     for (step, value) in values.iter().enumerate() {
@@ -79,7 +79,7 @@ pub fn internal(index: u64, term: u64, bytes: &'static [u8]) -> Entry {
     Entry { term: Term(term), index: RaftIndex(index), payload }
 }
 
-/// A value that contains its number.
+/// Returns a record value that embeds `number`, so that tests can tell records apart.
 pub fn value(number: u64, bytes: usize) -> Vec<u8> {
     let mut value = format!("value {number} ").into_bytes();
     value.resize(bytes.max(value.len()), b'a' + (number % 26) as u8);
@@ -129,7 +129,7 @@ pub struct Model {
     pub entries: Vec<ExpectedEntry>,
     /// The last entry that was acknowledged as durable.
     pub durable: u64,
-    /// The lowest and the highest valid start of the log.
+    /// The lowest and the highest start offset that the log may have.
     pub start: (u64, u64),
     pub term: u64,
     pub numbers: u64,
@@ -151,7 +151,7 @@ impl Model {
         entry.base + entry.values.as_ref().map_or(0, Vec::len) as u64
     }
 
-    /// The next data entry, remembered.
+    /// Creates the next data entry, and adds it to the model.
     pub fn propose(&mut self, records: usize, bytes: usize) -> Entry {
         let values: Vec<_> = (0..records)
             .map(|_| {
@@ -177,7 +177,7 @@ impl Model {
         self.durable = self.durable.min(last);
     }
 
-    /// Resets the model like a log: earlier entries count as entries without records.
+    /// Mirrors `Log::reset` in the model. The entries that the snapshot covers become placeholders without records.
     pub fn reset(&mut self, start: ResetTo) {
         let before = ExpectedEntry { term: start.term.0, base: start.offset.0, values: None };
         self.entries = vec![before; start.index.0 as usize];
@@ -186,7 +186,8 @@ impl Model {
         self.term = self.term.max(start.term.0);
     }
 
-    /// Checks a recovered log, and adopts its end and start. The error says what is wrong.
+    /// Checks a recovered log against the model, and then updates the model to the log's actual start offset and last
+    /// entry. The error describes any mismatch.
     pub fn check_recovered(&mut self, log: &Log, recovered: &Recovered) -> Result<(), String> {
         let last = log.last_index().0;
         if last < self.durable {
@@ -281,7 +282,7 @@ pub fn files_of(disk: &SimDisk) -> Files {
     disk.list(directory()).unwrap().iter().map(|name| (name.clone(), read(name))).collect()
 }
 
-/// A disk that holds these files, durably.
+/// Creates a simulated disk on which `files` are already durable.
 pub fn disk_of(files: &Files) -> SimDisk {
     let disk = SimDisk::new();
     disk.create_dir_all(directory()).unwrap();
@@ -349,7 +350,7 @@ pub fn outcome_of_open(
     }
 }
 
-/// The first read that returns other records than were written there.
+/// Reads each data entry, and describes the first one whose records differ from the model's.
 fn first_wrong(log: &Log, model: &Model) -> Result<Option<String>, String> {
     let view = log.view();
     for entry in model.entries.iter().take(log.last_index().0 as usize) {

@@ -1,4 +1,4 @@
-//! Several logs and their journal on one simulated disk: a power cut at every write, failing calls, and damage.
+//! Tests several logs that share a journal on a simulated disk, with power cuts, failing disk calls and damaged files.
 
 use super::harness::{clock, data, small, value};
 use crate::log::control::{InjectedBug, with_injected};
@@ -13,30 +13,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const DATA_DIR: &str = "/data";
-/// Files of 2 KiB: a few rounds each.
+/// Options for journal files of 2 KiB, so that a few journal syncs fill a file.
 const OPTIONS: JournalOptions = JournalOptions { bytes_max: 8192, reserve_free_bytes: 0, seed: 7 };
 const AGE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
 enum JournalTestAction {
-    /// These logs append and share a round. Logs that the journal names then sync.
+    /// Appends to these logs, and syncs the journal once. Any log that the journal reports as due then syncs its
+    /// segment.
     Round(&'static [u64]),
-    /// An append that syncs its own segment.
+    /// Appends to this log and syncs its segment, without using the journal.
     Alone(u64),
-    /// An append at a weaker durability.
+    /// Appends to this log without any sync, as the weaker durability levels do.
     Weak(u64),
-    /// Removes the last two entries.
+    /// Removes the last two entries of this log.
     Truncate(u64),
     Reset(u64),
     Checkpoint(u64),
     Delete(u64),
     /// The log is dropped without being closed, and opened again.
     Restart(u64),
-    /// Runs expiry at this second: files first seen [`AGE_MAX`] ago expire. Their logs then sync, if they are open.
+    /// Expires the journal files that have reached [`AGE_MAX`] at this time, given in seconds. The open logs that need
+    /// those files then sync their segments.
     Look(u64),
 }
 
-/// Log 3 is new in the middle, log 2 is deleted, and log 1 is never told to sync before its truncation.
+/// Returns the actions of the test workload. Log 3 is created half-way, log 2 is deleted, and log 1 is truncated before
+/// the journal has ever asked it to sync.
 fn script() -> Vec<JournalTestAction> {
     use JournalTestAction::*;
     let all = Round(&[0, 1, 2]);
@@ -45,7 +48,7 @@ fn script() -> Vec<JournalTestAction> {
     steps.extend([Restart(0), all, Truncate(0), Alone(0), Delete(2)]);
     steps.extend([Round(&[0, 1, 3]); 7]);
     steps.extend([Round(&[0]); 12]);
-    // Old files are erased while a new one is written, and later all files are.
+    // First erase old journal files while a new one is being written, and then erase all journal files.
     let two = Round(&[0, 1]);
     steps.extend([two, Look(0), Look(5), two, Look(6), two, two, Look(11), Look(12), two]);
     steps
@@ -58,10 +61,10 @@ type EntriesByIndex = BTreeMap<u64, (u64, Vec<u8>)>;
 #[derive(Debug, Clone, Default)]
 struct ExpectedLogContent {
     entries: EntriesByIndex,
-    /// The last entry that must be there.
+    /// The index of the last acknowledged entry, which must survive a crash.
     acknowledged: u64,
     term: u64,
-    /// While a truncation or reset is under way: the entries before it, which may still be found.
+    /// The log's entries before the truncation or reset that is in progress, if any. A crash may leave these instead.
     before: Option<EntriesByIndex>,
 }
 
@@ -139,7 +142,7 @@ impl JournalTestMachine {
         told.try_for_each(|(_, log)| log.release_copies())
     }
 
-    /// Removes the entries after `kept`, or with a reset all of them.
+    /// Truncates the log `number` after the entry `kept`. If `is_reset` is true, resets the log instead.
     fn cut(&mut self, number: u64, kept: u64, is_reset: bool) -> Result<(), LogError> {
         let expected = self.expected.get_mut(&number).unwrap();
         expected.before = Some(expected.entries.clone());
@@ -238,7 +241,8 @@ fn new_machine() -> JournalTestMachine {
     JournalTestMachine::start(&disk, BTreeMap::new()).unwrap()
 }
 
-/// Cuts the power at every `stride`-th change of the disk. Returns the entries that were replayed, or the first loss.
+/// Runs the script with a power cut at every `stride`-th disk change in turn. Returns the total number of entries
+/// replayed from the journal, or an error for the first loss of data.
 fn cut_everywhere(stride: usize) -> Result<u64, String> {
     let mut whole = new_machine();
     script().into_iter().try_for_each(|step| whole.take(step)).map_err(|it| it.to_string())?;
@@ -252,7 +256,7 @@ fn cut_everywhere(stride: usize) -> Result<u64, String> {
             let mut next = machine.after_crash(point, mode).map_err(at)?;
             replayed += next.journal.status().replayed_entries;
             if mode == CrashMode::ALL[point as usize % 3] {
-                // The first append of a log that was opened may sync its segment.
+                // Append twice, because the first append after opening a log may bypass the journal.
                 (0..2).try_for_each(|_| next.round(&[0, 1])).map_err(|it| at(it.to_string()))?;
                 next.after_crash(point, CrashMode::Lost).map_err(at)?;
             }
@@ -285,7 +289,8 @@ fn control_each_rule_of_the_journal_is_needed() {
     }
 }
 
-/// Log 1 has an entry in the first file, and is not open when it should sync.
+/// Leaves an entry of log 1 in the first journal file and drops that log, so it cannot sync. Other logs then cycle
+/// through the journal, and the entry must still survive a power cut.
 fn quiet_log_among_busy_ones() -> Result<JournalTestMachine, String> {
     let mut machine = new_machine();
     machine.round(&[0, 1]).unwrap();
@@ -337,7 +342,7 @@ fn a_log_whose_sync_lost_entries_takes_them_from_the_journal_while_the_node_runs
     machine.disk.open(&store).unwrap().drop_cache().unwrap();
     machine.check().unwrap();
     assert_eq!(machine.journal.status().replayed_entries, 2);
-    // The round of the previous writer is written now, with another entry 3.
+    // This journal sync also writes the stale entry 3 that was staged before the log was reopened.
     machine.round(&[0]).unwrap();
     machine.after_crash(0, CrashMode::Lost).unwrap();
 }
@@ -406,7 +411,7 @@ fn files(machine: &JournalTestMachine) -> Vec<String> {
     machine.disk.list(&Path::new(DATA_DIR).join("journal")).unwrap()
 }
 
-/// Whether a file of the journal has the value of this number.
+/// Returns whether any journal file still contains the record value that was generated from `number`.
 fn has_copy(machine: &JournalTestMachine, number: u64) -> bool {
     files(machine).iter().any(|name| {
         let file = machine.disk.open(&Path::new(DATA_DIR).join("journal").join(name)).unwrap();

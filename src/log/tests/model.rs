@@ -1,4 +1,4 @@
-//! The log against a plain list, over random histories of appends, rolls, truncations
+//! Compares the log with a simple in-memory model, over random sequences of appends, rolls, truncations
 //! at both ends, resets, checkpoints, restarts and crashes.
 
 use super::by_index::check_by_index;
@@ -11,14 +11,14 @@ use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
 enum LogModelAction {
-    /// Entries, each as record count and record size; without records: an internal entry.
+    /// Appends entries, each given as a record count and a record size. A count of 0 makes an internal entry.
     Append(Vec<(usize, usize)>),
     Sync,
-    /// Removes this many entries from the end.
+    /// Removes this many entries from the end of the log.
     TruncateAfter(u64),
-    /// Removes up to this percentage from the start.
+    /// Removes the segments below an offset, which is given as a percentage of the log's end offset.
     TruncateBefore(u64),
-    /// Resets the log to this index and offset, in percent of its current end.
+    /// Resets the log to a Raft index and an offset, given as percentages of its last index and its end offset.
     Reset(u64, u64),
     Checkpoint,
     ZeroAhead,

@@ -8,7 +8,7 @@ use crate::log::frame::HEADER_BYTES;
 use crate::log::{Chunk, Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, RaftIndex, Term};
 
-/// A log with one frame for each list, and one batch of two records for each size.
+/// Builds a log with one frame for each element of `frames`. Each size in an element yields a batch of two records.
 fn log_of(disk: &SimDisk, frames: &[Vec<usize>]) -> Log {
     let options = LogOptions { segment_bytes_max: 8 << 20, frame_bytes_max: 4 << 20, ..small() };
     let (mut log, _) = open(disk, &options).unwrap();
@@ -68,7 +68,7 @@ fn a_reader_goes_on_inside_a_frame_without_a_search_and_never_beyond_its_bound()
 #[test]
 fn a_part_of_a_frame_has_no_damaged_batch_and_needs_no_other_batch() {
     let size = batch_at(&[value(0, 10_000), value(1, 0)], NOW).len_bytes();
-    // Each byte that only the frame's checksum covers, and one of the records.
+    // Damage each byte of the batch prefix, which only the frame's checksum covers, and then one byte of record data.
     for byte in (0..PREFIX_BYTES).chain([5_000]) {
         let disk = SimDisk::new();
         let log = log_of(&disk, &[vec![10_000; 10]]);

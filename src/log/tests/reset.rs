@@ -1,4 +1,4 @@
-//! A reset to a snapshot leaves the old log or the new one, whatever happens in between.
+//! Tests that resetting a log to a snapshot is atomic, so any failure leaves either the old log or the new one.
 
 use super::by_index::check_by_index;
 use super::harness::*;
@@ -24,7 +24,7 @@ fn filled() -> (SimDisk, Log, Model) {
     (disk, log, model)
 }
 
-/// Positions after, before and at the borders of the existing log.
+/// Returns the reset targets to test, which lie after, before and at the boundaries of the existing log.
 fn places() -> Vec<ResetTo> {
     vec![
         to(100, 4, 500),
@@ -104,8 +104,8 @@ fn retention_and_truncation_work_on_after_it() {
     check_by_index(&log, &model).unwrap();
 }
 
-/// Stops the machine after `stop` changes of a reset. Returns whether the reset was
-/// done; the error says what is wrong with the recovered log.
+/// Crashes a reset after `stop` disk changes, and checks the recovered log. Returns whether the reset completed before
+/// the crash, or a description of what is wrong with the log.
 fn one_crash(start: ResetTo, stop: u64, mode: CrashMode) -> Result<bool, String> {
     let (disk, mut log, old) = filled();
     disk.stop_after(disk.mutations() + stop);
@@ -166,7 +166,7 @@ fn a_log_that_is_given_up_too_early_is_caught() {
     assert!(caught);
 }
 
-/// The second crash comes while recovery finishes what the first one cut short.
+/// Crashes once during a reset, and again while recovery is completing that reset.
 #[test]
 fn a_reset_is_finished_by_recovery_however_often_that_is_cut_short() {
     let start = to(10, 4, 12);

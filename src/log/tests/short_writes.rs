@@ -1,4 +1,4 @@
-//! A device that accepts writes in pieces, and calls that a signal interrupts.
+//! Tests the log against short writes, and against writes that a signal interrupts.
 
 use super::crash::{AckPolicy, workload};
 use super::harness::*;
@@ -21,7 +21,7 @@ enum ShortWriteRemainder {
     Forgotten,
 }
 
-/// A disk whose files take some bytes at a time and are interrupted in between.
+/// A disk whose writes are randomly short or interrupted.
 #[derive(Debug, Clone)]
 struct ShortWriteDisk {
     disk: SimDisk,
@@ -85,7 +85,7 @@ struct ShortWriteFile {
 }
 
 impl ShortWriteFile {
-    /// As `pwritev`: returns how many bytes it took, or that it was interrupted before the first.
+    /// Simulates `pwritev`. Writes a random number of bytes and returns that number, or fails with `Interrupted`.
     fn take(&self, parts: &[IoSlice<'_>], position_bytes: u64) -> io::Result<usize> {
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.to_vec()).collect();
         let mut dice = self.dice.lock();
@@ -154,7 +154,7 @@ fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<Model, String> {
     Ok(model)
 }
 
-/// Compares the files of a stuttering device with those of a smooth one, byte by byte.
+/// Runs the same workload on a disk with short writes and on a normal disk, and compares the files byte by byte.
 fn effect_of_stutter(seed: u64, rest: ShortWriteRemainder) -> Result<(), String> {
     let smooth = SimDisk::new();
     let rough = SimDisk::new();
@@ -184,7 +184,7 @@ fn short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
     }
 }
 
-/// Negative control: a writer that mistakes a short write for a complete one, in every single run.
+/// Negative control: the check must fail for every seed if the writer mistakes a short write for a complete one.
 #[test]
 fn a_writer_that_leaves_half_a_frame_is_caught() {
     for seed in 1..=10 {
@@ -217,7 +217,7 @@ fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
     }
 }
 
-/// Appends, some of which meet a full disk after a few pieces. Returns how many were refused.
+/// Makes a series of appends, some of which hit a full disk part-way through. Returns how many were rejected.
 fn append_all(log: &mut Log, model: &mut Model) -> u64 {
     let mut refused = 0;
     for round in 0..25 {

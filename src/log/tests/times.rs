@@ -1,5 +1,5 @@
-//! Retention uses the records' own timestamps, whatever the header of their batch states:
-//! some clients do not set the maximum, and older versions stored and indexed it as it came.
+//! Tests that retention uses the records' own timestamps, and not the maximum timestamp in the batch header. Some
+//! clients leave that field unset, and older releases stored and indexed it without correcting it.
 
 use super::harness::*;
 use crate::log::batch::{self, BatchLimits, ValidBatches};
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Two records, a minute apart, in a batch without a latest timestamp.
+/// Builds a batch of two records a minute apart, whose header leaves the maximum timestamp unset.
 fn unset(at: Timestamp) -> Bytes {
     let mut builder = batch::BatchBuilder::new();
     for time in [at, Timestamp(at.0 + 60_000)] {
@@ -46,7 +46,7 @@ fn a_day() -> LogOptions {
     LogOptions { retention_age_max, segment_entries_max: 1, ..small() }
 }
 
-/// A log with one closed segment, and an active one of another entry.
+/// Builds a log with two entries in a closed segment, and a further entry in the active segment.
 fn two_segments(entry: impl Fn(u64) -> Entry) -> (SimDisk, Log, Arc<ManualClock>) {
     let disk = SimDisk::new();
     let clock = clock();
@@ -78,7 +78,7 @@ fn a_record_is_found_by_its_time_though_its_batch_leaves_out_its_latest_timestam
     assert_eq!(found, Offset(1));
 }
 
-/// Returns the time index that an older version wrote for batches whose headers say -1.
+/// Returns the time index that older releases wrote for batches whose maximum timestamp is unset (-1).
 fn believed() -> Vec<u8> {
     (-1i64).to_be_bytes().to_vec()
 }
@@ -118,7 +118,7 @@ fn the_time_file_of_an_earlier_segment_does_not_make_records_expire() {
 
 #[test]
 fn a_damaged_timestamp_does_not_overrule_the_time_file() {
-    /// The second-highest byte of the batch's latest timestamp.
+    /// The position in a batch header of the second most significant byte of the maximum timestamp.
     const BYTE_IN_BATCH: usize = 36;
     let (disk, log, clock) = two_segments(|index| record_at(index, NOW));
     log.close().unwrap();

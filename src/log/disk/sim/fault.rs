@@ -13,11 +13,11 @@ pub enum DiskCall {
     Open,
     /// `create_new`.
     Create,
-    /// `rename`; its file is the old name.
+    /// `rename`. The call is attributed to the old path.
     Rename,
     /// `remove`.
     Remove,
-    /// `sync_dir`; its file is the directory.
+    /// `sync_dir`. The call is attributed to the directory's path.
     SyncDir,
     /// `read_at` and `read_cached_at`.
     Read,
@@ -31,7 +31,7 @@ pub enum DiskCall {
     Allocate,
     /// `map`.
     Map,
-    /// A store through a map. Cannot fail.
+    /// A write to a memory mapping, which cannot be made to fail.
     MapStore,
     /// `Map::sync`.
     MapSync,
@@ -105,7 +105,7 @@ impl Fault {
         Self { file: Some(file.into()), ..self }
     }
 
-    /// Counts a call; returns the error if it is to fail.
+    /// Counts the call if it matches this fault, and returns the error to inject if the call should fail.
     pub(super) fn error_for_call(&mut self, call: DiskCall, path: &Path) -> Option<Errno> {
         let matches = self.file.as_ref().is_none_or(|file| path.ends_with(file));
         if call != self.call || !matches {

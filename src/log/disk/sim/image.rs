@@ -1,11 +1,11 @@
-//! The content of a simulated file: sparse, and cheap to clone, since a test may look
-//! at the survivors of thousands of crashes.
+//! The content of a simulated file. It is sparse and cheap to clone, because one test may examine the state of the disk
+//! after thousands of different crashes.
 
 use super::SECTOR_BYTES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Unit of sharing between clones, and of space accounting.
+/// The size of a page. Clones of an image share whole pages, and used disk space is counted in pages.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
 type Page = [u8; PAGE_BYTES as usize];
@@ -31,7 +31,7 @@ impl SparseFileImage {
         self.pages.range(first..).count() as u64
     }
 
-    /// The sectors of pages present from byte `start` on.
+    /// Returns the numbers of the sectors from byte `start` on, skipping the holes of the sparse file.
     pub(super) fn sectors_from(&self, start: u64) -> impl Iterator<Item = u64> {
         let first = start / SECTOR_BYTES;
         self.pages
@@ -43,7 +43,7 @@ impl SparseFileImage {
             .filter(move |sector| *sector >= first)
     }
 
-    /// Copies from `at`; bytes after the end are zeros.
+    /// Fills `target` with the bytes at position `at`. Bytes beyond the end of the file read as zeros.
     pub(super) fn read(&self, at: u64, target: &mut [u8]) {
         for_pages(at, target.len(), |page, in_page, range| {
             let count = range.len();
@@ -54,7 +54,7 @@ impl SparseFileImage {
         });
     }
 
-    /// Writes at `at` and grows as needed.
+    /// Writes `source` at position `at`, and extends the image if necessary.
     pub(super) fn write(&mut self, at: u64, source: &[u8]) {
         for_pages(at, source.len(), |page, in_page, range| {
             let page = self.pages.entry(page).or_insert_with(|| Arc::new([0; PAGE_BYTES as usize]));
@@ -102,7 +102,8 @@ impl SparseFileImage {
     }
 }
 
-/// Calls `each` with page number, position in the page, and range in the buffer.
+/// Splits the `count` bytes at position `at` along page boundaries. For each piece, calls `each` with the page number,
+/// the position within that page, and the piece's range within `0..count`.
 fn for_pages(at: u64, count: usize, mut each: impl FnMut(u64, usize, std::ops::Range<usize>)) {
     let mut done = 0;
     while done < count {

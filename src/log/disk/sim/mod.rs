@@ -32,7 +32,7 @@ pub enum CrashMode {
     Clean,
     /// No unsynced change survives.
     Lost,
-    /// Each sector, length and name survives or not, depending on the seed.
+    /// The seed decides separately whether each unsynced sector, file length and directory entry survives.
     Torn,
 }
 
@@ -48,14 +48,14 @@ pub struct Operation {
     pub call: DiskCall,
     /// The file or directory.
     pub file: PathBuf,
-    /// The bytes concerned; empty for calls on names.
+    /// The affected byte range. It is empty for directory operations, such as a rename.
     pub range: Range<u64>,
 }
 
-/// Called with the file's path in each `sync_data`, before it takes effect and without any lock.
+/// A callback that each `sync_data` calls with the file's path before the sync takes effect. No lock is held meanwhile.
 pub type SyncHook = Arc<dyn Fn(&Path) + Send + Sync>;
 
-/// A simulated disk. Clones are the same disk.
+/// A simulated disk. All clones share the same state.
 #[derive(Clone, Default)]
 pub struct SimDisk {
     shared: Arc<SimDiskInner>,
@@ -78,7 +78,7 @@ impl SimDiskInner {
     }
 
     fn world(&self) -> MutexGuard<'_, SimFileSystem> {
-        // A panic under the lock is a failed test assertion. The test's clean-up may continue.
+        // Ignore lock poisoning. It only means that a test assertion failed, and the test's clean-up should still run.
         self.world.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
@@ -103,7 +103,7 @@ impl SimDisk {
         self.shared.world().used_bytes()
     }
 
-    /// Plans a fault; several may be active.
+    /// Injects a fault, in addition to any that are already active.
     pub fn fail(&self, fault: Fault) {
         self.shared.world().faults.push(fault);
     }
@@ -120,7 +120,7 @@ impl SimDisk {
         self.shared.world().bad_places.push(DamagedFileRange { file: file.into(), range, damage });
     }
 
-    /// Inverts a bit that is on the medium: it stays inverted after a crash.
+    /// Inverts one bit of a file on the simulated device, so the corruption also survives a crash.
     ///
     /// # Panics
     /// When there is no such file or byte.
@@ -128,13 +128,13 @@ impl SimDisk {
         self.shared.world().flip(path.as_ref(), byte, bit);
     }
 
-    /// While set, `read_cached_at` says that it would have to wait.
+    /// Simulates a cold page cache. While `cold` is true, `read_cached_at` always reports a cache miss.
     pub fn set_cold(&self, cold: bool) {
         self.shared.world().cold = cold;
     }
 
-    /// Makes the disk copy-on-write: overwriting a page needs a free page first. A
-    /// store through a map that finds none panics, where the system would send SIGBUS.
+    /// Makes the disk copy-on-write, so that overwriting a page needs a free page. If the disk is full, a write to a
+    /// memory mapping panics, which simulates SIGBUS.
     pub fn set_copy_on_write(&self) {
         self.shared.world().copy_on_write = true;
     }
@@ -196,12 +196,12 @@ impl SimDisk {
         Self { shared: Arc::new(SimDiskInner::of(world)) }
     }
 
-    /// Calls `hook` in every sync: to delay it, or to look at the disk just before.
+    /// Sets a hook that runs before each file sync, so that a test can delay the sync or inspect the disk.
     pub fn set_sync_hook(&self, hook: Option<SyncHook>) {
         *self.shared.sync_hook() = hook;
     }
 
-    /// Makes every sync wait until the hold is released or dropped. Replaces the hook.
+    /// Blocks every file sync until the returned guard is released or dropped. This replaces any sync hook.
     pub fn hold_syncs(&self) -> SyncHold {
         let hold = SyncHold::new();
         self.set_sync_hook(Some(hold.hook()));
@@ -309,7 +309,7 @@ fn check_not_crashed(world: &SimFileSystem) -> io::Result<()> {
     if world.crashed { Err(world::SimDiskCallError::Crashed.into()) } else { Ok(()) }
 }
 
-/// A handle. Keeps its file alive after its name is gone.
+/// An open file on the simulated disk. As on Unix, it stays usable after the file is unlinked.
 struct SimFile {
     shared: Arc<SimDiskInner>,
     id: FileId,
@@ -414,7 +414,7 @@ impl DiskFile for SimFile {
     }
 }
 
-/// A mapping: stores go to the page cache at once, as on a real one.
+/// A simulated memory mapping. As with a real one, writes appear in the page cache immediately.
 #[derive(Debug)]
 struct SimMap {
     file: SimFile,

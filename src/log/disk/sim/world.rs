@@ -39,7 +39,7 @@ pub(super) struct SimInode {
     pub(super) seen: SparseFileImage,
     /// The content that is certain to be on the medium.
     durable: SparseFileImage,
-    /// Sectors written since the last sync. A failed sync empties it without writing.
+    /// The sectors written since the last sync. A failed sync clears this set without making the sectors durable.
     dirty: BTreeSet<u64>,
     /// Pages reserved from the start of the file.
     allocated_pages: u64,
@@ -108,7 +108,7 @@ impl SimInode {
     }
 }
 
-/// A change of names that no `sync_dir` has made durable.
+/// A file creation, rename or removal that `sync_dir` has not made durable yet.
 #[derive(Debug, Clone)]
 enum UnsyncedDirectoryChange {
     Create { path: PathBuf, id: FileId },
@@ -178,7 +178,7 @@ impl SimFileSystem {
         self.nodes.len()
     }
 
-    /// Counts a call, and decides whether it happens.
+    /// Records a disk call, and returns an error if a simulated crash or an injected fault makes it fail.
     pub(super) fn begin(
         &mut self,
         call: DiskCall,
@@ -310,7 +310,7 @@ impl SimFileSystem {
         let path = self.node(id).path.clone();
         let begun = self.begin(DiskCall::Write, &path, at..end);
         if let Err(denied) = begun {
-            // A failed write is half done, as on a real device.
+            // A failed write still writes half of its bytes, because a real device can also fail part-way.
             if matches!(denied, SimDiskCallError::Fault(Errno::Io | Errno::NoSpace)) {
                 self.node(id).write(at, &bytes[..bytes.len() / 2]);
             }
@@ -339,8 +339,8 @@ impl SimFileSystem {
         }
     }
 
-    /// Syncs a file's content, through the file or a map. A failure marks the pages clean, as the
-    /// kernel does: reads still show them, the medium does not have them, and a second sync succeeds.
+    /// Syncs a file's content, on behalf of a file handle or a mapping. Like the kernel, a failed sync marks the dirty
+    /// pages as clean. Reads then still see the data and a second sync succeeds, but the data is not durable.
     pub(super) fn sync(&mut self, id: FileId, call: DiskCall) -> Result<(), SimDiskCallError> {
         let path = self.node(id).path.clone();
         let len = self.node(id).seen.len();

@@ -1,5 +1,5 @@
-//! Model tests: after any compaction runs, crashes and snapshots, folding a replica from its start must give the same
-//! map as folding its history.
+//! Model tests of compaction. After any sequence of compaction runs, crashes and snapshots, replaying a replica must
+//! give the same key-value map as replaying all the records that were ever appended.
 
 use super::replica::*;
 use crate::log::LogError;
@@ -9,7 +9,7 @@ use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
 use duramen_model::Chance;
 
-/// Rules with a key map for about a dozen keys, so that compaction takes several rounds.
+/// Returns compaction settings whose key map holds only about a dozen keys, so that compaction takes several rounds.
 fn cramped() -> Rules {
     Rules { map_bytes_max: 384, ..rules(Mode::ByKey) }
 }
@@ -34,7 +34,8 @@ fn check_minimal(replica: &mut Replica, history: &[ValidBatches], case: &str) {
     assert!((live..=live + 1).contains(&held), "{case}: {held} records for {live} keys");
 }
 
-/// Runs `work` on a copy of `disk` once for each of its writes, with a crash there.
+/// Tests a crash at every write that `work` makes. Each attempt runs on a fresh copy of `disk`, and `after` checks the
+/// recovered replica.
 fn crash_everywhere(
     disk: &SimDisk,
     work: &dyn Fn(&mut Replica) -> Result<(), LogError>,
@@ -111,7 +112,7 @@ fn three_replicas_that_compact_at_different_times_fold_to_the_same_map() {
         let mut dice = Chance::new(seed);
         let mut replicas = [(); 3].map(|()| Replica::with(&[]));
         for (hour, known) in (0..).zip((3..=120).step_by(3)) {
-            // A transaction is not known to be aborted before its marker.
+            // Append an aborted batch together with its marker, because only the marker shows that it was aborted.
             let last = BatchHeader::parse(history[known - 1].bytes()).unwrap();
             let known = known + usize::from(is_aborted(&last));
             let [one, other] = [(); 2].map(|()| dice.below(3) as usize);

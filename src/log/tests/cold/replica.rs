@@ -1,4 +1,4 @@
-//! A log with its cold files, driven as a node drives them, and histories to append to it.
+//! A test replica that operates a log and its cold files as a node does, and generators of batches to append to it.
 
 use crate::log::batch::ValidBatches;
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits, Compression, Marker};
@@ -18,7 +18,7 @@ pub const ABORTED: i64 = 13;
 pub const HOUR: Duration = Duration::from_secs(3600);
 pub const ALL: Offset = Offset(u64::MAX);
 
-/// The offset and value of each key that is not deleted. Records without a key count by their offset.
+/// The latest offset and value of each key that is not deleted. A record without a key uses its offset as the key.
 pub type Folded = BTreeMap<Vec<u8>, (Offset, Vec<u8>)>;
 
 pub fn is_aborted(header: &BatchHeader) -> bool {
@@ -29,7 +29,7 @@ pub fn hours(count: i64) -> Timestamp {
     Timestamp(NOW.0 + count * 3_600_000)
 }
 
-/// Files of a few batches, and tombstones that stay for an hour.
+/// Returns compaction settings for tests, with cold files of only a few batches and an hour of tombstone retention.
 pub fn rules(mode: Mode) -> Rules {
     Rules {
         tombstone_retention: HOUR,
@@ -39,7 +39,7 @@ pub fn rules(mode: Mode) -> Rules {
     }
 }
 
-/// A batch of `key=value`, `key` for a tombstone, and `=value` for a record without a key.
+/// Builds a batch from space-separated records. Each is `key=value`, `key` for a tombstone, or `=value` for no key.
 pub fn batch_of(mut builder: BatchBuilder, records: &str, at: Timestamp) -> ValidBatches {
     for (step, record) in (0..).zip(records.split(' ')) {
         let (key, value) = record.split_once('=').map_or((record, None), |(k, v)| (k, Some(v)));
@@ -62,7 +62,7 @@ pub fn marker(producer_id: i64) -> ValidBatches {
     Marker { producer_id, epoch: 0, number: 1, is_commit }.to_batch(NOW).unwrap()
 }
 
-/// Values, tombstones, records without a key and transactions, over 24 keys.
+/// Generates random batches over 24 keys, which mix values, tombstones, records without a key and transactions.
 pub fn history(seed: u64, batches: usize) -> Vec<ValidBatches> {
     let mut dice = Chance::new(seed);
     let mut history = Vec::new();
@@ -98,7 +98,7 @@ pub fn committed(batches: impl IntoIterator<Item = Bytes>) -> Vec<(Offset, Recor
     wanted.flat_map(|one| batch::records(one, BatchLimits::default())).map(Result::unwrap).collect()
 }
 
-/// The batches of a history with their offsets.
+/// Returns the batches of `history` with the offsets that a log would assign to them.
 pub fn stamped(history: &[ValidBatches]) -> Vec<Bytes> {
     let mut next = Offset(0);
     let stamp = |one: &ValidBatches| {
@@ -204,7 +204,7 @@ impl Replica {
         self.cold.view().start_with(self.log.log_start())
     }
 
-    /// Every batch from the start, read `max_bytes` at a time.
+    /// Reads all of the replica's batches, `max_bytes` at a time.
     pub fn batches(&self, max_bytes: usize) -> Vec<Bytes> {
         let mut from = self.start();
         let mut found = Vec::new();

@@ -24,7 +24,7 @@ fn values(count: u64, record_bytes: usize, dice: &mut Chance) -> Vec<ValidBatche
 
 #[test]
 fn every_offset_and_time_reads_as_in_an_ordinary_log_at_the_edges_of_blocks_and_files() {
-    // A block has 187 bytes of rows: 20, 4, 1 and 1 rows.
+    // A block has room for 187 bytes of rows. Each pair is a value size and the resulting number of rows per block.
     for (record_bytes, per_block) in [(1, 20), (32, 4), (179, 1), (400, 1)] {
         let mut dice = Chance::new(record_bytes as u64);
         let rules = rules(Mode::Rows { record_bytes: record_bytes as u32 });
