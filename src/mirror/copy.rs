@@ -1,7 +1,8 @@
 //! Copies one partition in whole batches and in order, starting at the end of the local log.
 //!
-//! The local log assigns offsets without gaps, so each batch gets the same offsets as at the source. This is verified,
-//! and copying stops at a gap in the source's offsets unless the source is tiered.
+//! The local log assigns offsets without gaps, so each batch gets the same offsets as at the source, and the copier
+//! verifies that it did. A gap in the source's offsets stops the copy. Only the gaps of a tiered source are filled
+//! instead (`holes.rs`).
 
 use super::holes::fill_gaps;
 use super::{Mirror, MirrorError, blocking};
@@ -31,8 +32,8 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The interval at which the local partition is polled until it is ready.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// The number of consecutive attempts after which a source that ends before the copy counts as having lost records. A
-/// new leader may not know yet how much is committed.
+/// How many consecutive attempts must find the source's end offset below the mirror's before the source counts as
+/// having lost records. One is not enough, because a new leader of the source may not know yet how much is committed.
 const BEHIND_MAX: u32 = 10;
 /// The backoff between retries.
 const PAUSES: RetryPolicy = RetryPolicy {
@@ -130,10 +131,10 @@ struct PartitionCopier {
     mirror: Arc<Mirror>,
     client: ClusterClient,
     target: Target,
-    /// The restart count that the partition must reach before its log end can be trusted. Earlier incarnations left
-    /// writes with an unknown outcome.
+    /// The restart count that the local partition must reach before copying resumes. After a write with an unknown
+    /// outcome, the log's end offset cannot be trusted until the partition has restarted.
     lives: u32,
-    /// The number of consecutive attempts in which the source ended before the copy.
+    /// The number of consecutive attempts that found the source's end offset below the mirror's.
     behind: u32,
     /// Whether the data directory is known to have the format that transactions need.
     has_new_format: bool,
@@ -289,8 +290,8 @@ impl PartitionCopier {
         open: &mut InFlightChunks,
     ) -> Result<(), MirrorError> {
         if has_transactions && !self.has_new_format {
-            // Raise the format version, because releases without transactions would serve aborted records from this
-            // directory.
+            // Raise the data directory's format version, so that releases without transaction support refuse to open
+            // the directory. They would serve aborted records.
             let data_dir = Arc::clone(&self.mirror.data_dir);
             let raised = blocking(move || data_dir.raise_format(FORMAT_VERSION)).await;
             raised.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
@@ -340,7 +341,8 @@ impl PartitionCopier {
             }
             error => {
                 if !error.is_definite() {
-                    // The actor that knows the outcome has stopped or is about to, so wait for its next incarnation.
+                    // The write's outcome is unknown, and the actor that handled it has stopped or is about to. Resume
+                    // copying only after the partition has restarted.
                     let is_up = here.state().0 == PartitionState::Serving;
                     self.lives = here.describe().restarts + u32::from(is_up);
                 }

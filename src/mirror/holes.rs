@@ -1,12 +1,13 @@
-//! Preserves the offsets of a tiered source whose store has omitted aborted records. Each missing offset is filled with
-//! a transaction marker that ends no transaction and is invisible to consumers.
+//! Keeps a mirror's offsets equal to those of a tiered source. The source's object store omits aborted records, which
+//! leaves gaps in the offsets. The mirror fills each missing offset with a transaction marker that ends no transaction
+//! and is invisible to consumers.
 
 use crate::log::batch::{self, Marker};
 use bytes::Bytes;
 use duramen_client::Chunk;
 use duramen_model::{Offset, Timestamp};
 
-/// The marker that fills gaps. Its producer id is never assigned.
+/// The transaction marker that fills gaps. It ends no transaction, because no producer is ever given this producer id.
 const FILLER: Marker = Marker { producer_id: i64::MAX, epoch: 0, number: 1, is_commit: false };
 
 /// Returns the chunk's batches starting at `from`, with gaps filled by markers, and the offset that follows them. The

@@ -42,8 +42,8 @@ const ME: NodeId = NodeId(1);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The timeout for one poll of the source, including retries.
 const LOOK_MAX: Duration = Duration::from_secs(10);
-/// The number of consecutive responses without the topic after which it counts as deleted. One is not enough, because a
-/// new node of the source may not know the topic yet.
+/// How many consecutive responses of the source must lack the topic before the topic counts as deleted. One is not
+/// enough, because a new node of the source may not know the topic yet.
 const MISSED_MAX: u32 = 3;
 /// The interval at which progress is logged while the mirror is lagging or copying.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ pub struct MirrorPlan {
 }
 
 impl MirrorPlan {
-    /// The error message for producers.
+    /// Returns the error message that tells a producer that this mirror is read-only.
     pub(crate) fn read_only(&self) -> Arc<str> {
         format!("this node mirrors {} from {}: produce there", self.topic, self.source()).into()
     }
@@ -76,7 +76,7 @@ pub(crate) enum MirrorError {
     /// A transient error, which may go away by itself.
     #[error("{0}")]
     Passing(String),
-    /// An operator must act.
+    /// An error that stops the mirror until an operator acts.
     #[error("{0}")]
     Stop(String),
 }
@@ -145,7 +145,7 @@ impl MirrorProgressTracker {
         (lag, partitions.values().map(|known| known.copied.0).sum())
     }
 
-    /// Adds the lag of each partition to a snapshot.
+    /// Adds the lag of each partition to a metrics snapshot.
     pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         let now = self.clock.monotonic();
         for (partition, known) in &*self.partitions() {
@@ -192,8 +192,8 @@ impl Mirror {
         Self { plan, context, data_dir, registry, control, copies, logger }
     }
 
-    /// Adds the mirror below the root. If an operator must act, the mirror is quarantined with the reason, and the
-    /// records that were already copied are still served.
+    /// Starts the mirror task under the root supervisor. After an error that needs an operator, the task is
+    /// quarantined with the reason. The node still serves the records that it has already copied.
     pub fn spawn(self, root: &Supervisor) {
         let settings = Arc::clone(&self.context.settings);
         let name = self.plan.topic.to_string();
@@ -257,8 +257,8 @@ impl Mirror {
         }
     }
 
-    /// Polls the source for the topic. Returns `None` if there is no response, or if the responding node may just not
-    /// know the topic yet. An error is the reason to stop mirroring.
+    /// Requests the topic's description from the source. Returns `None` if the source does not respond, or if it does
+    /// not list the topic but it is too early to count the topic as deleted. An error means that mirroring must stop.
     async fn poll_source(
         &self,
         source: &mut MirrorSourcePoller,
@@ -352,8 +352,8 @@ impl Mirror {
                     info!(logger, "the circuit breaker of a source node changes"; "address" => address,
                         "from" => %from, "to" => %to);
                 });
-                // Connect as a client, not as a node of the source's cluster: any
-                // server that its CA has signed will do.
+                // The mirror is a client of the source cluster, not one of its nodes, so it accepts any server
+                // certificate that the trusted CA has signed.
                 let tls = self.context.tls.as_ref().map(|tls| tls.expecting(ExpectedServer::Any));
                 let token = self.plan.token.clone();
                 let shown = ClientOptions { tls, token, ..ClientOptions::default() };
@@ -451,7 +451,7 @@ impl Mirror {
 struct MirrorSourcePoller {
     guarded: Guarded,
     client: Option<ClusterClient>,
-    /// The topic that is copied, once it was found.
+    /// Identifies the source topic. `None` until the mirror has found that topic for the first time.
     known: Option<MirrorOf>,
     /// The number of consecutive responses without the topic.
     missed: u32,
@@ -465,8 +465,9 @@ struct SourceTopicDescription {
     partitions: Vec<(Offset, Offset)>,
 }
 
-/// Creates the log of a new partition so that its first record gets the offset `start`. The replica's marker file is
-/// written last, because a log without that file is created again. Blocks on disk I/O.
+/// Creates the log of a new partition so that its first record gets the offset `start`. Blocks on disk I/O.
+///
+/// The file that marks the replica as created is written last, so that a half-created log is created again.
 fn begin_at(
     context: &SharedReplicaContext,
     plan: &PartitionPlan,
@@ -510,8 +511,8 @@ pub(crate) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(),
     }
 }
 
-/// Fails if a tiered partition's start offset is not known yet. The reported start is only a lower bound until the
-/// source node has listed the objects.
+/// Fails if the source does not know the start offset of a tiered partition yet. Until the source node has listed the
+/// partition's objects in the object store, the start offset that it reports is only a lower bound.
 fn check_start_offsets_known(
     described: &duramen_client::wire::pb::duramen::v1::DescribeResponse,
 ) -> Result<(), MirrorError> {

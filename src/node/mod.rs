@@ -60,7 +60,7 @@ pub struct Surroundings {
 }
 
 impl Surroundings {
-    /// Uses the machine's disk and clock, and the given logger, whose levels the node does not change.
+    /// Creates surroundings with the real disk, the system clock and the given logger. The log levels are fixed.
     pub fn of(logger: Logger) -> Self {
         let disk = Arc::new(PatientDisk(RealDisk));
         let clock = Arc::new(SystemClock::new());
@@ -92,7 +92,7 @@ pub struct Node {
     pub(crate) certificates: Option<Arc<Certificates>>,
     hand_over: ShutdownHandOver,
     pub(crate) audit: AuditLog,
-    /// Whether the node started outside any cluster, with none to join.
+    /// Whether, at startup, the node was not a member of a cluster and was not configured to join one.
     pub(crate) is_new: bool,
 }
 

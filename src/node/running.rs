@@ -32,7 +32,7 @@ impl Node {
         }
     }
 
-    /// The nodes and their state, as gossip sees them.
+    /// Returns the state of the cluster's nodes according to gossip.
     pub fn presence(&self) -> &PresenceBoard {
         &self.view.presence
     }
@@ -113,7 +113,7 @@ impl Node {
         &self.hub
     }
 
-    /// The node's internals as front ends show them, and the actions that they offer to an operator.
+    /// Returns the API through which front ends show the node's internal state and carry out an operator's actions.
     pub fn observer(&self) -> &Arc<dyn ObserveApi> {
         &self.observer
     }
@@ -128,17 +128,19 @@ impl Node {
         self.shard_threads.clone()
     }
 
-    /// Returns named weak references for leak checks. Each must be freed once the node has stopped and all its handles
-    /// are dropped.
+    /// Returns named weak references to the node's shared state, so that tests can detect leaks. Each referenced value
+    /// must be freed once the node has stopped and all the node's handles are dropped.
     pub fn traces(&self) -> Vec<(&'static str, Weak<dyn Any + Send + Sync>)> {
         let mut traces = self.tree.traces();
         traces.extend(self.partitions.traces());
         traces
     }
 
-    /// Waits until recovery has finished. Returns `Serving`, or the state of a replica that is not serving. If the node
-    /// is the only one in its cluster, this also waits up to `CATALOGUE_PATIENCE` for it to read its catalogue, so that
-    /// it knows all topics.
+    /// Waits until the node's replicas have finished recovery. Returns `Serving`, or the state of a replica that is not
+    /// serving.
+    ///
+    /// In a single-node cluster, this also waits up to `CATALOGUE_PATIENCE` until the node has read the catalogue and
+    /// therefore knows all topics.
     pub async fn ready(&self) -> PartitionState {
         let partitions = self.partitions.registry();
         let begun = Instant::now();
@@ -152,7 +154,7 @@ impl Node {
         out.unwrap_or(PartitionState::Serving)
     }
 
-    /// Returns whether the node will soon have read its catalogue without help from other nodes.
+    /// Returns whether the node is still reading its catalogue, and can finish doing so without other nodes.
     fn reads_its_catalogue(&self) -> bool {
         let control = &self.view.control;
         let is_read = control.is_current() && control.catalogue().is_founded();
@@ -163,7 +165,7 @@ impl Node {
         group.is_some_and(|group| {
             group.is_none_or(|group| {
                 let (state, reason) = group.handle.state();
-                // The controller's replica is quarantined or short of disk space.
+                // Waiting is pointless while the controller's replica is quarantined or short of disk space.
                 let is_held_up = state == PartitionState::Quarantined
                     || state == PartitionState::Serving && !reason.is_empty();
                 !is_held_up && group.handle.published().replica().members.voters.len() < 2
@@ -181,7 +183,7 @@ impl Node {
         }
     }
 
-    /// Resolves, with the reason, when the root supervisor has given up.
+    /// Waits until the root supervisor gives up restarting a failed component, and returns the reason.
     pub async fn failed(&self) -> String {
         match self.tree.outcome().await {
             Err(escalation) => escalation.to_string(),

@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Settings of the policy.
 #[derive(Debug, Clone, Copy)]
 pub struct GatherOptions {
-    /// Flush once this share of the recent peak of outstanding proposals is pending (0 to 1; 0: never wait).
+    /// A flush starts once the number of pending proposals reaches this fraction of the recent peak of outstanding
+    /// proposals. The range is 0 to 1, and 0 disables waiting.
     pub fraction: f32,
     /// The maximum time to wait for more proposals.
     pub wait_max: Duration,
@@ -33,12 +34,12 @@ pub enum FlushDecision {
     Wait,
 }
 
-/// Remembers how many proposals were outstanding recently.
+/// Decides whether to flush now or to wait for more proposals, based on how many were outstanding recently.
 #[derive(Debug)]
 pub struct FlushBatchingPolicy {
     options: GatherOptions,
-    /// The decaying peak of outstanding proposals. It is a float, because an integer below 32 would never decay by a
-    /// 32nd.
+    /// The recent peak of the number of outstanding proposals, which decays in steps of 1/32 of its value. It is a
+    /// float, because integer division would stop the decay below 32.
     peak: f32,
 }
 

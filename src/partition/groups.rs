@@ -1,4 +1,4 @@
-//! The replicas of this node by group, to deliver messages from peers.
+//! Routes messages from other nodes to this node's replica of the addressed Raft group.
 
 pub use duramen_api::replicas::Undelivered;
 
@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-/// The replicas of this node by group. Can be shared and called from any thread.
+/// This node's replicas, keyed by Raft group. Any thread may use it.
 #[derive(Debug, Default)]
 pub struct Groups {
     replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
-    /// The highest replica incarnation that the catalogue had assigned when the partitions' [`Wanted`] replicas were
-    /// last updated. A member with a higher one was added later, so a leader must not remove it.
+    /// The highest replica incarnation that the catalogue had assigned when the [`Wanted`] lists were last updated.
+    /// A Raft member with a higher incarnation is newer than those lists, so a leader must not remove it for being
+    /// absent from them.
     pub planned_incarnation: Arc<AtomicU32>,
 }
 
@@ -26,19 +27,19 @@ pub struct LocalReplica {
     pub replica: ReplicaId,
     /// The replica's raft actor. The reference stays valid across restarts.
     pub raft: ActorRef<RaftActor>,
-    /// The replicas that the group should have.
+    /// The replicas that the Raft group should have.
     pub wanted: Wanted,
 }
 
 #[doc(hidden)]
 pub use LocalReplica as Here;
 
-/// The replicas that a group should have, in order of preference. Survives restarts of the raft actor.
+/// The replicas that a Raft group should have, in order of preference. The list survives restarts of the raft actor.
 pub type Wanted = Arc<ArcSwap<Vec<ReplicaId>>>;
 
 impl LocalReplica {
-    /// Sets the replicas that the group should have. An actor that is down reads
-    /// them when it starts. Nothing happens if they are the same as before.
+    /// Sets the replicas that the Raft group should have, and notifies the raft actor if the list has changed. If the
+    /// actor is down, it reads the list when it starts.
     pub fn desire(&self, replicas: Vec<ReplicaId>) {
         if **self.wanted.load() == replicas {
             return;
@@ -49,7 +50,7 @@ impl LocalReplica {
 }
 
 impl Groups {
-    /// Adds a replica, or replaces the one of the same group.
+    /// Registers this node's replica of a Raft group, replacing any earlier one.
     pub fn add(&self, group: GroupId, local: LocalReplica) {
         self.replicas.write().insert(group, local);
     }
@@ -58,7 +59,7 @@ impl Groups {
         self.replicas.write().remove(&group);
     }
 
-    /// A group's replica on this node.
+    /// Returns this node's replica of a Raft group, if it has one.
     pub fn get(&self, group: GroupId) -> Option<LocalReplica> {
         self.replicas.read().get(&group).cloned()
     }

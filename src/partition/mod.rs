@@ -1,9 +1,9 @@
 //! A partition as the rest of a node sees it, apart from its actors.
 //!
-//! Start with [`handle`]: front ends produce and read through it, by the traits of [`duramen_api`]. It sends writes
-//! to the raft actor, and reads without any actor, from the state in [`published`]. [`table`] is the index of a
-//! partition's keys, [`gather`] decides when a flush starts, and [`groups`] and [`peers`] carry Raft's messages in
-//! and out.
+//! Start with [`handle`], which implements the traits of [`duramen_api`] through which front ends produce and read.
+//! The handle sends writes to the raft actor. Reads involve no actor, and use the state in [`published`]. [`table`]
+//! indexes a partition's keys, and [`gather`] decides when a flush starts. [`groups`] delivers incoming Raft
+//! messages, and [`peers`] sends outgoing ones.
 
 pub mod gather;
 pub mod groups;

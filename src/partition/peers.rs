@@ -5,12 +5,12 @@ use duramen_api::presence::Connections;
 use duramen_model::{CommitNotice, NodeId, PeerMessage};
 use std::sync::Arc;
 
-/// A message for a peer. If entries are [`duramen_model::PeerPayload::Stored`], the replicator
-/// reads them from the log, because that may wait for the disk, and a replica must not.
+/// A Raft message for a peer. The replicator reads the payloads of [`duramen_model::PeerPayload::Stored`] entries from
+/// the log, so that the raft actor never has to wait for the disk.
 #[derive(Debug)]
 pub struct Outgoing {
     pub message: PeerMessage,
-    /// The log that holds the message's stored entries, or `None` if it has none.
+    /// The log from which to read the payloads, or `None` if the message has no stored entries.
     pub log: Option<Arc<LogView>>,
 }
 
@@ -23,6 +23,7 @@ pub trait PeerPost: Connections {
     /// Queues a single message, which may overtake those of [`PeerPost::post`]. Returns whether it was queued.
     fn post_one(&self, outgoing: Outgoing) -> bool;
 
-    /// Adds a commit notice to the next frame for its node, replacing an earlier notice of the same group.
+    /// Adds a commit notice to the next frame that is sent to the receiver's node. It replaces any unsent notice for
+    /// the same Raft group.
     fn announce(&self, notice: CommitNotice);
 }

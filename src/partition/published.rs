@@ -1,5 +1,5 @@
-//! The state that a partition's actors publish. Any thread can read
-//! it without a message or a wait, also while the actors restart.
+//! The state that a partition's actors publish. Any thread can read it without sending a message or waiting for an
+//! actor, even while the actors restart.
 
 use super::table::Table;
 use crate::actors::raft::EntryLimits;
@@ -31,7 +31,7 @@ pub enum Phase {
     },
     /// The partition accepts writes and reads.
     Serving,
-    /// The disk is full: reads only, until space returns.
+    /// The disk is full, so the partition serves only reads until space is freed.
     Full {
         /// A description of the missing space.
         reason: String,
@@ -45,13 +45,13 @@ pub enum Phase {
     Down { reason: String },
 }
 
-/// The state of a replica and its group, as the raft actor reports it.
+/// The state of a replica and its Raft group, as the raft actor reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicaView {
     pub role: ReplicaRole,
     /// The leader, as far as this replica knows.
     pub leader: Option<ReplicaId>,
-    /// The group's members, as this replica has applied them.
+    /// The Raft group's members, as of the last membership change that this replica has applied.
     pub members: Arc<Membership>,
     /// The progress of each replica; empty unless this one leads.
     pub progress: Vec<ReplicaProgress>,
@@ -61,33 +61,34 @@ pub struct ReplicaView {
 pub struct Published {
     view: ArcSwapOption<LogView>,
     high_watermark: watch::Sender<Offset>,
-    /// Whether the high watermark was set. Until then its 0 means "not known".
+    /// Whether the high watermark has been set. Until then, the high watermark reads as 0 but is really unknown.
     is_bounded: AtomicBool,
-    // A lock that is held only briefly. Replacing the value of an `ArcSwap` visits an entry for each thread that
-    // ever ran at the same time, which is too slow here: leaders of a thousand groups replace theirs all the time.
+    // `phase` and `replica` use briefly held locks, because `ArcSwap` is too slow to update. Each store visits one slot
+    // per thread, up to the peak thread count, and a node that leads a thousand Raft groups stores values constantly.
     phase: RwLock<Arc<Phase>>,
     term: AtomicU64,
-    /// The newest entry that is known to be committed. Without a raft actor, all count as committed.
+    /// The index of the newest entry that is known to be committed. If the log runs without a raft actor, all its
+    /// entries count as committed.
     committed_index: AtomicU64,
     replica: RwLock<Arc<ReplicaView>>,
     is_quiet: AtomicBool,
     flushes: AtomicU64,
     /// Whether the last append used the journal.
     shares_syncs: AtomicBool,
-    /// Whether the group's records may use the disks' reserve.
+    /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
     /// The offset below which a client has deleted all records.
     deleted_before: AtomicU64,
-    /// For a mirror: the end of the source's log. 0 if this is no mirror, or the end is not known yet.
+    /// On a mirror, the end offset of the source partition. It is 0 on other nodes, and while the offset is unknown.
     source_end: AtomicU64,
     flush_wait: Arc<WaitCell>,
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
     history: PublishedHistory,
     tier: OnceLock<Box<TieredReplica>>,
-    /// The table state. It is kept when the topic stops being a table, because it can become one again.
+    /// The table state. It is kept when the topic stops being a table, because the topic may become one again.
     table: OnceLock<Arc<Table>>,
     is_table: AtomicBool,
     entry_limits: ArcSwapOption<EntryLimits>,
@@ -129,7 +130,7 @@ impl Default for Published {
 }
 
 impl Published {
-    /// The log as readers see it; `None` until it was recovered once.
+    /// Returns the readers' view of the log, or `None` until the log's first recovery has finished.
     pub fn view(&self) -> Option<Arc<LogView>> {
         self.view.load_full()
     }
@@ -163,7 +164,7 @@ impl Published {
         Term(self.term.load(Ordering::Relaxed))
     }
 
-    /// The state of the replica in its group.
+    /// Returns the replica's Raft role, and its view of the leader and the members.
     pub fn replica(&self) -> Arc<ReplicaView> {
         Arc::clone(&self.replica.read())
     }
@@ -175,19 +176,19 @@ impl Published {
 
     /// The term in which the replica leads; `None` while it does not.
     pub fn leads(&self) -> Option<Term> {
-        // Read both under the lock, because another thread may publish the next term and role meanwhile.
+        // Read the role and the term under one lock, because another thread may publish new values in between.
         let replica = self.replica.read();
         (replica.role == ReplicaRole::Leader).then(|| self.term())
     }
 
-    /// Whether the replica leads a group that has no other member.
+    /// Returns whether the replica is the leader and the only member of its Raft group.
     pub fn leads_alone(&self) -> bool {
         let replica = self.replica.read();
         replica.role == ReplicaRole::Leader
             && replica.leader.is_some_and(|me| replica.members.is_alone(me))
     }
 
-    /// Whether the group is idle, so that this replica neither sends nor expects heartbeats.
+    /// Returns whether the Raft group is idle, in which case this replica neither sends nor expects heartbeats.
     pub fn is_quiet(&self) -> bool {
         self.is_quiet.load(Ordering::Relaxed)
     }
@@ -212,8 +213,8 @@ impl Published {
         self.shares_syncs.load(Ordering::Relaxed)
     }
 
-    /// Whether the group's records may use the disk reserve, so that it keeps accepting writes when other groups refuse
-    /// them.
+    /// Returns whether this partition's records may use the reserved disk space. Such a partition keeps accepting
+    /// writes when the disk is too full for other partitions.
     pub(crate) fn uses_reserve(&self) -> bool {
         self.uses_reserve.load(Ordering::Relaxed)
     }
@@ -226,7 +227,7 @@ impl Published {
         self.shares_syncs.store(does, Ordering::Relaxed);
     }
 
-    /// Returns the current wait reason of the log's disk work.
+    /// Returns the cell that records what the log's disk I/O is currently waiting for.
     pub fn flush_wait(&self) -> &Arc<WaitCell> {
         &self.flush_wait
     }
@@ -244,7 +245,7 @@ impl Published {
         &self.transactions
     }
 
-    /// The cold files, and the state of the work on old records.
+    /// Returns the published state of the replica's old records: its cold files, and the progress of work on them.
     pub(crate) fn history(&self) -> &PublishedHistory {
         &self.history
     }
@@ -254,7 +255,7 @@ impl Published {
         &self.damage
     }
 
-    /// Returns the replica's tiering, or `None` if its topic is not tiered.
+    /// Returns the replica's tiering state, or `None` if its topic is not tiered.
     pub(crate) fn tier(&self) -> Option<&TieredReplica> {
         self.tier.get().map(|tier| &**tier)
     }
@@ -295,7 +296,7 @@ impl Published {
         self.space_wait.store(wait.map(Arc::new));
     }
 
-    /// Whether the space that a full log waits for is known to be free.
+    /// Returns whether the log is waiting for disk space, and enough space is now known to be free.
     pub(crate) fn has_awaited_space(&self) -> bool {
         self.space_wait.load().as_ref().is_some_and(|wait| wait.is_over())
     }
@@ -312,8 +313,8 @@ impl Published {
         self.high_watermark.send_modify(|_| {});
     }
 
-    /// Publishes whether this replica is left behind: another replica leads, and this one cannot store new records.
-    /// Wakes the readers that are waiting here, so that they can move to another replica.
+    /// Publishes whether this replica is left behind, meaning that it is a follower that cannot store new records. When
+    /// it becomes so, waiting readers are woken so that they can move to another replica.
     pub(crate) fn set_left_behind(&self, is_left_behind: bool) {
         let was_left_behind = self.readers.set_left_behind(is_left_behind);
         if is_left_behind && !was_left_behind {
@@ -359,7 +360,7 @@ impl Published {
         RaftIndex(self.committed_index.load(Ordering::Acquire))
     }
 
-    /// Moves the high watermark. It never goes back: what was committed stays committed, also
+    /// Advances the high watermark to `upto`. A lower offset is ignored, because committed records stay committed, even
     /// across a restart of the partition.
     pub(crate) fn commit(&self, upto: Offset) {
         let has_moved = self.high_watermark.send_if_modified(|known| {
@@ -373,17 +374,17 @@ impl Published {
         }
     }
 
-    /// For a mirror: one past the newest record of its source, as last reported.
+    /// On a mirror, returns the end offset that the source partition last reported.
     pub fn source_end(&self) -> Option<Offset> {
         Some(Offset(self.source_end.load(Ordering::Relaxed))).filter(|end| *end > Offset(0))
     }
 
-    /// Sets the end of the source's log; it never goes back.
+    /// On a mirror, records the source partition's end offset. An offset below the known one is ignored.
     pub fn source_ends(&self, end: Offset) {
         self.source_end.fetch_max(end.0, Ordering::Relaxed);
     }
 
-    /// Sets the offset below which records are no longer needed; it never goes back.
+    /// Records that the records below `offset` are no longer needed. An offset below the current one is ignored.
     pub(super) fn advance_needed_from(&self, offset: Offset) {
         self.needed_from.fetch_max(offset.0, Ordering::Relaxed);
     }
@@ -393,7 +394,7 @@ impl Published {
         Offset(self.deleted_before.load(Ordering::Relaxed))
     }
 
-    /// Deletes the records below this offset; it never goes back.
+    /// Marks the records below `offset` as deleted, which hides them from readers. A later call cannot undo this.
     pub fn delete_before(&self, offset: Offset) {
         if self.deleted_before.fetch_max(offset.0, Ordering::Relaxed) < offset.0 {
             self.readers.changed();

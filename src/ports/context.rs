@@ -49,12 +49,12 @@ pub struct FrontendContext {
     /// The address that is advertised to Kafka clients. With `None`, each client is given the address that it connected
     /// to.
     pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
-    /// The settings with their origin, once they are known.
+    /// The node's settings and the origin of each value. `None` until `Node::show_settings` is called.
     pub(crate) loaded: Arc<ArcSwapOption<Loaded>>,
 }
 
-/// The faults that tests have requested. They are shared because one port injects them while other ports configure
-/// them.
+/// The faults that tests have asked the DNS and Kafka ports to inject. All ports share this value, because a fault is
+/// requested on a different port than the one that injects it.
 pub(crate) struct RequestedFaults {
     pub dns: DnsFaults,
     pub kafka: KafkaFaults,
@@ -66,7 +66,8 @@ impl FrontendContext {
         let Some(queue) = self.queue.as_ref().map(Arc::downgrade) else { return };
         let workers_max = self.settings.admission.workers_max as usize;
         counters.allow_extra(move || {
-            // Workers reconnect before a restarted node knows its namespaces, so an unknown list counts as in use.
+            // Raise the limit also while the namespaces are unknown, because workers reconnect to a restarted node
+            // before it has learned them.
             let is_unused = queue
                 .upgrade()
                 .is_none_or(|queue| queue.namespaces().is_ok_and(|all| all.is_empty()));

@@ -1,4 +1,4 @@
-//! The DNS port and its record file. The file is read at the start, and again when it has changed.
+//! The DNS port and its file of DNS records. The file is read at startup, and again whenever it changes.
 
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket};
 use crate::tree::task;

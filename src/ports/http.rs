@@ -42,8 +42,8 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
     HttpFrontend { backend, limits, measure, queue, grpc, admin }
 }
 
-/// Returns every name for this node that appears in its settings. This includes the join addresses, because the nodes
-/// often share a name.
+/// Returns every host name for this node that appears in its settings. The join addresses are included, because they
+/// often use one DNS name that stands for all nodes, including this one.
 fn host_names(context: &FrontendContext) -> HostNames {
     let Settings { node, http, cluster, gossip, .. } = &*context.settings;
     let addresses = cluster.advertise_rpc.iter().chain(&gossip.join).map(ToString::to_string);

@@ -1,6 +1,6 @@
-//! Opens and serves the client ports. Start with `PORTS`, which has one `Port` for each protocol. A protocol's socket,
-//! actor, connection metrics, and entries in `ports.json`, the log and the startup message are all derived from it.
-//! Gossip opens its own port.
+//! Opens and serves the client ports. Start with `PORTS`, which has one `Port` for each protocol. From a `Port`, the
+//! node derives the socket, the actor and the connection metrics. It also lists the port in `ports.json`, in its log
+//! and in its startup message. Gossip opens its own port.
 
 mod context;
 pub(crate) mod dns;
@@ -84,8 +84,8 @@ pub struct Socket {
 type BuildFrontendFn = dyn FnOnce(&FrontendContext, NodeBackend) -> TaskFactory;
 
 impl Socket {
-    /// Wraps a listener. `build` creates the front end once, and each start of its actor calls `serve` with a clone of
-    /// it.
+    /// Wraps a listener. `build` is called once to create the front end. Each time the port's actor starts, it calls
+    /// `serve` with a clone of that front end.
     pub fn new<F, S>(
         socket: TcpListener,
         build: impl FnOnce(&FrontendContext, NodeBackend) -> F + 'static,
@@ -227,7 +227,7 @@ fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
         let mut stopping = draining.clone();
         let (switch, drain) = Drain::channel();
         let forward = async move {
-            // An error means that the actor is gone, and this future with it.
+            // The wait fails only if the actor is gone, and then this future is dropped too.
             let _ = draining.wait_for(|wanted| *wanted).await;
             switch.begin();
             std::future::pending::<()>().await;

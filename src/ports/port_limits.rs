@@ -1,5 +1,5 @@
-//! Derives each port's limits from the settings. A node replaces the fields that its ports share, while tests of a
-//! single front end use the limits unchanged.
+//! Derives each port's limits from the settings. A node then replaces some fields, such as the request budget, with
+//! values that all its ports share. Tests of a single front end use the limits unchanged.
 
 use duramen_frontends::grpc::RpcLimits;
 use duramen_frontends::http::{HEADER_READ_MAX, HostNames, HttpLimits};

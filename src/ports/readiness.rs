@@ -9,10 +9,10 @@ use duramen_model::GroupId;
 use duramen_supervision::{State, TreeHandle, TreeStatus};
 use std::time::Duration;
 
-/// The maximum time after its start for which a node is not ready because it lacks the catalogue.
+/// How long after startup a node without a current catalogue reports itself as not ready.
 ///
-/// The catalogue comes from a leader, which needs a majority of nodes. If each node is started only once the previous
-/// one is ready, the first must become ready without the others.
+/// The time is limited to avoid a deadlock. Getting the catalogue needs a majority of the nodes, but an orchestrator
+/// may start each node only once the previous one is ready.
 pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
 
 pub(crate) struct NodeReadiness {
@@ -34,8 +34,8 @@ impl NodeReadiness {
         Self { partitions, groups, tree, started }
     }
 
-    /// Returns the worst condition that a single partition may report. Once all partitions have recovered, a failed
-    /// partition only degrades the node. The node is not ready while it is starting, or if no partition works.
+    /// Returns the worst effect that one failing partition may have on the node's readiness, given the `conditions` of
+    /// all partitions. This is `NotReady` during startup or if no partition works, and otherwise only `Degraded`.
     fn worst_allowed(&self, conditions: impl Iterator<Item = Condition>) -> Condition {
         // With no partition there is nothing to wait for.
         let best = conditions.min().unwrap_or(Condition::Ready);
@@ -43,7 +43,7 @@ impl NodeReadiness {
         if serves { Condition::Degraded } else { Condition::NotReady }
     }
 
-    /// Returns the node's condition with respect to having a current catalogue.
+    /// Returns the node's readiness, judged only by whether its catalogue is current.
     fn catalogue_condition(&self) -> Condition {
         let control = &self.groups.view.control;
         if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
@@ -65,8 +65,8 @@ impl NodeReadiness {
         is_removed.then_some("removed: the node can join again only with an empty data directory")
     }
 
-    /// Returns a partition's condition and the reason. A leaderless partition accepts no records, but does not make its
-    /// node unready: no other node would serve it better, and a rolling restart would wait forever.
+    /// Returns a partition's condition and the reason for it. A leaderless partition accepts no records, but does not
+    /// make its node unready, because no other node could serve it either, and a rolling restart would wait forever.
     fn of_partition(&self, local: &LocalReplica) -> (Condition, String) {
         let (state, reason) = local.state();
         let condition = condition_of(local, state, &reason);
@@ -143,7 +143,7 @@ impl Readiness for NodeReadiness {
     }
 }
 
-/// Adds `part` if it is quarantined, and otherwise its quarantined descendants.
+/// Adds the component `part` to `found` if it is quarantined. Otherwise adds its quarantined descendants.
 fn collect_quarantined(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
     let State::Quarantined { reason, .. } = &part.state else {
         return part.children.iter().for_each(|child| collect_quarantined(child, found));

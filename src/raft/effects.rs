@@ -12,8 +12,8 @@ use duramen_model::{Disposition, GroupId, PeerMessage, RaftIndex, ReplicaId, Ter
 pub struct RaftConfig {
     pub group: GroupId,
     pub me: ReplicaId,
-    /// The minimum number of ticks without a message from a leader before the replica starts an election. Each attempt
-    /// draws a timeout between this and twice this. Must exceed `heartbeat_ticks`.
+    /// The minimum number of ticks without a message from a leader before the replica starts an election. The actual
+    /// timeout is random, between this value and twice this value. Must exceed `heartbeat_ticks`.
     pub election_ticks: usize,
     /// Ticks between heartbeats of a leader, at least 1.
     pub heartbeat_ticks: usize,
@@ -21,22 +21,22 @@ pub struct RaftConfig {
     pub message_bytes_max: u64,
     /// The maximum number of unacknowledged messages with entries to one follower, at least 1.
     pub inflight_max: usize,
-    /// The seed for election timeouts and read request ids. It differs between starts.
+    /// The seed for election timeouts and read request ids. Each start of the replica uses a different seed.
     pub seed: u64,
 }
 
 /// Looks up the sizes of entries, so that messages keep to a byte limit. The Raft library cannot do that itself,
 /// because its entries hold placeholders instead of payloads.
 pub trait EntrySizes {
-    /// Returns how many entries from `low` on, below `high`, fit into `bytes_max`, but at least one. The entries were
-    /// proposed, but may not be written yet.
+    /// Returns how many of the first entries in `low..high` fit into `bytes_max`, but at least one. The range may
+    /// include proposed entries that are not written yet.
     fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64;
 }
 
 /// The state that a replica finds on disk when it starts.
 #[derive(Debug, Clone)]
 pub struct RecoveredRaftState {
-    /// The vote file; `None` in a new replica.
+    /// The contents of the vote file, or `None` if the replica is new.
     pub hard_state: Option<HardState>,
     /// The terms of the entries in the log.
     pub terms: RunLengthTerms,
@@ -45,7 +45,7 @@ pub struct RecoveredRaftState {
 /// The placeholder that the Raft library carries instead of a payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PayloadPlaceholder {
-    /// Records in the entry; 0 if it came from a peer and was not parsed.
+    /// The number of records in the entry. It is 0 for an entry that came from a peer and was not parsed.
     pub records: u64,
     /// Bytes of the entry's payload.
     pub bytes: u64,
@@ -68,7 +68,8 @@ impl PayloadPlaceholder {
 /// The content of an entry to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RaftEntryContent {
-    /// A payload that the caller keeps. A leader finds it by the order of proposals, a follower by index and term.
+    /// A placeholder for records whose bytes the caller holds. On a leader, the caller matches placeholders to payloads
+    /// in the order of its proposals. On a follower, it matches them by index and term.
     Data(PayloadPlaceholder),
     /// Bytes that the raft module encoded itself, which are empty for the no-op of an election. They are written and
     /// replicated unchanged.
@@ -85,15 +86,15 @@ pub struct NewEntry {
     pub content: RaftEntryContent,
 }
 
-/// A new start of the log. All its old entries are dropped.
+/// The position at which the log restarts when a snapshot is installed. All existing entries are dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogStart {
     /// The index just before the first new entry.
     pub index: RaftIndex,
     pub term: Term,
-    /// The members as the leader knew them.
+    /// The Raft group's members as the leader knew them.
     pub membership: Membership,
-    /// The log's own state at that index, as the sender's log encoded it.
+    /// The commit log's state at `index`, as encoded by the sender of the snapshot. It is opaque to Raft.
     pub state: Bytes,
 }
 
@@ -106,16 +107,18 @@ pub struct ReadIndexResult {
     pub index: RaftIndex,
 }
 
-/// The actions that one step of the replica requires of the caller, in the order of the fields. Messages may be sent at
-/// once: those that must wait are held back until [`super::PartitionRaft::persisted`].
+/// The actions that the caller must carry out after one step of the state machine, in the order of the fields.
+///
+/// The caller may send the messages at once. A message that depends on a write appears only in a later step, after
+/// the caller has reported that write with [`super::PartitionRaft::persisted`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RaftStepEffects {
-    /// The number to pass to [`super::PartitionRaft::persisted`] when hard state, start
-    /// of the log and entries are durable. A step with none of them need not be reported.
+    /// The step's number. Pass it to [`super::PartitionRaft::persisted`] once `hard_state`, `install` and `entries` are
+    /// durable. The call is not needed if all three are empty.
     pub number: u64,
     /// The hard state, which must be made durable before `install` and `entries`.
     pub hard_state: Option<HardState>,
-    /// The log must be emptied and restarted here.
+    /// A snapshot to install. The caller must empty the log and restart it at this position.
     pub install: Option<LogStart>,
     /// The entries to make durable, in this order.
     pub entries: Vec<NewEntry>,
@@ -154,7 +157,7 @@ pub enum Role {
     Follower,
     /// Requests votes.
     Candidate,
-    /// Follows without a vote, or is no member (yet).
+    /// Follows a leader but does not vote. A replica that is not a member of the Raft group also has this role.
     Learner,
 }
 
@@ -164,7 +167,7 @@ pub enum RaftError {
     /// Only the leader accepts proposals.
     #[error("this replica is not the leader of its partition")]
     NotLeader,
-    /// The leader accepts no proposals during a hand-over.
+    /// The leader accepts no proposals during a leadership transfer.
     #[error("leadership of the partition is being transferred; retry on the next leader")]
     HandingOver,
     /// A membership change is not valid for the current members.

@@ -1,15 +1,15 @@
-//! Tracks what a leader has sent to each follower, so that it sends no more than they need.
+//! Tracks what a leader has sent to each follower, so that the leader can avoid redundant messages.
 //!
-//! A commit is announced by the next entry, or else by a notice that needs no response. A heartbeat is skipped while
-//! entries and their acknowledgements flow, because those prove liveness just as well.
+//! A follower learns the commit index from the next append, or else from a commit notice, which needs no response.
+//! Heartbeats are skipped while appends and their acknowledgements flow, because those prove liveness just as well.
 
 use super::partition::PartitionRaft;
 use duramen_model::{CommitNotice, RaftIndex, ReplicaId, Term};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-/// The minimum number of heartbeats per election timeout at which any may be skipped. Skipping one can double the time
-/// between two messages.
+/// Heartbeats are skipped only if an election timeout spans at least this many heartbeat intervals. The margin is
+/// needed because skipping a heartbeat can double the time between two messages to a follower.
 const HEARTBEATS_MIN: usize = 4;
 
 #[derive(Debug, Default)]
@@ -23,9 +23,9 @@ struct FollowerSendState {
     id: u64,
     /// The highest commit index that was sent to the follower.
     commit: u64,
-    /// Whether the follower was sent entries since the last heartbeat was due. `matched` is the index that it had
-    /// acknowledged at that time.
+    /// Whether the follower was sent entries since the last heartbeat was due.
     has_entries: bool,
+    /// The index that the follower had acknowledged when the last heartbeat was due.
     matched: u64,
 }
 
@@ -57,8 +57,8 @@ impl FollowerSendTracker {
 }
 
 impl PartitionRaft {
-    /// On a leader, sends a notice to each follower that holds committed entries without knowing that they are
-    /// committed.
+    /// Sends a commit notice to each follower that has not been told that entries it holds are committed. Does nothing
+    /// unless this replica is the leader.
     pub fn announce_commits(&mut self, mut send: impl FnMut(CommitNotice)) {
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
@@ -91,11 +91,11 @@ impl PartitionRaft {
         }
     }
 
-    /// Removes the heartbeats to followers that were sent entries since the last heartbeat was due, and have
-    /// acknowledged some. Called after a leader's tick.
+    /// Drops redundant heartbeats after a leader's tick. A heartbeat is redundant if, since the previous one was due,
+    /// the follower has been sent entries and has acknowledged some.
     ///
-    /// A heartbeat that confirms a read is kept. So is the first one of an election timeout, because the engine has
-    /// just reset which followers are active.
+    /// A heartbeat that confirms leadership for a read is kept. So is the first heartbeat of each election timeout,
+    /// because the Raft library has then just marked all followers as inactive.
     pub(super) fn drop_needless_heartbeats(&mut self) {
         if self.config.election_ticks < HEARTBEATS_MIN * self.config.heartbeat_ticks {
             return;

@@ -1,5 +1,5 @@
-//! The state that a replica must never lose: its term, its vote and the members of its group.
-//! This module encodes it; the caller writes the file (magic, version, checksum, rename).
+//! The state that a replica must never lose: its term, its vote and the members of its Raft group. This module only
+//! encodes the state. The caller adds the magic bytes, version and checksum, and replaces the file atomically.
 
 use super::membership::{Membership, MembershipChange, RaftMembership, get_count, put_count};
 use super::term_runs::RunLengthTerms;
@@ -13,7 +13,8 @@ pub const HARD_STATE_MAGIC: [u8; 4] = *b"DVOT";
 /// The version of the layout that [`HardState::encode`] writes.
 pub const HARD_STATE_VERSION: u32 = 2;
 
-/// The maximum number of unapplied membership changes in a log. At most one of them is not known to be committed.
+/// The maximum number of membership changes that are in the log but not applied yet. All but the last such change are
+/// known to be committed.
 const PENDING_MAX: usize = 1024;
 const CHANGE_BYTES_MAX: usize = 1024;
 
@@ -24,14 +25,14 @@ pub struct HardState {
     pub term: Term,
     /// The replica that got this replica's vote in the current term.
     pub vote: Option<ReplicaId>,
-    /// A lower bound of the commit index. It is written with other changes, never alone.
+    /// A lower bound of the commit index. It may lag, because the file is rewritten only when another field changes.
     pub commit: RaftIndex,
-    /// The members of the group; empty at a replica that waits for its first leader.
+    /// The members of the Raft group. Empty while a new replica waits to hear from its first leader.
     pub membership: Membership,
-    /// The index of the change that produced `membership`. Later changes are not included.
+    /// The log index of the last membership change that `membership` includes.
     pub membership_index: RaftIndex,
-    /// Later changes in the log, in order. All but the last are known to be
-    /// committed: a leader proposes a change only when the one before is applied.
+    /// The membership changes in the log after `membership_index`, in order. All but the last are known to be
+    /// committed, because a leader proposes a change only after it has applied the previous one.
     pub pending: Vec<PendingChange>,
 }
 
@@ -39,7 +40,7 @@ pub struct HardState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingChange {
     pub index: RaftIndex,
-    /// The entry's term: an entry of another term at this index is not this change.
+    /// The entry's term. If the log has another term at `index`, the entry there is not this change.
     pub term: Term,
     /// The entry's bytes.
     pub change: Bytes,
@@ -71,7 +72,7 @@ impl HardStateError {
 }
 
 impl HardState {
-    /// The state of a replica that has seen nothing yet.
+    /// Creates the state of a new replica, which has the given members but no term, vote or committed entry.
     pub fn bootstrap(membership: Membership) -> Self {
         Self {
             term: Term(0),
@@ -83,8 +84,9 @@ impl HardState {
         }
     }
 
-    /// Drops the pending changes that are not in the recovered log, and applies those that the replica had already
-    /// applied. Returns whether there were any, in which case the vote file still lists them.
+    /// Brings the pending membership changes in line with the recovered log. Drops the changes that the log has lost,
+    /// and applies those that precede its first entry. Returns whether `pending` has changed, in which case the vote
+    /// file is out of date.
     pub(super) fn settle_pending(&mut self, log: &RunLengthTerms) -> bool {
         let before = log.first().0 - 1;
         let count_before = self.pending.len();
@@ -92,7 +94,8 @@ impl HardState {
             let is_there = log.term(pending.index) == Some(pending.term);
             pending.index > self.membership_index && (pending.index.0 < before || is_there)
         });
-        // Only applied entries are removed from the log's start, so a pending change before it was applied.
+        // A change that precedes the log's first entry must have been applied, because only applied entries are
+        // removed from the start of the log.
         while self.pending.first().is_some_and(|pending| pending.index.0 <= before) {
             let pending = self.pending.remove(0);
             let change = MembershipChange::decode(&pending.change).unwrap_or_default();
@@ -104,21 +107,23 @@ impl HardState {
         self.pending.len() < count_before
     }
 
-    /// Raises the commit index and the term to what the recovered log proves.
+    /// Raises the stored commit index and term if the recovered log shows that they must be higher.
     pub(super) fn raise_to(&mut self, log: &RunLengthTerms, me: ReplicaId) {
         let last = log.last();
-        // A leader proposes a change only when the one before is applied.
+        // The second-to-last pending change is committed, because a leader proposes a change only after it has applied
+        // the previous one.
         let settled = self.pending.iter().rev().nth(1).map_or(0, |pending| pending.index.0);
         let mut commit = self.commit.0.max(settled).clamp(log.first().0 - 1, last.0);
         if self.membership.is_only_voter(me) {
-            // Up to the first pending change this replica is the majority; later entries may need others.
+            // The only voter is a majority by itself, so its entries are committed up to the first pending membership
+            // change. Later entries may need the acknowledgement of new voters.
             commit = self.pending.first().map_or(last.0, |pending| commit.max(pending.index.0));
         }
         self.commit = RaftIndex(commit);
         let last_term = log.term(last).unwrap_or_default();
         if self.term < last_term {
-            // A vote file is written before the first entry of its term; should it be lost, the
-            // log still bounds the term from below.
+            // The vote file is written before the first entry of a term, so this happens only if that write was lost.
+            // The replica's term is at least that of its last entry.
             self.term = last_term;
             self.vote = None;
         }
@@ -143,8 +148,8 @@ impl HardState {
         bytes
     }
 
-    /// Reads what [`HardState::encode`] wrote. Also reads layout 1, which
-    /// had one voter with the id 1: the result is a group of `me` alone.
+    /// Decodes the output of [`HardState::encode`]. Also decodes version 1, which supported only a single voter, as a
+    /// Raft group whose only member is `me`.
     ///
     /// # Errors
     /// [`HardStateError`] if the bytes are invalid or the version is unknown.

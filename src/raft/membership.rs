@@ -1,5 +1,5 @@
-//! Changes of a group's members (Raft's configuration). The result of a change is computed
-//! here as the engine computes it, so that an invalid change is rejected before it is in the log.
+//! Membership changes of a Raft group, which Raft calls configuration changes. This module computes the result of a
+//! change in the same way as the Raft library, so that an invalid change is rejected before it enters the log.
 
 pub use duramen_model::Membership;
 
@@ -8,12 +8,12 @@ use duramen_model::{RaftIndex, ReplicaId};
 use raft::prelude::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use std::collections::BTreeSet;
 
-/// Limit for the members of a group and for the steps of a change; far above what a group ever has.
+/// The maximum number of members in a Raft group, and of steps in a membership change. Real groups stay far below it.
 pub(super) const MEMBERS_MAX: usize = 64;
-/// The first byte of an encoded change, in the log and between nodes.
+/// The first byte of an encoded membership change, both in the log and in messages between nodes.
 const CHANGE_TAG: u8 = 1;
 
-/// One step of a change.
+/// One step of a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberStep {
     /// Adds a voter, or promotes a learner.
@@ -23,8 +23,8 @@ pub enum MemberStep {
     Remove(ReplicaId),
 }
 
-/// A change of a group's members. With more than one step it is a joint
-/// change, which the leader ends by itself with a change without steps.
+/// A change of a Raft group's members. A change with several steps uses joint consensus. The leader then leaves the
+/// joint configuration automatically, by proposing a change with no steps.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MembershipChange {
     /// The steps, at most 64.
@@ -37,7 +37,7 @@ pub enum ChangeError {
     /// Another change is in progress.
     #[error("the group is in the middle of a change; try again when that one is done")]
     Joint,
-    /// The group's first member is not in the log yet; it is being written.
+    /// The leader must first write the Raft group's initial voter to the log. Retry once that entry is committed.
     #[error("the group's first member is being written to its log; try again when that is done")]
     Founding,
     /// The change has no steps, and there is no joint configuration to leave.
@@ -55,7 +55,7 @@ pub enum ChangeError {
 
 /// The Raft operations on a [`Membership`]. They are a trait because the crate `duramen-model` defines the type.
 pub(super) trait RaftMembership: Sized {
-    /// The membership that a change leads to.
+    /// Returns the membership that results from applying `change`.
     ///
     /// # Errors
     /// [`ChangeError`] if the change is not valid. Every replica then ignores it.
@@ -64,7 +64,8 @@ pub(super) trait RaftMembership: Sized {
     /// Whether the Raft library accepts these members.
     fn is_sound(&self) -> bool;
 
-    /// Encodes the flags, then the four sets, each sorted and preceded by its count. Big-endian.
+    /// Appends the big-endian encoding of the membership to `bytes`. The flags come first, then the four sets of
+    /// members, each sorted and preceded by its length.
     fn encode(&self, bytes: &mut Vec<u8>);
 
     /// Reads what [`Self::encode`] wrote; `None` for anything else.
@@ -260,7 +261,7 @@ impl MembershipChange {
     }
 }
 
-/// A membership with the index of the change that led to it, as a snapshot carries it.
+/// Encodes a membership for a snapshot, together with the log index of the change that produced the membership.
 pub(super) fn encode_with_index(membership: &Membership, index: RaftIndex) -> Bytes {
     let mut bytes = Vec::new();
     bytes.put_u64(index.0);
@@ -305,7 +306,7 @@ mod tests {
     }
 
     proptest! {
-        /// The engine and this module agree on the result of each change, and on which are rejected.
+        /// The Raft library and this module compute the same members for each change, and reject the same changes.
         #[test]
         fn changes_lead_where_the_engine_says(changes in proptest::collection::vec(steps(), 1..12)) {
             let me = ReplicaId::new(NodeId(1), 1);

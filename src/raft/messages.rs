@@ -1,5 +1,5 @@
-//! Converts messages between replicas to the engine's types and back. The engine trusts its input and panics on
-//! some invalid messages. Everything from a peer is therefore checked here first: no peer can crash a replica.
+//! Converts messages between replicas to and from the Raft library's types. The library trusts its input, and panics on
+//! some invalid messages. Every incoming message is therefore validated here, so that no peer can crash a replica.
 
 use super::effects::{PayloadPlaceholder, RaftEntryContent};
 use super::membership::RaftMembership;
@@ -14,7 +14,7 @@ use raft::prelude::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapsh
 
 /// The maximum number of entries in one message.
 pub(super) const ENTRIES_MAX: usize = 1 << 16;
-/// Limit for terms and indexes, far below an overflow.
+/// The highest term or index that a peer may send. It is low enough that arithmetic on such values cannot overflow.
 const NUMBER_MAX: u64 = 1 << 60;
 const CONTEXT_BYTES_MAX: usize = 64;
 
@@ -33,10 +33,10 @@ pub enum InvalidPeerMessage {
     /// Entries with gaps, or with terms that decrease or exceed the message's term.
     #[error("its entries are not contiguous")]
     Entries,
-    /// Internal bytes that this module never wrote.
+    /// Data in the raft module's own encoding, such as a membership change, cannot be decoded.
     #[error("an internal entry, or the members in a snapshot, cannot be read")]
     Unreadable,
-    /// The message refers to entries that do not exist here, or have another term.
+    /// The message refers to entries that the local log lacks, or holds with a different term.
     #[error("it contradicts the local log")]
     Log,
     /// A response to a request that was not sent.
@@ -130,8 +130,8 @@ fn check_fields(message: &PeerMessage) -> Result<(), InvalidPeerMessage> {
     let bounded = numbers.iter().all(|number| *number <= NUMBER_MAX)
         && message.context.len() <= CONTEXT_BYTES_MAX
         && message.entries.len() <= ENTRIES_MAX;
-    // duramen never requests snapshots and gives all replicas the same
-    // priority. Otherwise the engine panics in some corner cases.
+    // Reject snapshot requests and election priorities. duramen uses neither, and they make the Raft library panic in
+    // some corner cases.
     let unused = message.request_snapshot == RaftIndex(0) && message.priority == 0;
     let shape = (*term == Term(0)) == has_no_term(*kind)
         && (message.entries.is_empty() || *kind == PeerKind::Append)
@@ -139,8 +139,8 @@ fn check_fields(message: &PeerMessage) -> Result<(), InvalidPeerMessage> {
         && (!message.reject || is_response(*kind));
     let in_the_past = match kind {
         PeerKind::PreVote | PeerKind::Vote => log_term <= term,
-        // No entry has term 0. The Raft library reports term 0 for indexes beyond its log, where an append with that
-        // previous term would wrongly match.
+        // The previous term may be 0 only at index 0. The Raft library also reports term 0 for indexes beyond the end
+        // of its log, so an append with previous term 0 would wrongly match there.
         PeerKind::Append => log_term <= term && (*log_term == Term(0)) == (index.0 == 0),
         _ => true,
     };
@@ -187,7 +187,8 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
     Ok(made)
 }
 
-/// Converts a snapshot to the Raft library's type. It gets the newer of two memberships: its own, or this replica's.
+/// Converts a snapshot to the Raft library's type. The result carries the snapshot's membership or this replica's,
+/// whichever is newer.
 fn to_engine_snapshot(
     snapshot: &PeerSnapshot,
     term: Term,
@@ -235,7 +236,7 @@ fn check_against_log(
     let fits = match message.kind {
         PeerKind::Heartbeat => message.commit.0 <= view.last,
         PeerKind::Snapshot => message.snapshot.as_ref().is_none_or(|snapshot| {
-            // Committed entries never differ: at the commit index the terms must be equal.
+            // Replicas agree on committed entries, so a snapshot at the local commit index must have that entry's term.
             let known = (view.term_of)(snapshot.index.0);
             snapshot.index.0 != view.commit || known.is_none_or(|term| term == snapshot.term.0)
         }),

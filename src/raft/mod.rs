@@ -1,9 +1,9 @@
 //! One replica's Raft state machine: events in, effects out, with no I/O, clock or runtime. Start reading at
 //! `PartitionRaft` in `partition.rs`; `effects.rs` has its inputs and outputs.
 //!
-//! The engine is TiKV's `raft`. No other top-level module names it, so that it can
-//! be replaced. The log on disk *is* the Raft log. The engine sees an entry as its
-//! index and term (and a handle of a few bytes); payloads never pass through it.
+//! The Raft library, called the engine in this module, is TiKV's `raft` crate. No other top-level module uses that
+//! crate, so that it can be replaced. The commit log on disk *is* the Raft log. Payloads never pass through the
+//! library, which sees only each entry's index, its term and a placeholder of a few bytes.
 
 mod effects;
 mod followers;

@@ -1,10 +1,10 @@
-//! Outgoing messages. Those that claim that something is durable are held back until it is.
+//! A replica's outgoing Raft messages. A message that depends on a write is held back until that write is durable.
 
 use duramen_model::{PeerKind, PeerMessage};
 use std::collections::VecDeque;
 
-/// The maximum number of messages that wait for the disk. Further messages are dropped, as a network may drop them, and
-/// Raft retries.
+/// The maximum number of messages that wait for a write to become durable. Further messages are dropped, which is safe
+/// because Raft tolerates lost messages and retries.
 const HELD_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -20,12 +20,13 @@ pub(super) struct RaftMessageOutbox {
     /// Messages in order, each with the step that it waits for.
     held: VecDeque<(u64, PeerMessage)>,
     free: Vec<PeerMessage>,
-    /// Messages dropped for lack of room.
+    /// The number of messages that were dropped because `held` was full.
     dropped: u64,
 }
 
 impl RaftMessageOutbox {
-    /// Records a step: whether it writes anything, and whether it writes a vote.
+    /// Records a new step of the state machine. `writes` says whether the step writes anything, and `votes` whether it
+    /// writes a term or a vote, or resets the log.
     pub fn record_step(&mut self, step: u64, writes: bool, votes: bool) {
         self.step = step;
         if writes {
@@ -39,7 +40,8 @@ impl RaftMessageOutbox {
         }
     }
 
-    /// Marks all steps up to `step` as durable, and later steps that write nothing.
+    /// Marks all steps up to `step` as durable, and releases the messages that waited for them. If no later step writes
+    /// anything, the later steps count as durable too.
     pub fn persisted(&mut self, step: u64) {
         self.durable = self.durable.max(step.min(self.step));
         if self.durable >= self.written {
@@ -63,8 +65,8 @@ impl RaftMessageOutbox {
                 | PeerKind::Vote
                 | PeerKind::VoteAnswer
         );
-        // All other messages depend only on the term. A leader's appends thus leave while it writes the entries itself,
-        // and a follower with a slow disk still responds to heartbeats.
+        // Other kinds of message wait only for the term and vote to be durable. A leader can therefore send entries
+        // while it is still writing them, and a follower with a slow disk still responds to heartbeats.
         let awaits = if claims_entries { self.written } else { self.voted };
         if awaits <= self.durable {
             self.free.push(message);
@@ -76,12 +78,12 @@ impl RaftMessageOutbox {
         }
     }
 
-    /// Sends a message that depends on nothing.
+    /// Sends a message without waiting for any write to become durable.
     pub fn send_now(&mut self, message: PeerMessage) {
         self.free.push(message);
     }
 
-    /// Takes the messages that may leave.
+    /// Removes and returns the messages that are ready to be sent.
     pub fn take(&mut self) -> Vec<PeerMessage> {
         std::mem::take(&mut self.free)
     }

@@ -1,15 +1,15 @@
-//! The state machine around the engine: proposals, messages, ticks and persistence reports in,
-//! effects out.
+//! The state machine that wraps the Raft library. It takes proposals, messages, ticks and reports of durable writes,
+//! and returns effects for the caller to carry out.
 //!
 //! Ordering rules, which the tests check:
 //!
 //! - A vote and the entries of a step are durable before any message that depends on them is sent.
-//! - Persist, then commit, then apply, then respond. Commit moves only inside `persisted`.
-//! - `advance` and `advance_append` of the engine are never called: they count entries as
-//!   persisted that are not.
-//! - The engine is polled again after each `persisted`: only then does it report what is committed.
-//! - A hard state that differs in its commit index alone is never written.
-//! - A change of the members is in the hard state before its entry is in the log.
+//! - An entry is persisted, committed, applied and acknowledged, in that order. Commit moves only inside `persisted`.
+//! - The library's `advance` and `advance_append` are never called, because they would count entries as persisted
+//!   too early.
+//! - The library is polled again after each `persisted`, because only then does it report what is committed.
+//! - The hard state is not written if only its commit index has changed.
+//! - A membership change is written to the hard state before its entry is written to the log.
 
 use super::effects::{
     EntrySizes, PayloadPlaceholder, RaftConfig, RaftError, RecoveredRaftState, Role,
@@ -44,12 +44,12 @@ pub struct PartitionRaft {
     /// Whether the vote file lists membership changes that are no longer pending. If so, the file is rewritten before
     /// anything else.
     pub(super) rewrite: bool,
-    /// The newest step that replaces entries, or the whole log. Persistence reports of earlier steps do not reach the
-    /// engine, which could mistake the replaced entries for the new ones.
+    /// The newest step that overwrites entries or resets the log. The Raft library is not told when earlier steps
+    /// become durable, because it could conclude that the new entries at the same indexes are durable.
     pub(super) replaced: u64,
     /// The newest step that appended entries or reset the log.
     pub(super) appended: u64,
-    /// The newest step that was reported to the engine as durable.
+    /// The newest step that was reported to the Raft library as durable.
     reported: u64,
     /// The step that resets the log to a snapshot, and the snapshot's index. It is set until that step is durable.
     pub(super) installing: Option<(u64, RaftIndex)>,
@@ -75,15 +75,16 @@ impl std::fmt::Debug for PartitionRaft {
 impl PartitionRaft {
     /// Restores a replica from what its disk holds.
     ///
-    /// `founders` are the group's first voters. The log does not name them, so each replica
-    /// needs the same list, also one that joins later. Empty for a replica that learns the only
-    /// founder from the log (see [`PartitionRaft::change`]). Ignored once there is a vote file.
+    /// `founders` are the Raft group's initial voters. The log does not record them, so every replica needs the same
+    /// list, even a replica that joins later. The exception is a single founder, which writes itself to the log (see
+    /// [`PartitionRaft::change`]), so that later replicas can pass an empty list. `founders` is ignored once the
+    /// replica has a vote file.
     ///
-    /// If this replica is the only voter, its log counts as committed up to the first pending
-    /// change of members: recovery has made it durable, and one replica is the majority.
+    /// If this replica is the only voter, its log counts as committed up to the first pending membership change,
+    /// because recovery has made the log durable and the replica is a majority by itself.
     ///
     /// # Errors
-    /// [`RaftError::Engine`] when the state found cannot be a Raft state.
+    /// Returns [`RaftError::Engine`] if the Raft library rejects the recovered state.
     pub fn start(
         config: RaftConfig,
         founders: &[ReplicaId],
@@ -106,8 +107,8 @@ impl PartitionRaft {
             applied,
             max_size_per_msg: config.message_bytes_max,
             max_inflight_msgs: config.inflight_max,
-            // Followers learn the commit index from the next entry or
-            // heartbeat: under load this saves half of the messages.
+            // Do not broadcast each new commit index, which halves the number of messages under load. Followers learn
+            // the index from the next append or heartbeat.
             skip_bcast_commit: true,
             pre_vote: true,
             check_quorum: true,
@@ -160,8 +161,8 @@ impl PartitionRaft {
         self.draw_timeout();
     }
 
-    /// Handles a message from another replica. The payloads of its data entries are not kept here: the
-    /// caller keeps them by index and term, until the entries come back in [`super::RaftStepEffects::entries`].
+    /// Handles a message from another replica. The state machine does not keep the payloads of data entries. The caller
+    /// must keep them, by index and term, until [`super::RaftStepEffects::entries`] asks for the entries to be written.
     ///
     /// # Errors
     /// [`RaftError::Peer`] when the message is invalid; it then has no effect.
@@ -189,7 +190,8 @@ impl PartitionRaft {
                     && self.role() == Role::Candidate
                     && !self.is_fully_persisted() =>
             {
-                // Votes are requested only when all entries are durable, so this vote was not requested.
+                // A candidate requests votes only once all its entries are durable. This replica's are not, so it
+                // cannot have requested this vote.
                 return Err(fault(InvalidPeerMessage::Unasked));
             }
             PeerKind::AppendAnswer
@@ -226,8 +228,8 @@ impl PartitionRaft {
         )
     }
 
-    /// Returns whether a rejection is stale, because a newer response accepted the same entries. Also corrects the
-    /// rejection's hint, so that entries that the follower is known to hold are not sent again.
+    /// Returns whether a follower's rejection of an append is stale, meaning that the follower has since acknowledged
+    /// that index. Also raises the rejection's hint, so that entries that the follower already holds are not resent.
     fn correct_stale_response(&self, answer: &mut Message) -> bool {
         let raft = &self.engine.raft;
         let Some(progress) = raft.prs().get(answer.from) else { return false };
@@ -255,9 +257,9 @@ impl PartitionRaft {
     /// Proposes a change of the members. It takes effect once it is committed.
     ///
     /// # Errors
-    /// As [`PartitionRaft::propose`], and [`RaftError::Change`] if the change is not valid or another one is in
-    /// progress. The first change of a group with one voter fails too, because the call writes that founder to the log
-    /// instead. Retry once that entry is committed.
+    /// Fails like [`PartitionRaft::propose`], and with [`RaftError::Change`] if the change is invalid or another one is
+    /// in progress. The first change of a Raft group with a single voter also fails, because the call instead proposes
+    /// an entry that records that voter. Retry once that entry is committed.
     pub fn change(&mut self, change: &MembershipChange) -> Result<(), RaftError> {
         self.check_leads()?;
         if self.engine.raft.has_pending_conf() || self.membership().is_joint() {
@@ -267,15 +269,16 @@ impl PartitionRaft {
         let founder = MembershipChange::one(MemberStep::AddVoter(self.config.me));
         let founded = self.storage.0.borrow().hard.membership_index > RaftIndex(0);
         if !founded && self.membership().is_only_voter(self.config.me) && *change != founder {
-            // The log does not name the first member yet. A replica that reads it from the beginning would mistake the
-            // next member for the only voter.
+            // Record the initial voter in the log first. Otherwise a replica that replays the log from the beginning
+            // would mistake the next added member for the only voter.
             self.engine.propose_conf_change(Vec::new(), founder.to_engine())?;
             return Err(ChangeError::Founding.into());
         }
         Ok(self.engine.propose_conf_change(Vec::new(), change.to_engine())?)
     }
 
-    /// Whether this leader hands over leadership. It then accepts no entries, for one election timeout at most.
+    /// Returns whether this replica is transferring its leadership. During a transfer, which lasts at most one election
+    /// timeout, it accepts no proposals.
     pub fn is_handing_over(&self) -> bool {
         self.role() == Role::Leader && self.engine.raft.lead_transferee.is_some()
     }
@@ -318,7 +321,7 @@ impl PartitionRaft {
     /// Starts an election, if this replica is a voter. A lone voter whose log is durable wins at once.
     ///
     /// # Errors
-    /// [`RaftError::Engine`] when the engine refuses.
+    /// Returns [`RaftError::Engine`] if the Raft library refuses to start the election.
     pub fn campaign(&mut self) -> Result<(), RaftError> {
         if self.is_installing() || !self.may_win_now() || !self.engine.raft.promotable() {
             return Ok(());
@@ -334,8 +337,9 @@ impl PartitionRaft {
         self.engine.raft.election_elapsed = self.engine.raft.randomized_election_timeout();
     }
 
-    /// Requests the index that a read must see. The response arrives in [`super::RaftStepEffects::reads`]. If the leader
-    /// changes or a message is lost there is no response, and the caller retries with another id.
+    /// Requests the commit index that a linearizable read must wait for. The response arrives in
+    /// [`super::RaftStepEffects::reads`]. If the leader changes or a message is lost, there is no response, and the
+    /// caller retries with another id.
     pub fn read_index(&mut self, read: u64) {
         if self.may_read() {
             self.engine.read_index(self.read_request_context(read).to_vec());
@@ -346,7 +350,8 @@ impl PartitionRaft {
         self.engine.raft.pending_read_count() < READS_MAX
     }
 
-    /// Returns the request context for a read, which is unique to this replica and this start.
+    /// Returns the bytes that identify a read to the Raft library. They include the replica's id and seed, so that they
+    /// are unique across replicas and restarts.
     pub(super) fn read_request_context(&self, read: u64) -> [u8; 24] {
         let mut name = [0; 24];
         let parts = [self.config.me.raw(), self.config.seed, read];
@@ -370,7 +375,7 @@ impl PartitionRaft {
         self.engine.report_unreachable(replica.raw());
     }
 
-    /// Resends a snapshot that is not acknowledged in time, because its loss may not be reported.
+    /// Resends snapshots that were not acknowledged in time, because a snapshot can be lost without any error report.
     fn retry_snapshots(&mut self) {
         let prs = self.engine.raft.prs();
         let waiting = |id: &u64| prs.get(*id).is_some_and(|p| p.state == ProgressState::Snapshot);
@@ -386,14 +391,14 @@ impl PartitionRaft {
         }
     }
 
-    /// Reports that hard state, start of the log and entries of all steps up to
-    /// `number` are durable. Cumulative: all earlier steps must be durable too.
+    /// Tells the state machine that the writes of step `number` and of all earlier steps are durable. A step's writes
+    /// are its hard state, its snapshot install and its entries.
     pub fn persisted(&mut self, number: u64) {
         self.outbox.persisted(number);
         self.report();
     }
 
-    /// Reports durable steps to the engine.
+    /// Tells the Raft library which steps have become durable.
     pub(super) fn report(&mut self) {
         let number = self.outbox.durable();
         if number <= self.reported || number < self.replaced {
@@ -406,8 +411,8 @@ impl PartitionRaft {
         }
     }
 
-    /// Forgets entries before `first`, which retention removed from the log. Entries
-    /// that are not applied yet stay. Frees the memory that entries used in the engine.
+    /// Forgets the entries before `first`, after retention has removed them from the log. Entries that are not applied
+    /// yet are kept. Also shrinks the Raft library's entry buffer.
     pub fn compact(&mut self, first: RaftIndex) {
         self.engine.raft.raft_log.unstable.entries.shrink_to_fit();
         if !self.is_installing() {
@@ -421,7 +426,7 @@ impl PartitionRaft {
         self.installing.is_some() || self.engine.snap().is_some()
     }
 
-    /// Returns whether all entries are durable and have been reported to the engine as such.
+    /// Returns whether all entries are durable, and the Raft library has been told so.
     fn is_fully_persisted(&self) -> bool {
         let log = &self.engine.raft.raft_log;
         log.unstable_entries().is_empty()
@@ -429,7 +434,8 @@ impl PartitionRaft {
             && self.appended <= self.reported
     }
 
-    /// Whether this replica may win now. A lone voter wins at once, so its log must be durable first.
+    /// Returns whether it is safe to start an election now. The only voter of a Raft group wins at once, so it must
+    /// wait until its log is durable.
     fn may_win_now(&self) -> bool {
         !self.membership().is_only_voter(self.config.me) || self.is_fully_persisted()
     }

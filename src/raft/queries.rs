@@ -9,7 +9,7 @@ use raft::{ProgressState, StateRole};
 use std::cell::Ref;
 
 impl PartitionRaft {
-    /// The terms of all entries, to rebuild the state machine in place.
+    /// Returns the terms of all entries, from which a new state machine can be started on the same log.
     pub fn terms(&self) -> RunLengthTerms {
         self.storage.0.borrow().terms.clone()
     }
@@ -37,7 +37,7 @@ impl PartitionRaft {
         RaftIndex(self.engine.raft.raft_log.committed)
     }
 
-    /// The newest entry, durable or not.
+    /// Returns the index of the newest entry, which may not be durable yet.
     pub fn last(&self) -> RaftIndex {
         RaftIndex(self.engine.raft.raft_log.last_index())
     }
@@ -88,14 +88,14 @@ impl PartitionRaft {
         self.outbox.take_dropped()
     }
 
-    /// Whether a leader has nothing left to send: everything is committed, and all
-    /// members have it and know that. Whether they were heard from lately is a
-    /// separate question, because the engine forgets that at each election timeout.
+    /// Returns whether this replica is a leader with nothing left to send: every member has all entries and knows that
+    /// they are committed. This does not check whether the members were recently active, because the Raft library
+    /// resets that information at each election timeout.
     pub fn is_idle(&self) -> bool {
         self.is_idle_without(|_| false)
     }
 
-    /// As [`PartitionRaft::is_idle`], but ignores what unreachable replicas lack.
+    /// Like [`PartitionRaft::is_idle`], but ignores the unreachable replicas, for which `is_away` returns `true`.
     pub fn is_idle_without(&self, is_away: impl Fn(ReplicaId) -> bool) -> bool {
         let raft = &self.engine.raft;
         let last = raft.raft_log.last_index();

@@ -1,5 +1,5 @@
-//! Turns a group's current members into the wanted ones, one safe step at a time. The leader
-//! computes each step anew from the current state, so a change of leader loses nothing.
+//! Moves a Raft group from its current members to the wanted ones, one safe step at a time. The leader computes each
+//! step from the current state alone, so a new leader can continue where the old one stopped.
 
 use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
@@ -23,9 +23,9 @@ pub enum MembershipReconcileAction {
     Transfer(ReplicaId),
 }
 
-/// Returns the next step of the leader `me` towards a group of the replicas `wanted`, the first of which is the
-/// preferred leader. Returns `None` if there is nothing to do, or nothing that is safe now. `progress` is the leader's
-/// view of the members, and `last` is its newest entry.
+/// Returns the next action that the leader `me` should take so that the Raft group's members become `wanted`. The first
+/// replica in `wanted` is the preferred leader. Returns `None` if no action is needed, or if none is safe now.
+/// `progress` is the leader's view of the members, and `last` is the index of its newest entry.
 ///
 /// Missing replicas join as learners, and become voters when they have caught up. Only then are surplus
 /// voters removed, in the same change if possible. Each change leaves a majority of the voters active.
@@ -44,8 +44,8 @@ pub fn reconcile(
     let is_active = |replica: ReplicaId| replica == me || of(replica).is_some_and(|p| p.is_active);
     let caught_up = |replica: ReplicaId| {
         let near = |p: &ReplicaProgress| p.matched.0.saturating_add(LAG_MAX) >= last.0;
-        // The engine marks a new member as active before it has responded, and with a short log even an empty replica
-        // is within `LAG_MAX`.
+        // Require an acknowledged entry as proof that the replica has responded. The Raft library marks a new member as
+        // active from the start, and with a short log even an empty replica is within `LAG_MAX`.
         let has_answered = |p: &ReplicaProgress| {
             p.matched > RaftIndex(0) || is_injected(InjectedBug::PromoteSilentLearners)
         };

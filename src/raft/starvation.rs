@@ -1,6 +1,6 @@
-//! A replica on a node that was short of CPU time cannot distinguish silent peers from its own delay in reading their
-//! messages. It therefore waits for one more election timeout: a follower before it gives up its leader, and a leader
-//! before it steps down.
+//! Avoids needless elections on a node that is starved of CPU time. A replica on such a node cannot tell whether its
+//! peers are silent or it is late in reading their messages. A follower therefore waits one more election timeout
+//! before it gives up on its leader, and a leader waits equally long before it steps down.
 //!
 //! Safety does not depend on this, because no read relies on a lease.
 
@@ -9,7 +9,8 @@ use duramen_model::ReplicaId;
 use raft::StateRole;
 
 impl PartitionRaft {
-    /// As [`PartitionRaft::tick`], on a node whose timers were late a moment ago.
+    /// Like [`PartitionRaft::tick`], but postpones an expiring election timeout. Use it when the node's timers have
+    /// just fired late, which indicates CPU starvation.
     pub fn tick_starved(&mut self) {
         if self.postponed_ticks >= self.config.election_ticks || !self.is_about_to_give_up() {
             return self.tick();
@@ -33,7 +34,7 @@ impl PartitionRaft {
         };
         self.is_timeout_due()
             && match raft.state {
-                // A broken connection is not explained by starvation, so do not wait longer.
+                // Give no extra time if the connection to the leader broke, because starvation is not the cause.
                 StateRole::Follower => self.leader().is_some() && self.suspicion.is_none(),
                 StateRole::Leader => !self.membership().has_majority(was_heard),
                 StateRole::PreCandidate | StateRole::Candidate => false,

@@ -1,4 +1,4 @@
-//! Turns a step of the engine into effects: the writes, messages, read responses and commits that the caller must
+//! Turns the Raft library's output into effects: the writes, messages, read responses and commits that the caller must
 //! handle.
 
 use super::effects::{
@@ -15,7 +15,7 @@ use raft::Ready;
 use raft::prelude::{Entry, EntryType, Message};
 
 impl PartitionRaft {
-    /// Takes one step, if there is anything to do. Call again until `None`.
+    /// Returns the next effects for the caller to carry out. Call this repeatedly until it returns `None`.
     pub fn step(&mut self) -> Option<RaftStepEffects> {
         if !self.engine.has_ready() {
             let messages = self.outbox.take();
@@ -47,8 +47,8 @@ impl PartitionRaft {
         if votes || changes || effects.membership_changed || std::mem::take(&mut self.rewrite) {
             let mut hard = self.storage.0.borrow().hard.clone();
             if effects.install.is_some() {
-                // The old commit index is written, because the old log stays in use until the reset is durable, and may
-                // differ above that index.
+                // Write the commit index from before the snapshot. The old log stays in use until the snapshot is
+                // durably installed, and its entries above that index may differ from the committed ones.
                 hard.commit = commit_before;
             }
             effects.hard_state = Some(hard);
@@ -65,8 +65,8 @@ impl PartitionRaft {
         Some(effects)
     }
 
-    /// Records term, vote and commit index. Returns whether term
-    /// or vote changed: a commit index alone is not written.
+    /// Copies the term, vote and commit index from `ready` into the hard state. Returns whether the hard state must be
+    /// written, which is the case if the term or the vote has changed.
     fn note_vote(&self, ready: &Ready) -> bool {
         let Some(engine) = ready.hs() else { return false };
         let hard = &mut self.storage.0.borrow_mut().hard;
@@ -102,7 +102,7 @@ impl PartitionRaft {
     fn note_entries(&mut self, ready: &mut Ready) -> (Vec<NewEntry>, bool) {
         let number = ready.number();
         let mut changes = false;
-        // From its next call on, the engine reads these entries from the storage.
+        // Record the entries in the storage now, because the Raft library looks for them there from its next call on.
         let mut state = self.storage.0.borrow_mut();
         let entries = ready.take_entries().into_iter().map(|entry| {
             let index = RaftIndex(entry.index);
@@ -170,8 +170,8 @@ impl PartitionRaft {
             let converted = messages::to_peer(self.config.group, self.config.me, message);
             let Some(mut message) = converted else { continue };
             let state = self.storage.0.borrow();
-            // An append message may have to be split, because the Raft library does not measure entries that are not
-            // written yet.
+            // Split an append message that is too large. The Raft library does not apply the size limit to entries that
+            // are not written yet.
             while let [first, .., last] = &message.entries[..] {
                 let low = first.index;
                 let high = last.index.next();

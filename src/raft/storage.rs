@@ -1,6 +1,6 @@
-//! The engine's view of the log, which has only terms and bounds. Entries have only index and term, because the engine
-//! never needs a payload; the sender of a message reads payloads from the log. Membership changes are marked, because
-//! the engine counts those that are not applied.
+//! The Raft library's view of the log: the first and last index, and the term of each entry. The library never needs a
+//! payload, because the sender of a message reads payloads from the log. Entries that change the membership are marked
+//! as such, because the library counts the changes that are not applied yet.
 
 use super::effects::EntrySizes;
 use super::hard_state::HardState;
@@ -50,7 +50,7 @@ impl raft::Storage for Storage {
             return Err(Error::Store(StorageError::Compacted));
         }
         let count_max = match max_size.into() {
-            // Only entries to be sent are limited by their size.
+            // The byte limit applies only to entries that are fetched to be sent to a follower.
             Some(bytes) if context.can_async() => {
                 state.sizes.fit(RaftIndex(low), RaftIndex(high), bytes).max(1)
             }
@@ -92,8 +92,8 @@ impl raft::Storage for Storage {
         Ok(self.0.borrow().terms.last().0)
     }
 
-    /// Returns a snapshot at the log's start, with the current members. It includes the index of the change that led to
-    /// them, so that the receiver does not apply that change, or an earlier one, again.
+    /// Returns a snapshot at the log's start, with the current members. The snapshot includes the index of the last
+    /// applied membership change, so that the receiver does not apply that change, or an earlier one, again.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let state = self.0.borrow();
         let index = state.terms.first().0 - 1;

@@ -1,34 +1,37 @@
-//! Chooses a replica's election timeout. Usually the timeout is random. If the connection to the leader broke, the
-//! replica waits only until the replicas before it have had their turn.
+//! Chooses a replica's election timeout, which is usually random. If the connection to the leader breaks, the replica
+//! *suspects* that the leader has failed. To fail over faster, the suspecting replicas then start elections early, one
+//! after the other in a fixed order.
 //!
-//! Safety does not depend on this. Candidates request pre-votes first, and a replica that still hears the leader grants
-//! none, so a connection that broke while the leader is alive disturbs nobody. Replicas that lost the leader start
-//! elections one after the other. If two do so at once, the later in order supports the earlier; otherwise they would
-//! split the votes and wait for a timeout after all.
+//! Safety does not depend on this. A wrong suspicion does not disturb a live leader, because candidates request
+//! pre-votes first, and a replica that still hears the leader grants none. If two replicas start an election at once,
+//! the one that is later in the order supports the earlier one. Otherwise they would split the votes, and would have to
+//! wait for a full election timeout.
 
 use super::effects::Role;
 use super::partition::PartitionRaft;
 use duramen_model::{Chance, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 
-/// Ticks between the elections of two replicas: time for two round trips and a slow flush.
+/// The number of ticks that each replica gets to win its election before the next replica starts one. This allows for
+/// two round trips and a slow flush.
 const APART_TICKS: usize = 3;
 
 #[derive(Debug, Clone)]
 pub(super) struct LeaderFailureSuspicion {
-    /// The term of the leader; a later term ends the suspicion.
+    /// The suspected leader's term. The suspicion ends when a later term begins.
     term: u64,
     /// The replicas that start elections, in order.
     order: Vec<ReplicaId>,
-    /// The number of replicas that come before this one.
+    /// The number of replicas that come before this one in `order`.
     ahead: usize,
-    /// The ticks until the suspicion expires. It expires because early elections are useless without a majority.
+    /// The ticks until the suspicion expires. Without a reachable majority, further early elections would be useless.
     left: usize,
 }
 
 impl PartitionRaft {
-    /// Reports that the connection to the leader broke. From now on this replica may vote for another
-    /// one. The replicas in `order` start elections one after the other. If this replica is among
-    /// them it waits for its turn; if it is the first, it starts `at_once` or at the next tick.
+    /// Reports that the connection to the leader broke, which allows this replica to vote for a new leader.
+    ///
+    /// The replicas in `order` start elections one after the other. If this replica is listed, it waits for its turn.
+    /// If it is the first, it starts immediately if `at_once` is set, and otherwise at the next tick.
     pub fn suspect_leader(&mut self, order: Vec<ReplicaId>, at_once: bool) {
         let election_ticks = self.config.election_ticks;
         let raft = &mut self.engine.raft;
@@ -49,8 +52,8 @@ impl PartitionRaft {
         }
     }
 
-    /// Sets the replica's election timeout. Each attempt draws it from the seed, not from the thread's random generator
-    /// as the engine does.
+    /// Sets the election timeout for the current attempt. The timeout is derived from the seed, so that it is
+    /// reproducible. The Raft library would use the thread's random generator.
     pub(super) fn draw_timeout(&mut self) {
         let parts = [self.config.me.raw(), self.engine.raft.term, self.attempts];
         let drawn =
@@ -79,9 +82,11 @@ impl PartitionRaft {
         }
     }
 
-    /// Returns whether to ignore a pre-vote request. Of two candidates, the earlier in order ignores the later;
-    /// otherwise both would pass the pre-vote, and neither would get a majority. A candidate that lacks entries of this
-    /// replica cannot win, so this replica then starts an election at once.
+    /// Returns whether this replica, which suspects its leader, should ignore another candidate's pre-vote request.
+    ///
+    /// If the candidate's log is behind this replica's, the request is ignored and this replica starts an election at
+    /// once. If the logs are equal, the request is ignored if this replica is earlier in the election order. Otherwise
+    /// both replicas would pass the pre-vote and split the real vote.
     pub(super) fn campaigns_instead_of(&mut self, asking: &PeerMessage) -> bool {
         if asking.kind != PeerKind::PreVote {
             return false;
@@ -100,7 +105,7 @@ impl PartitionRaft {
 
     fn campaign_now(&mut self) {
         if self.role() != Role::Leader {
-            // If the engine refuses now, a later tick retries.
+            // If the Raft library refuses to start the election now, a later tick retries.
             let _ = self.campaign();
         }
     }

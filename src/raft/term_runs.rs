@@ -1,5 +1,5 @@
-//! The term of each entry of a Raft log, stored as runs. Terms change only at elections, so a log of millions of
-//! entries needs only a handful of pairs.
+//! The term of each entry of a Raft log, run-length encoded. A run is a series of entries with the same term. Terms
+//! change only at elections, so a log of millions of entries has only a handful of runs.
 
 use duramen_model::{RaftIndex, Term};
 
@@ -11,7 +11,7 @@ use duramen_model::{RaftIndex, Term};
 pub struct RunLengthTerms {
     first: RaftIndex,
     last: RaftIndex,
-    /// Term of the entry just before `first`; term 0 at the very beginning.
+    /// The term of the entry just before `first`, or 0 if the log has never had such an entry.
     before: Term,
     runs: Vec<(RaftIndex, Term)>,
 }
@@ -23,15 +23,15 @@ impl Default for RunLengthTerms {
 }
 
 impl RunLengthTerms {
-    /// A log without entries whose next entry will be `first`; `before` is the term of the entry
-    /// that precedes it (0 at the beginning).
+    /// Creates the terms of an empty log whose next entry will have the index `first`. `before` is the term of the
+    /// preceding entry, or 0 if there never was one.
     pub fn empty(first: RaftIndex, before: Term) -> Self {
         assert!(first.0 > 0, "raft indexes begin at 1");
         Self { first, last: RaftIndex(first.0 - 1), before, runs: Vec::new() }
     }
 
-    /// The terms as found on disk: `runs` gives the first index of each term present, `last` the
-    /// newest index. With no runs the log is empty and continues at `last + 1`.
+    /// Creates the terms of a log that was recovered from disk. `runs` gives the first index of each term, and `last`
+    /// is the newest index. If `runs` is empty, the log is empty and its next entry will be `last + 1`.
     pub fn recovered(runs: Vec<(RaftIndex, Term)>, last: RaftIndex) -> Self {
         let Some(&(first, _)) = runs.first() else {
             return Self::empty(last.next(), Term(0));
@@ -42,8 +42,8 @@ impl RunLengthTerms {
         Self { first, last, before: Term(0), runs }
     }
 
-    /// Sets the term of the entry just before the first one; 0 if there never was one.
-    /// Without it, a log that begins after index 1 cannot show a follower where it begins.
+    /// Sets the term of the entry just before the first one, or 0 if there never was such an entry. A leader whose log
+    /// begins after index 1 needs this term to send a follower its first entry or a snapshot.
     #[must_use]
     pub fn with_previous_term(self, before: Term) -> Self {
         let first = self.runs.first().map_or(before, |run| run.1);
@@ -51,17 +51,17 @@ impl RunLengthTerms {
         Self { before, ..self }
     }
 
-    /// The oldest entry present, or the next one where there is none.
+    /// Returns the index of the oldest entry. If the log is empty, returns the index that the next entry will get.
     pub fn first(&self) -> RaftIndex {
         self.first
     }
 
-    /// The newest entry present, or the one before `first` where there is none.
+    /// Returns the index of the newest entry, or `first - 1` if the log is empty.
     pub fn last(&self) -> RaftIndex {
         self.last
     }
 
-    /// The term of an entry, or of the one just before the first. `None` outside of that.
+    /// Returns the term of the entry at `index`, or `None` if `index` is outside `first - 1..=last`.
     pub fn term(&self, index: RaftIndex) -> Option<Term> {
         if index.next() == self.first {
             return Some(self.before);
@@ -73,7 +73,7 @@ impl RunLengthTerms {
         Some(self.runs[run - 1].1)
     }
 
-    /// Adds the entry that follows the last one. Replaced entries must be removed before.
+    /// Appends an entry, whose index must follow the last one. To overwrite entries, call `truncate_after` first.
     pub fn push(&mut self, index: RaftIndex, term: Term) {
         assert_eq!(index, self.last.next(), "entries are contiguous");
         let newest = self.runs.last().map_or(self.before, |run| run.1);
@@ -91,7 +91,7 @@ impl RunLengthTerms {
         self.last = self.last.min(index);
     }
 
-    /// Forgets all entries before `index` (retention), keeping the term just before it.
+    /// Forgets the entries before `index`, which retention has removed. The term of entry `index - 1` stays known.
     pub fn drop_before(&mut self, index: RaftIndex) {
         if index <= self.first {
             return;

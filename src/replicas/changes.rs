@@ -1,4 +1,4 @@
-//! Finds the topics whose replicas may have to change, so that a new topic costs no work on the others.
+//! Finds the topics that differ between two catalogues, so that the node reconciles only the replicas of those topics.
 
 use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
 use duramen_model::{GroupId, NodeId, ReplicaId, TopicName};
@@ -37,8 +37,8 @@ pub(super) fn changed_topics(
     now: &Catalogue,
     seen_incarnation: u32,
 ) -> Option<BTreeSet<TopicName>> {
-    // Replicas that are newer than `before` were kept without being compared, and a new protocol may change the
-    // effective settings.
+    // All topics must be compared if the node has replicas that are newer than `before`, because those were never
+    // checked against it. The same applies after a cluster protocol change, which may alter any topic's settings.
     if !before.is_founded()
         || before.last_incarnation < seen_incarnation
         || before.protocol != now.protocol

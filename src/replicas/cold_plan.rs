@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// The age at which a segment is closed for compaction, unless the settings specify another.
 const SEGMENT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
-/// The space that compaction leaves free beyond the log's reserve, so that it stops before appends are rejected.
+/// The disk space that compaction leaves free in addition to the log's reserve. On a filling disk, compaction therefore
+/// stops before appends are rejected.
 const SPARE_BYTES: u64 = 48 << 20;
 
 /// The threshold below which a compaction lag, retention time or segment age counts as short. A compacted replica with

@@ -42,7 +42,8 @@ impl NodeCompactionService {
         }
     }
 
-    /// Queries a node for the compaction status of its replicas of a topic. With `start`, also requests a run.
+    /// Queries a node for the compaction status of its replicas of a topic. If `start` is set, also requests a
+    /// compaction run.
     async fn query_node(
         &self,
         node: NodeId,
@@ -57,7 +58,8 @@ impl NodeCompactionService {
     }
 }
 
-/// Returns the replica's compaction status, or the error that prevented reading it. With `start`, requests a run first.
+/// Returns the replica's compaction status, or the error that prevented reading it. If `start` is set, requests a
+/// compaction run first.
 fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, String> {
     let (state, reason) = local.state();
     let (ReplicaSlot::Started(started), false) =

@@ -45,7 +45,8 @@ impl PartitionOffsetLookup {
         Self { topics: Topics::new(topics), control, links }
     }
 
-    /// Returns this node's replica of the partition, unless the catalogue lists another topic under the same name.
+    /// Returns this node's replica of the partition. Returns `None` if there is none, or if it belongs to a different
+    /// topic than the one that has this name in the catalogue.
     fn replica(&self, at: &TopicPartition) -> Option<Partition> {
         let name = at.topic.as_str();
         let found = match self.topic_id(&at.topic) {
@@ -84,8 +85,8 @@ impl PartitionOffsetLookup {
         Some(records.first().map(|(_, record)| record.timestamp))
     }
 
-    /// Returns the offsets of the partitions that this node leads. Records are read one at a time, so only one batch is
-    /// in memory.
+    /// Returns the offsets of those requested partitions that this node leads. The records whose timestamps are
+    /// requested are read one at a time, so that only one batch is in memory.
     async fn local_leader_offsets(&self, sought: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
         let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
         let mut extents: Vec<_> = sought.iter().map(led).collect();
@@ -179,7 +180,8 @@ impl EndOffsetsApi for PartitionOffsetLookup {
                 if extents[position].is_some() {
                     continue;
                 }
-                // The end that a follower knows may be slightly stale. It is used only if the leader cannot be queried.
+                // Start with the local follower's offsets as a fallback, in case the leader cannot be queried. They may
+                // be slightly stale.
                 extents[position] = node.extent_here(&at);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
                 let other = leader.filter(|known| Some(known.node) != node.control.node());
@@ -189,7 +191,7 @@ impl EndOffsetsApi for PartitionOffsetLookup {
             }
             let asking = elsewhere.iter().map(|(leader, asked)| node.query_node(*leader, asked));
             for (answer, asked) in join_all(asking).await.into_iter().zip(elsewhere.values()) {
-                // If a node is unreachable or too old to respond, its partitions keep the local values.
+                // If a node is unreachable or its version lacks this request, its partitions keep the local values.
                 for (told, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {
                     let Some(told) = told else { continue };
                     let start = told.start.or(extents[*position].and_then(|own| own.start));

@@ -1,5 +1,5 @@
-//! The marker file that assigns a directory to one replica. A replica whose marker file is gone has lost its vote too,
-//! and must never vote again under its id.
+//! The marker file that records which replica a directory belongs to. If the marker file is missing, the replica's
+//! stored Raft vote counts as lost too, so the replica must never vote again under the same id.
 
 use crate::log::disk::Disk;
 use duramen_model::{GroupId, ReplicaId};
@@ -14,14 +14,15 @@ pub const PARTITIONS: &str = "partitions";
 
 const MARK: &str = "replica";
 const MARK_NEW: &str = "replica.new";
-/// The name of the marker file of a replica that has left this node, until `replicas.json` records the removal too.
+/// The name that the marker file gets when its replica is removed from this node. The file stays under this name until
+/// `replicas.json` has recorded the removal.
 const MARK_DROPPED: &str = "replica.dropped";
 const MARK_BYTES_MAX: u64 = 4096;
 
 /// The content of a marker file, which names the replica that a directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaDirectoryMarker {
-    /// The group's id, as returned by [`GroupId::raw`].
+    /// The Raft group's id, as returned by [`GroupId::raw`].
     group: u64,
     replica: ReplicaId,
 }
@@ -68,8 +69,8 @@ impl ReplicaDirectoryMarker {
     }
 }
 
-/// Rejects symbolic links between the data directory and a replica's directory, through which a node would read, write
-/// or delete files elsewhere. Blocks on disk I/O.
+/// Fails if the path from the data directory to a replica's directory contains a symbolic link. Through such a link,
+/// the node could read, write or delete files outside its data directory. Blocks on disk I/O.
 pub(crate) fn reject_symlinks(data_dir: &Path, directory: &Path) -> io::Result<()> {
     let inside = directory.ancestors().take_while(|path| path.starts_with(data_dir));
     for path in inside.filter(|path| *path != data_dir) {
@@ -107,7 +108,7 @@ pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    // Sync the directory even if an earlier attempt renamed the marker file.
+    // Sync the directory even if an earlier attempt renamed the marker file, because the rename may not be durable yet.
     disk.sync_dir(directory)?;
     for name in names {
         disk.remove(&directory.join(name))?;
@@ -115,8 +116,8 @@ pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     disk.sync_dir(directory)
 }
 
-/// Removes all files in a directory that `replicas.json` does not list, starting with the marker file. Blocks on disk
-/// I/O.
+/// Removes all files in `directory`, starting with the marker file. The directory must not belong to a replica that
+/// `replicas.json` lists. Blocks on disk I/O.
 pub(crate) fn wipe(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let mut names = names(disk, directory)?;
     if names.is_empty() {

@@ -1,5 +1,5 @@
-//! The health of the groups that have a replica on this node: which nodes vote, which of them are reachable, and how
-//! long there has been no leader. Sends no message to any actor.
+//! The health of the Raft groups that have a replica on this node: which nodes vote, which of them are reachable, and
+//! how long there has been no leader. Sends no message to any actor.
 
 use crate::diagnosis::explain::{GroupFacts, RaftGroupProblem, group_problem};
 use crate::partition::handle::PartitionHandle;
@@ -15,8 +15,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct RaftGroupHealth {
     pub view: ClusterView,
     pub clock: Arc<dyn Clock>,
-    /// Whether the node started outside any cluster, with none to join. Such a node has no existing catalogue to catch
-    /// up with.
+    /// Whether, at startup, the node was not a member of a cluster and was not configured to join one. Such a node has
+    /// no existing catalogue to catch up with.
     pub is_new: bool,
     /// This node's replica of the controller's Raft group, set once it has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
@@ -38,7 +38,7 @@ impl RaftGroupHealth {
         }
     }
 
-    /// Returns the reason why a group with a replica on this node cannot store records now, or `None` if it can.
+    /// Returns the reason why a local replica's Raft group cannot store records now, or `None` if it can.
     pub fn problem(&self, group: GroupId, replica: &PartitionHandle) -> Option<RaftGroupProblem> {
         let known = replica.published().replica();
         // A group with one voter does not depend on other nodes.

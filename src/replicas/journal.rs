@@ -16,7 +16,7 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Opens the journal, and reads its entries for the recorded replicas. Blocks.
+/// Opens the journal, and reads the entries that belong to the replicas in `replicas.json`. Blocks on disk I/O.
 pub(crate) fn open(
     settings: &Settings,
     disk: &Arc<dyn Disk>,

@@ -118,7 +118,7 @@ impl Partitions {
     /// Starts the replicas recorded in `replicas.json`. This function blocks, and is called before any actor runs.
     ///
     /// # Errors
-    /// Fails if the record of replicas cannot be read.
+    /// Fails if `replicas.json` cannot be read.
     pub(crate) fn start_recorded(
         root: &Supervisor,
         context: SharedReplicaContext,
@@ -127,7 +127,7 @@ impl Partitions {
         let record = data_dir.replicas()?;
         let settings = Arc::clone(&context.settings);
         let spec = supervisor("partitions", Strategy::OneForOne, Exhausted::Escalate, &settings);
-        // Partitions do not depend on each other, and there may be thousands.
+        // Start and stop the partitions in parallel, because they are independent and there may be thousands.
         let parent = root.vital().supervisor(SupervisorSpec { order: Order::Together, ..spec });
         let logger = context.logger.new(o!("actor" => parent.path().to_string()));
         let mut recovered = Vec::new();
@@ -206,8 +206,8 @@ impl Partitions {
         &self.0.registry
     }
 
-    /// Makes the node's replicas match the catalogue: starts new ones, stops and deletes those that are no longer
-    /// listed, passes changed settings on to the others, and sends each group the members that it should have.
+    /// Makes the node's replicas match the catalogue. Starts new replicas, stops and deletes those that are no longer
+    /// listed, and passes changed settings to the others. Also tells each Raft group which members it should have.
     ///
     /// The catalogue may be outdated while the node catches up. Replicas that are newer than the catalogue are
     /// therefore kept, and replicas that were dropped since are not created again.
@@ -219,8 +219,11 @@ impl Partitions {
         self.follow_since(None, catalogue, true, me).await
     }
 
-    /// Like [`Partitions::follow`]. `before` is the catalogue of the last call, if that succeeded. Unless `is_current`,
-    /// existing replicas keep their settings, because an old catalogue may have a retention that was raised since.
+    /// Like [`Partitions::follow`], but skips the topics that are unchanged since `before`. That is the catalogue of
+    /// the previous call, or `None` if that call failed.
+    ///
+    /// Existing replicas get new settings only if `is_current` is set. A stale catalogue may have a lower retention
+    /// than the current one, and applying it would delete records.
     async fn follow_since(
         &self,
         before: Option<&Catalogue>,
@@ -255,8 +258,8 @@ impl Partitions {
             }
         }
         let dropped = self.drop_replicas(unlisted, &placements).await;
-        // Raise the format after dropping replicas, which makes room on a full disk, and before recording a setting
-        // that older versions ignore.
+        // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
+        // and no setting that older releases would ignore has been recorded yet.
         if catalogue.protocol >= CLEANUP_SINCE {
             self.0.data_dir.raise_format(FORMAT_VERSION)?;
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
@@ -269,9 +272,9 @@ impl Partitions {
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
         let new: Vec<PartitionPlan> =
             wanted.values().filter(is_new).map(|hosted| plan_from(hosted, catalogue)).collect();
-        // A replica that was not closed keeps its files. While one blocks a new replica of
-        // the same partition, none are added: `add` records all incarnations so far as seen,
-        // and the blocked one would never be created.
+        // An old replica that failed to close keeps its files, and so blocks a new replica of the same partition. In
+        // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
+        // would never be created.
         let is_taken = |plan: &PartitionPlan| {
             let place = plan.place.as_ref();
             place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
@@ -303,7 +306,7 @@ impl Partitions {
         swept.map_err(|source| ReconcileError::Directory { replica: "a restore".into(), source })
     }
 
-    /// Sends a replica the members that its group should have.
+    /// Tells the local replica of a Raft group which members the group should have.
     fn set_desired_replicas(&self, group: GroupId, placement: &Placement) {
         if let Some(here) = self.0.context.groups.get(group) {
             here.desire(placement.wanted());
@@ -364,8 +367,8 @@ impl Partitions {
         let registry = self.0.registry.clone();
         blocking(move || delete(&plans, &registry, &context, &data_dir)).await?;
         for (_, _, local) in &closed {
-            // If the Raft group still exists on other nodes, remember its leader, because other nodes report a leader
-            // only once.
+            // Forget the leader only if the Raft group no longer exists anywhere. Other nodes report a leader only
+            // once, so this node would not learn it again.
             if !placements.contains_key(&local.plan.group) {
                 self.0.context.leadership.forget(local.plan.group);
             }
@@ -404,8 +407,8 @@ impl Partitions {
         .await
     }
 
-    /// Removes replicas from the tree and waits until they have closed their logs. Returns those
-    /// that have, and the first error of the others.
+    /// Removes replicas from the supervision tree, and waits until they have closed their logs. Returns the replicas
+    /// that have closed, and the first error if any replica has not.
     async fn remove(
         &self,
         all: Vec<RegistryEntry>,
@@ -459,7 +462,7 @@ impl Partitions {
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
         for (_, _, local) in self.0.registry.all() {
             let Some(started) = local.started() else { continue };
-            // A thread that works on the log holds the plan too.
+            // A pool thread holds the log's plan while it works on the log, so this also detects leaked threads.
             let plan = Arc::downgrade(&started.plan);
             traces.push(("the log's plan, or a thread of the pool", plan as _));
             let published = Arc::downgrade(started.handle.published());
@@ -491,8 +494,8 @@ fn delete(
     })
 }
 
-/// Changes the directories of replicas in parallel: most of the time goes into syncs, and
-/// the disk merges those that run at once. Blocks.
+/// Applies `change` to the directories of several replicas in parallel. This is faster because most of the time goes
+/// into fsyncs, and concurrent fsyncs are merged. Blocks on disk I/O.
 fn change_in_parallel(
     plans: &[PartitionPlan],
     change: impl Fn(&PartitionPlan) -> io::Result<()> + Sync,

@@ -1,5 +1,5 @@
-//! One replica of a Raft group on this node: its place in the tree, its directory and its settings. The group
-//! is a partition's or the controller's, which differ only in name and settings.
+//! One replica of a Raft group on this node: its place in the supervision tree, its directory and its settings. The
+//! same code runs the replicas of partitions and of the controller, which differ only in name and settings.
 
 use super::cold_plan::log_config;
 use super::files::{self, ReplicaDirectoryMarker};
@@ -53,9 +53,9 @@ const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// The approximate maximum size of one Raft message to a peer, in bytes.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of messages with entries in flight to one peer, per group.
+/// The maximum number of append messages that one Raft group may have in flight to one peer.
 const MESSAGES_IN_FLIGHT_MAX: usize = 16;
-/// The maximum size of the persisted entries that are kept in memory for peers, per group.
+/// The maximum size of the persisted entries that each Raft group keeps in memory for sending to its peers.
 const TAIL_BYTES_MAX: u64 = 2 << 20;
 
 /// The dependencies that all replicas of a node share.
@@ -67,7 +67,7 @@ pub(crate) struct SharedReplicaContext {
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
     pub instruments: Instruments,
-    /// Shard 0, which runs the node's singleton components.
+    /// Shard thread 0, which runs the components that exist only once in a node.
     pub shard: ActorThread,
     pub shards: Arc<NodeShardThreads>,
     pub io_pool: Arc<IoPool>,
@@ -90,10 +90,10 @@ pub(crate) struct SharedReplicaContext {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PartitionPlan {
     pub group: GroupId,
-    /// Topic and partition; `None` for the controller's group.
+    /// The topic and partition number, or `None` for the controller's Raft group.
     pub place: Option<(TopicName, u32)>,
     pub me: ReplicaId,
-    /// The group's first voters. Empty if the replica learns them from the group's log.
+    /// The Raft group's initial voters. Empty if the replica learns them from the Raft log.
     pub founders: Vec<ReplicaId>,
     /// The topic's settings, which override the node's own.
     pub settings: TopicSettings,
@@ -119,8 +119,9 @@ impl PartitionPlan {
         }
     }
 
-    /// Returns how much of the disk's reserve the replica's records may use. The controller's log holds the commands
-    /// that free space, and the transaction coordinator must be able to end transactions that hold back retention.
+    /// Returns the priority with which the replica's writes may use the reserved disk space. Two kinds of log must keep
+    /// working on a full disk. The controller's log stores the commands that free space, and the transaction
+    /// coordinator's log is needed to end transactions that block retention.
     fn priority(&self) -> Priority {
         match (&self.place, self.settings.0.get(INTERNAL)) {
             (None, _) => Priority::Freeing,
@@ -146,7 +147,8 @@ impl PartitionPlan {
         }
     }
 
-    /// Returns whether this is the first replica of a partition that is being restored, which starts on uploaded files.
+    /// Returns whether this replica starts from files that a restore has uploaded. Only the first replica of a
+    /// partition that is being restored does so.
     pub fn starts_from_uploaded_files(&self) -> bool {
         self.settings.restoring().is_some() && self.founders == [self.me]
     }
@@ -323,8 +325,8 @@ impl RunningReplica {
         Ok(())
     }
 
-    /// Configures the steps of an append on its way to the log: plugins, the topic's rules, a table's index and size
-    /// limits.
+    /// Configures everything that an append passes through before it reaches the log: the plugins, the topic's rules,
+    /// the size limits and, in a table, the key index.
     fn configure_appends(
         &self,
         context: &SharedReplicaContext,
@@ -380,7 +382,7 @@ fn internal_topic_log_settings(own: LogSettings) -> LogSettings {
 /// Returns the settings of the controller's log. The log always uses `fsync`, and has no retention, because only the
 /// controller knows which entries are still needed.
 fn controller_log_settings(own: LogSettings) -> LogSettings {
-    // Every node must be able to read what another one wrote, so its limits are never below the defaults.
+    // Keep the size limits at or above the defaults, because every node must be able to read what another one wrote.
     let least = LogSettings::default();
     LogSettings {
         durability: Durability::Fsync,
@@ -408,10 +410,10 @@ pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
     }
 }
 
-/// Returns the maximum frame size, regardless of the segment size.
+/// Returns the maximum size of one frame in the log, before any cap that the segment size imposes.
 pub(super) fn frame_bytes_max(log: &LogSettings) -> u64 {
-    // A frame holds one request or many small ones. It may need a batch for each record, if
-    // their timestamps are too far apart to share one.
+    // Allow twice the batch limit to leave room for batch headers. A frame holds one request or many small ones, and
+    // each record needs its own batch if the records' timestamps are too far apart.
     log.batch_bytes_max.bytes().saturating_mul(2).saturating_add(1 << 20).min(1 << 30)
 }
 
@@ -420,8 +422,8 @@ pub(super) fn batch_limits(log: &LogSettings) -> BatchLimits {
     BatchLimits {
         batch_bytes_max,
         record_bytes_max: log.record_bytes_max.len(),
-        // Validating a compressed batch takes its decompressed size in extra memory, so that size may not exceed the
-        // limit for any other batch.
+        // A compressed batch must also fit the batch size limit when it is decompressed, because validating the batch
+        // takes that much extra memory.
         decompressed_bytes_max: batch_bytes_max,
     }
 }

@@ -1,4 +1,5 @@
-//! Adds plugins to the supervision tree: one actor for each configured plugin, and one in each partition that uses any.
+//! Adds plugins to the supervision tree. Each configured plugin gets an actor, as does each partition that uses
+//! plugins.
 
 use super::partition::{PartitionPlan, SharedReplicaContext, admission, batch_limits};
 use crate::actors::plugins::{Chain, PluginProgram, PluginQueue, Plugins};

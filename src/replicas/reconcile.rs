@@ -1,4 +1,4 @@
-//! Keeps the node's replicas in line with the catalogue: a task on the control thread, supervised like a front end.
+//! The supervised task that keeps the node's replicas in line with the catalogue. It runs on the control thread.
 
 use super::{Partitions, ReconcileError};
 use crate::tree::task;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The pause before failed changes are retried.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The timeout for the controller to confirm the catalogue, after which the request is repeated.
+/// How long to wait for the controller to confirm that the node's catalogue is current, before asking again.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
 /// Spawns the task that reconciles the node's replicas with the catalogue, as a child of `root`.
@@ -37,7 +37,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     let mut is_current = false;
     loop {
         catalogues.mark_unchanged();
-        // Read `is_current` before the catalogue, which may become current at any moment.
+        // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
         if !is_current && control.is_current() {
             is_current = true;
             // Compare all topics again, because settings were not applied while the catalogue was stale.
@@ -53,9 +53,9 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             None => Ok(()),
         };
         step.end(followed.is_ok());
-        // Settings count as current even after a failure, because one replica's problem must not stop the retention of
-        // all others. But if the data directory cannot be written, a replica may not have received all of its new
-        // settings.
+        // The replicas' settings count as current even if reconciliation failed, because one replica's problem must not
+        // stop retention for all others. The exception is a failure to write to the data directory, after which a
+        // replica may lack some of its new settings.
         let has_settings = !matches!(followed, Err(ReconcileError::Record(_)));
         if has_settings && std::mem::take(&mut is_confirmed) {
             history.note_current_settings();

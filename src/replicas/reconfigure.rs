@@ -20,7 +20,7 @@ impl ReplicaSettingsChange {
     pub fn of(local: &LocalReplica, settings: TopicSettings) -> Option<Self> {
         let replica = local.started()?;
         let is_known = settings == local.plan.settings && replica.has_settings(&settings);
-        // Tiering cannot be turned off, so settings without tiering are older than those of a tiered replica.
+        // Tiering cannot be turned off, so if the replica is tiered and these settings are not, they must be stale.
         let is_outdated = replica.is_tiered() && !settings.is_tiered();
         if is_known || is_outdated {
             return None;
@@ -29,9 +29,9 @@ impl ReplicaSettingsChange {
         Some(Self { replica: replica.clone(), plan })
     }
 
-    /// Returns the part of the change that is safe to apply without recording it. A replica must not move records to
-    /// the store unless its next start will know that it is tiered, or it would tell readers that those records are
-    /// gone.
+    /// Returns the plan to apply if the change could not be saved in `replicas.json`. This plan never turns tiering on.
+    /// After a restart, the replica would not know that it had moved records to the object store, and would tell
+    /// readers that those records are gone.
     fn unrecorded_plan(&self) -> PartitionPlan {
         let mut plan = self.plan.clone();
         if !self.replica.is_tiered() {
@@ -49,9 +49,9 @@ impl ReplicaSettingsChange {
 }
 
 impl Partitions {
-    /// Records the new settings in `replicas.json`, and applies them to the replicas. They are applied even if that
-    /// file cannot be written: a lower retention may be what frees a full disk, and a higher retention must replace the
-    /// old limit.
+    /// Saves the new settings in `replicas.json`, and applies them to the replicas. The settings are applied even if
+    /// the file cannot be written. A lower retention may be needed to free a full disk, and after a raise, the old
+    /// retention must not go on deleting records.
     pub(super) async fn reconfigure(
         &self,
         changes: Vec<ReplicaSettingsChange>,
@@ -74,7 +74,7 @@ impl Partitions {
             // Yield after each replica, because there may be thousands and the controller runs on this thread too.
             tokio::task::yield_now().await;
         }
-        // The registry holds only recorded settings, so that the next call retries after a failure.
+        // Update the registry only if the settings were saved. Otherwise the next call must see a difference and retry.
         if is_recorded {
             self.0
                 .registry

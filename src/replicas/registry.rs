@@ -1,4 +1,4 @@
-//! A table of the replicas on this node, for code that only reads it.
+//! The registry in which other components look up this node's replicas.
 
 use super::partition::{PartitionPlan, RunningReplica};
 use crate::partition::handle::PartitionHandle;
@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 
 const STATE_LOOK_INTERVAL: Duration = Duration::from_micros(500);
 
-/// The replicas on this node. Code that runs on the shard may hold this, but not `Partitions`, which holds the shard.
+/// The replicas on this node. Code on a shard thread must hold this instead of `Partitions`, which owns the shard
+/// threads and would therefore keep the thread alive.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LocalReplicaRegistry(Arc<ReplicaRegistryInner>);
 
@@ -30,7 +31,7 @@ struct ReplicaRegistryInner {
     has_recovered: AtomicBool,
 }
 
-/// The replicas by topic and partition. Clones share the topics that do not change.
+/// The replicas by topic and partition. Each topic's map is in an `Arc`, so that an update copies only changed topics.
 type ReplicasByTopic = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
 
 /// A local replica with its topic and partition number.
@@ -66,8 +67,8 @@ impl LocalReplica {
         self.plan.settings.restoring().is_some()
     }
 
-    /// Returns whether the replica should serve soon, without help. A replica that waits for free file descriptors or
-    /// disk space does not count, because that wait can be long.
+    /// Returns whether the replica is recovering or restarting, and can be expected to serve soon. A replica that waits
+    /// for free file descriptors or disk space does not count, because that wait can be long.
     pub fn is_about_to_serve(&self) -> bool {
         let (state, _) = self.state();
         matches!(state, PartitionState::Recovering | PartitionState::Restarting)
@@ -103,8 +104,8 @@ impl LocalReplicaRegistry {
         local.started().map(|started| started.handle.clone())
     }
 
-    /// Like [`LocalReplicaRegistry::get`], for clients: an internal topic is read-only, and a topic that is being restored is
-    /// hidden. `read_only` is the reason why this node accepts no records at all.
+    /// Like [`LocalReplicaRegistry::get`], but for clients' requests. Internal topics are read-only, and topics that
+    /// are being restored are hidden. If the whole node is read-only, `read_only` gives the reason.
     pub fn get_for_clients(
         &self,
         topic: &str,
@@ -175,7 +176,7 @@ impl LocalReplicaRegistry {
         self.0.added.notify_waiters();
     }
 
-    /// Waits until the group's replica on this node is started.
+    /// Waits until this node's replica of the Raft group has started, and returns its handle.
     pub async fn until_started(&self, group: GroupId) -> PartitionHandle {
         loop {
             let added = self.0.added.notified();
@@ -214,7 +215,7 @@ impl LocalReplicaRegistry {
         flag.load(Ordering::Relaxed)
     }
 
-    /// Waits until each replica has recovered, is out of service, or waits for free file descriptors.
+    /// Waits until each replica has recovered, is quarantined, or is waiting for file descriptors or disk space.
     pub(crate) async fn wait_until_recovered(&self) {
         let is_under_way = |(_, _, local): &RegistryEntry| local.is_about_to_serve();
         loop {

@@ -1,4 +1,5 @@
-//! The shard threads of a node, and what runs on which. A shard starts when it gets its first partition or connection.
+//! The shard threads of a node, and the assignment of replicas to them. A thread starts when it gets its first
+//! partition or connection.
 
 use super::LocalReplicaRegistry;
 use super::partition::PartitionPlan;
@@ -18,15 +19,15 @@ use duramen_supervision::{
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
-/// The number of times that a shard's actor wakes within `supervision.hang_after`. The watchdog seldom checks an idle
-/// actor, and the shard's actor may be the only one on its thread.
+/// How many times a shard thread's actor wakes within `supervision.hang_after`, so that a hung thread is noticed in
+/// time. The watchdog seldom checks an idle actor, and this actor may be the only one on its thread.
 const RUNS_PER_HANG: u32 = 8;
 
 /// The shard threads of a node. Code that runs on a shard must not hold this value, or the thread would keep itself
 /// alive.
 #[derive(Debug)]
 pub(crate) struct NodeShardThreads {
-    /// The shards, each with a guard that adds its actor only once.
+    /// The shard threads. The `Once` ensures that each thread's actor is added to the supervision tree only once.
     all: Vec<(Arc<Shard>, Once)>,
     /// Supervises the actors of shards 1 and up; `None` if there is only shard 0.
     parent: Option<Supervisor>,
@@ -68,7 +69,7 @@ impl NodeShardThreads {
         self.thread(shard_of(plan, self.all.len()))
     }
 
-    /// Returns the shard thread with this number, which from now on also serves connections.
+    /// Returns the shard thread with this number, and makes that thread available to client connections.
     pub fn thread(&self, number: usize) -> ActorThread {
         let (shard, has_actor) = &self.all[number];
         let thread = ActorThread::Shard(Arc::clone(shard));
@@ -101,7 +102,7 @@ impl NodeShardThreads {
 }
 
 impl ShardThreadsView {
-    /// Returns the load of each shard, by number. Sends no message to any actor.
+    /// Returns the load of each shard thread, indexed by its number. Sends no message to any actor.
     pub fn report(&self, partitions: &LocalReplicaRegistry) -> Vec<ShardReport> {
         let threads = self.threads.system_ids().into_iter();
         let report = |(thread, connections): (Option<u32>, ShardConnections)| {
@@ -120,14 +121,14 @@ impl ShardThreadsView {
     }
 }
 
-/// Returns the name of a shard's thread, within the 15 bytes that Linux keeps.
+/// Returns the name of a shard thread. The name fits into 15 bytes, because Linux truncates longer thread names.
 fn thread_name(number: usize) -> String {
     if number < 10 { format!("duramen-shard-{number}") } else { format!("duramen-shard{number}") }
 }
 
-/// Returns the shard of a replica. A topic's partitions are assigned round-robin, and each topic starts one shard later
-/// than the previous one. The node's internal groups stay on shard 0 with the services that use them, and so does
-/// `log/0`, which every node has.
+/// Returns the number of the shard thread that runs a replica. A topic's partitions are assigned round-robin, and each
+/// topic starts one thread later than the previous topic. The controller and the internal topics stay on thread 0, with
+/// the services that use them. So does `log/0`, which every node has.
 fn shard_of(plan: &PartitionPlan, count: usize) -> usize {
     let is_audit = plan.place.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
     let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);

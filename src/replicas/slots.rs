@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 const DROPPED: &str = "it has left this node, which records that as soon as the disk has room";
 
-/// Starts a recorded replica, if its files are there. Blocks.
+/// Starts a replica that `replicas.json` lists, or a placeholder if its files are missing. Blocks on disk I/O.
 pub(super) fn recover(
     parent: &Supervisor,
     context: &SharedReplicaContext,

@@ -18,7 +18,8 @@ use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which requests are collected, so that one call to each node serves all partitions of a topic.
+/// How long the replicas' requests for a tombstone expiry limit are collected, so that one call to each other node
+/// covers all partitions of a topic.
 const GATHER: Duration = Duration::from_millis(20);
 /// The maximum number of topics that are queried concurrently.
 const TOPICS_MAX: usize = 8;
@@ -35,8 +36,8 @@ pub(crate) fn spawn(
     });
 }
 
-/// Returns the offset that a replica reports to the other replicas. Below this offset, it does not need them to keep
-/// any tombstone.
+/// Returns the offset below which this replica no longer needs the other replicas to keep their tombstones. The replica
+/// reports this offset to them.
 pub(super) fn due_before(replica: &RunningReplica) -> Offset {
     let retention = replica.plan.config().rules.tombstone_retention;
     let now = replica.plan.clock.wall();
@@ -48,7 +49,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
     let mut catalogues = topics.control().watch();
     loop {
         catalogues.mark_unchanged();
-        // Read `is_current` before the catalogue, which may become current at any moment.
+        // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
         let is_current = topics.is_current();
         let catalogue = catalogues.borrow().clone();
         let compacted =
@@ -66,7 +67,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
     }
 }
 
-/// Responds to the replicas of a topic that have requested an expiry limit.
+/// Tells the local replicas of a topic up to which offset they may remove tombstones, if they have requested that.
 async fn send_expiry_limits(
     topics: &NodeTopics,
     compaction: &dyn CompactionApi,
@@ -103,7 +104,7 @@ async fn send_expiry_limits(
         let same = reports[first..].iter().take_while(|one| one.partition == number);
         let limit =
             strictest_limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
-        // The response may be lost if the log actor is down, which then repeats its request.
+        // The response may be lost if the log actor is down. The actor then repeats its request after it restarts.
         replica.handle.published().history().send_event(Event::ExpiryAllowed(limit, replicas));
     }
 }

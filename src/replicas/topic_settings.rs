@@ -1,5 +1,6 @@
-//! A topic's own settings. They have the names, types and limits of the node's section `log`, and are read by
-//! that declaration: once before a client's values are proposed, and again when a replica gets them.
+//! Parses the settings that a topic overrides. They have the same names, types and limits as those in the node's `log`
+//! section, whose declaration is used to parse them. A value is parsed before it is proposed to the catalogue, and
+//! again when a replica applies it.
 
 use super::partition::log_options;
 use duramen_metadata::cluster::{
@@ -10,7 +11,8 @@ use duramen_ops::settings::fields::{self, Field};
 use duramen_ops::settings::{LogSettings, Settings};
 use slog::{Logger, warn};
 
-/// The topic settings that released versions did not limit. They still accept every value with which a log works.
+/// The topic settings that had no range check in earlier releases. For compatibility, they still accept every value
+/// with which a log works.
 const WITHOUT_LIMITS: [&str; 4] =
     ["retention_age", "retention_bytes", "segment_age_max", "segment_bytes_max"];
 
@@ -21,8 +23,8 @@ fn declaration(name: &str) -> Option<&'static Field> {
     fields::find(&format!("log.{name}"))
 }
 
-/// Converts a client's value to the form that the catalogue stores: unchanged if possible, and otherwise in the node's
-/// own spelling. Empty values and unknown names are left for the catalogue to handle.
+/// Converts a client's value for a topic setting to the form that the catalogue stores. The client's spelling is kept
+/// if possible, and is otherwise normalised. Empty values and unknown names are left for the catalogue to handle.
 ///
 /// # Errors
 /// Fails if the value is not of the setting's type or not within its limits. The message says which values are allowed.
@@ -33,7 +35,7 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
     if let Some(ours) = native_setting_name(name).or(local) {
         return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
     }
-    // The local limits have the same syntax as the overall limits.
+    // A tiered topic's local retention settings have the same syntax as its total retention settings.
     for (local, all) in
         [(LOCAL_RETENTION, "retention_age"), (LOCAL_RETENTION_BYTES, "retention_bytes")]
     {
@@ -74,8 +76,8 @@ pub(crate) fn without_store(name: &str, value: &str) -> Result<String, String> {
     to_catalogue_value(name, value)
 }
 
-/// The node's settings of the log, overridden by those of the topic. A value that this node cannot read is logged and
-/// ignored, so that the replica still starts.
+/// Returns the node's log settings with the topic's overrides applied. A value that this node cannot parse is logged
+/// and ignored, so that the replica still starts.
 pub(crate) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger) -> LogSettings {
     if topic.0.is_empty() {
         return own.log.clone();

@@ -1,5 +1,5 @@
-//! All topics as front ends see them: replicas on this node from the registry, the others
-//! from the catalogue and the table of leaders.
+//! The view of all topics that front ends use. Partitions with a replica on this node are looked up in the replica
+//! registry. Other partitions are looked up in the catalogue and among the known leaders.
 
 use super::{LocalReplica, LocalReplicaRegistry, ReplicaSlot};
 use crate::replicas::group_health::RaftGroupHealth;
@@ -75,14 +75,15 @@ impl NodeTopics {
         partition: u32,
     ) -> Result<Elsewhere, TopicError> {
         let name = TopicName::new(topic)?;
-        // Read `is_current` before the catalogue, which may become current at any moment.
+        // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
         let is_current = self.is_current();
         let catalogue = self.control().catalogue();
         let Some(known) = catalogue.topics.get(&name) else {
             if !is_current {
                 return Err(TopicError::NotKnownYet { topic: topic.into() });
             }
-            // The client may have no permission to see the names of other topics.
+            // Name other topics in the error only if access control is off, as the client may not be allowed to see
+            // them.
             let is_open = self.groups.view.gate.is_open();
             let names = catalogue.topics.keys().map(TopicName::as_str).filter(|_| is_open);
             return Err(TopicError::unknown_topic(topic, names));
@@ -208,7 +209,7 @@ impl TopicsApi for NodeTopics {
     }
 
     fn address_of(&self, node: NodeId) -> String {
-        // The address that a node gossips now is newer than the one that it registered.
+        // Prefer the address that the node announces through gossip, because the one in the catalogue may be older.
         let view = &self.groups.view;
         let present = view.presence.of(node).filter(|present| present.seen == Seen::Alive);
         let announced = present.map(|present| present.rpc_addr).filter(|addr| !addr.is_empty());

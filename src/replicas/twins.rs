@@ -14,8 +14,8 @@ pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> b
         .is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
 }
 
-/// Returns the plans without those whose directory belongs to another local replica, of a topic whose name differs only
-/// in case. Blocks on disk I/O.
+/// Returns the plans whose directories are safe to use. A plan is left out if its directory belongs to a local replica
+/// of another topic whose name differs only in case. Blocks on disk I/O.
 pub(super) fn with_own_directory(
     plans: &[PartitionPlan],
     registry: &LocalReplicaRegistry,

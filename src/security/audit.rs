@@ -1,6 +1,6 @@
 //! Copies this node's audit log to a topic of the cluster while access control is on. An attacker who controls the
-//! node's disk can forge the node's files, but not the copies on other nodes. After a crash a line may be copied twice,
-//! which its line number reveals.
+//! node's disk can forge the node's files, but not the copies on other nodes. After a crash, a line may be copied
+//! twice. Readers can recognise such a duplicate by its line number.
 
 use crate::tree::task;
 use duramen_api::control::ControlApi;
@@ -82,7 +82,7 @@ impl AuditLogCopier {
                     }
                     tokio::time::sleep(PAUSES.pause(failures, 0.0)).await;
                     failures = failures.saturating_add(1);
-                    // Lines that were read but not stored are read again.
+                    // Reset the reader, so that the retry rereads the lines that were not stored in the topic.
                     tail = None;
                 }
             }
@@ -127,11 +127,11 @@ impl AuditLogCopier {
     }
 }
 
-/// Reports an audit log that ends before the last copied line, both in the node's log and in the audit log itself. New
-/// lines are then copied even though their numbers were copied before.
+/// Detects a truncated audit log, which ends before the last line that was copied to the topic. Reports the truncation
+/// both in the node's log and in the audit log. New lines are then copied even if they reuse copied line numbers.
 ///
-/// Call this before anything is written to the audit log, because new lines could fill the gap in the numbers and hide
-/// it.
+/// Call this before anything is written to the audit log, because new lines could take the missing line numbers and
+/// hide the truncation.
 pub(crate) fn report_truncated_log(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
     let directory = audit.directory();
     let copied = last_copied_line(audit.directory());

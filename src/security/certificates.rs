@@ -24,8 +24,8 @@ use tokio::time::MissedTickBehavior;
 
 /// The interval at which the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The number of check intervals between retries of rejected files or of a failed save. A certificate that is not yet
-/// valid becomes valid without any change to its file.
+/// The number of check intervals after which the node retries loading rejected files, or saving the revocation lists.
+/// Even unchanged files are retried, because a certificate that was not valid yet may have become valid.
 const RETRY_EVERY_TICKS: u64 = 10;
 /// The file in the data directory with a copy of the revocation lists in force.
 const SAVED_CRL: &str = "REVOKED";
@@ -35,7 +35,7 @@ pub(crate) struct Certificates {
     pub tls: Arc<Tls>,
     settings: Settings,
     clock: Arc<dyn Clock>,
-    /// The number of times that changed files could not be used.
+    /// The number of times that changed certificate files were rejected.
     pub failures: Counter,
     /// The reason that the current files have not been applied, if any.
     problem: Mutex<Option<String>>,
@@ -45,7 +45,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Returns the reason that the node has not applied its changed files, or `None` if it has.
+    /// Returns the reason why the node has not applied the latest change to its certificate files, or `None` if it has.
     pub fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }
@@ -80,9 +80,11 @@ impl Certificates {
         }
     }
 
-    /// Reads the files like [`Certificates::open`], but logs only warnings. Returns the reasons that others would
-    /// reject the node's server certificate, and that other nodes would reject its separate peer certificate, if it has
-    /// one. Blocks briefly.
+    /// Checks the certificate files without starting a node. Reads them like [`Certificates::open`], but logs only
+    /// warnings. Blocks briefly on disk I/O.
+    ///
+    /// Returns the reasons why clients or other nodes would reject this node's server certificate or, if it has one,
+    /// its separate peer certificate.
     ///
     /// # Errors
     /// See [`Certificates::open`].
@@ -97,8 +99,8 @@ impl Certificates {
         let expired = expired.filter(|(_, ca)| ca.has_signed_own);
         let expired = expired.map(|(file, ca)| format!("{}: {ca}", file.display()));
         let served = served.into_iter().map(|fault| format!("nobody would connect: {fault}"));
-        // Without a separate peer certificate, the served one may be valid for servers only, which is enough for a
-        // single node.
+        // Report problems with outgoing connections only if there is a separate peer certificate. Otherwise this may
+        // be a single node, whose certificate only needs to be valid for a server.
         let dialed = dialed.into_iter().filter(|_| settings.tls.peer_cert_file.is_some());
         let dialed = dialed.map(|fault| format!("no other node would accept it: {fault}"));
         Ok(served.chain(dialed).chain(expired).collect())
@@ -217,7 +219,7 @@ impl Certificates {
         (members().count() > 1).then(|| PeerIdentity { name: own.name.clone(), host })
     }
 
-    /// Spawns the task that reloads changed files, below `root`.
+    /// Spawns the task that reloads changed certificate files, as a child of `root`.
     pub fn spawn(
         self: Arc<Self>,
         root: &Supervisor,
@@ -298,7 +300,7 @@ fn client_facing_certificate(now: &Generation) -> Option<Described> {
 fn files(settings: &Settings) -> NodeFiles {
     let tls = &settings.tls;
     let dir = tls.dir.as_deref();
-    // Without a directory all three files are given: the settings were validated.
+    // The empty default directory is never used. Without `tls.dir`, validation requires all three files to be set.
     let mut served = TlsFiles::in_dir(dir.unwrap_or(Path::new("")), "node");
     let named = [
         (&mut served.ca, &tls.ca_file),
@@ -314,8 +316,8 @@ fn files(settings: &Settings) -> NodeFiles {
     let beside_certificate = served.cert.with_file_name("crl.pem");
     let in_dir = dir.map(|dir| dir.join("crl.pem"));
     let crl = tls.crl_file.clone().or(in_dir).unwrap_or_else(|| beside_certificate.clone());
-    // A `crl.pem` next to the certificate applies regardless of `tls.dir`, which may come from an environment variable
-    // that was meant for a client.
+    // Also enforce a `crl.pem` next to the certificate, even if `tls.dir` points elsewhere. That setting may come from
+    // an environment variable that was meant for a client.
     let second_crl = (crl != beside_certificate).then_some(beside_certificate);
     served.crl = Some(crl);
     let is_apart = tls.peer_ca_file.is_some() || tls.peer_cert_file.is_some();

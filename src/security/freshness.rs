@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The number of catalogue confirmations that are requested per `stale_after`. It is more than two, so that one
-/// election does not make the catalogue count as stale.
+/// How many times per `stale_after` period the node asks the controller to confirm that its catalogue is current. It
+/// is more than two, so that one controller election does not make the catalogue count as stale.
 const CONFIRMED_TIMES: u32 = 3;
 /// The delay before a failed confirmation is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
@@ -18,15 +18,15 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 pub(crate) struct CatalogueFreshnessMonitor<F> {
     /// The time for which a confirmation is valid.
     pub stale_after: Duration,
-    /// Returns whether the given catalogue must be current. If not, no confirmation is requested.
+    /// Returns whether staleness matters for the given catalogue. While it does not, no confirmation is requested.
     pub matters: F,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
 }
 
 impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
-    /// Sends `true` when the last confirmation is too old, and `false` when there is a new one. The age is measured
-    /// from when the request was sent. Returns when the controller stops.
+    /// Keeps `doubts` set to whether the catalogue may be stale, until the controller stops. The catalogue may be stale
+    /// once `stale_after` has passed since the last successful confirmation was requested.
     pub async fn watch(self, doubts: watch::Sender<bool>) {
         let mut catalogues = self.control.watch();
         let mut sure = self.clock.monotonic();

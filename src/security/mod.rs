@@ -43,7 +43,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The interval for checking the files for changes, and whether the catalogue is current.
+/// The interval at which the node checks whether its policy and key files have changed and its catalogue is current.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The poll interval while requests are denied because the catalogue is not current.
 const LOOK_EVERY_UNKNOWN: Duration = Duration::from_millis(10);
@@ -63,7 +63,8 @@ pub(crate) struct NodeAccessControl {
     clock: Arc<dyn Clock>,
     /// Whether access control may be on at startup, in which case requests are denied until the catalogue is current.
     starts_unknown: bool,
-    /// The deadline until which clients wait for the catalogue, although access control was last known to be off.
+    /// The deadline until which clients must wait for a current catalogue. It is set if access control was last known
+    /// to be off, because it may have been turned on while the node was down.
     held_until: Option<Instant>,
     logger: Logger,
 }
@@ -137,7 +138,7 @@ impl NodeAccessControl {
         access
     }
 
-    /// Adds the task that keeps the policy up to date below `root`.
+    /// Spawns the task that keeps the access policy up to date, as a child of `root`.
     pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>, quotas: Quotas) {
         // The task is vital, because without it the node would keep granting revoked permissions.
         task::spawn(&root.vital(), "access", move || {
@@ -199,7 +200,7 @@ impl NodeAccessControl {
         let mut known = None;
         let mut known_users = None;
         loop {
-            // Call `is_current` before reading the catalogue, so that the catalogue is at least as new as the result.
+            // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
             let has_caught_up = control.is_current();
             let catalogue = catalogues.borrow_and_update().clone();
             let is_current = has_caught_up && catalogue.is_founded();
@@ -207,8 +208,8 @@ impl NodeAccessControl {
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
             let state = self.policy_status(is_current, is_on, doubtful);
-            // Stale quotas are better than none. Set them before the users, because a change waits for the users'
-            // generation to take effect.
+            // Apply the quotas even if they may be stale, which is better than having none. Apply them before the
+            // users, because a request that changes a quota completes once the users' new generation is in effect.
             let users = control.users();
             quotas.set_users(users.quotas());
             let users = (is_current && state != AccessPolicyStatus::Doubtful).then_some(users);
@@ -217,7 +218,7 @@ impl NodeAccessControl {
                 std::mem::replace(&mut known_users, users_generation) != users_generation;
             self.authenticator.set_users(users);
             let stamps = self.stamps();
-            // The catalogue also changes for other reasons, which need no action here.
+            // Reload the policy only if its inputs have changed. Other changes of the catalogue do not affect it.
             if known != Some((state, generation, stamps)) {
                 let step = task::TaskStep::named("LoadPolicy");
                 // Read the keys in the first iteration too, because the files may have changed since startup.
@@ -227,8 +228,8 @@ impl NodeAccessControl {
                         warn_of_keys(&self.settings, &keys, &self.logger);
                     }
                 }
-                // Write the marker file before the policy takes effect, so that it is correct for a restart at any
-                // moment.
+                // Update the `ACCESS` file before the policy takes effect, so that the node knows whether access
+                // control is on even if it restarts right afterwards.
                 if is_current && let Err(error) = set_mark(&self.directory, is_on) {
                     warn!(self.logger, "cannot save for the next start whether access control is \
                         on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
@@ -244,7 +245,8 @@ impl NodeAccessControl {
                 known = Some((state, generation, stamps));
                 step.end(true);
             } else if has_other_users {
-                // Applying the policy makes open streams recheck their permissions, and with them their users.
+                // Only the users have changed. Apply the same policy again, because that makes open streams recheck
+                // their user as well as their permissions.
                 self.apply(state, &catalogue, &*control);
             }
             if state != AccessPolicyStatus::Awaited {
@@ -313,8 +315,8 @@ impl NodeAccessControl {
         )
     }
 
-    /// Loads and installs the token keys from the file that the settings name. Returns `None` if they name none, or if
-    /// the file is unusable. No token is accepted in that case.
+    /// Loads and installs the keys that verify tokens. Returns `None` if no key file is configured or the file is
+    /// unusable. In both cases, the node accepts no tokens.
     fn read_tokens(&self) -> Option<Arc<TokenKeys>> {
         let keys = keys_of_tokens(&self.settings)?;
         let keys = keys.inspect_err(|reason| {
@@ -354,12 +356,14 @@ pub(crate) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
 
 /// Returns whether a node with these settings enforces the cluster's policy even after `acl off`.
 pub(crate) fn is_enabled(settings: &Settings) -> bool {
-    // Programs that embed a node can start it with settings that were not checked.
+    // Optional client certificates require access control. Enforce that here too, because a program that embeds a node
+    // can skip the validation of its settings.
     settings.access.enabled || settings.tls.client_certificates == ClientCertificates::Optional
 }
 
-/// Logs the same warnings as a start, and returns descriptions of what would be denied and why. Unusable policy or key
-/// files do not prevent a start. Blocks briefly.
+/// Checks the access control files without starting a node, and logs the warnings that startup would log. Unusable
+/// files do not prevent startup, so the result describes which requests they would make the node deny, and why.
+/// Blocks briefly on disk I/O.
 pub(crate) fn dry_run(settings: &Settings, logger: &Logger) -> Vec<String> {
     warn_of_unauthenticated_peers(settings, logger);
     let evaluator = evaluator_of_files(&settings.access).and_then(Result::err);
@@ -383,7 +387,8 @@ fn warn_of_unauthenticated_peers(settings: &Settings, logger: &Logger) {
     }
 }
 
-/// Logs which keys are not used, and warns if more people or nodes than necessary can make tokens.
+/// Logs the token keys that the node ignores. Also warns if the key file lets more people or nodes issue tokens than
+/// necessary.
 fn warn_of_keys(settings: &AccessSettings, keys: &TokenKeys, logger: &Logger) {
     let Some(file) = &settings.token_keys_file else { return };
     let shown = file.display().to_string();

@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The lowest port that is handed out. The whole range is below the ephemeral ports, which port 0 and outgoing
-/// connections use.
+/// The lowest port that is handed out. The whole range lies below the ephemeral ports, so it cannot collide with the
+/// ports that the OS assigns to outgoing connections and to binds to port 0.
 const PORT_MIN: u16 = 12_000;
 const PORTS: u16 = 20_000;
 
@@ -30,7 +30,7 @@ pub fn free_port() -> u16 {
     (0..PORTS).map(next).find(is_free).expect("a free port")
 }
 
-/// The loopback addresses `127.A.B.*`, for a cluster whose nodes use one port on an address each.
+/// The loopback addresses `127.A.B.*` of one test cluster. Each node gets its own address, so all can use one port.
 #[derive(Debug, Clone, Copy)]
 pub struct Subnet([u8; 2]);
 
@@ -39,7 +39,7 @@ impl Subnet {
     pub fn allocate() -> Self {
         static NEXT: LazyLock<AtomicU64> = LazyLock::new(counter);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        // Neither 127.0.*, where other programs listen, nor 127.255.*, which holds the broadcast address.
+        // Avoid 127.0.*, where other programs listen, and 127.255.*, which contains the broadcast address.
         Self([(number / 256 % 254 + 1) as u8, number as u8])
     }
 

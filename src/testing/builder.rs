@@ -89,7 +89,8 @@ impl TestNodeBuilder {
         Self { patience, ..self }
     }
 
-    /// Makes the start return as soon as recovery has finished, for tests of a node's first moments.
+    /// Makes `start` return as soon as recovery has finished, without waiting for the node to settle. Use this to test
+    /// a node's behaviour right after startup.
     #[must_use]
     pub fn unsettled(self) -> Self {
         Self { settles: false, ..self }
@@ -141,7 +142,8 @@ pub(super) struct TestNodeInstallation {
     pub(super) seed: u64,
     pub(super) patience: Duration,
     pub(super) story: Arc<NodeMessageLog>,
-    /// Whether the node is independent of other nodes: it joins none, and its cluster had no other member at any stop.
+    /// Whether the node is a single-node cluster: it has no join addresses, and was the only member whenever it
+    /// stopped.
     pub(super) is_alone: bool,
 }
 
@@ -204,8 +206,8 @@ fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
     (settings, ports)
 }
 
-/// Returns the number of shards: `DURAMEN_NODE_SHARDS` if set, and otherwise 1, so that a test behaves the same on
-/// every machine.
+/// Returns the number of shard threads, from `DURAMEN_NODE_SHARDS`. The default is 1, so that a test behaves the same
+/// on every machine.
 fn shards() -> u32 {
     let Ok(text) = std::env::var("DURAMEN_NODE_SHARDS") else { return 1 };
     let count = text.trim().parse();

@@ -94,7 +94,8 @@ impl Cluster {
         self.admit(node)
     }
 
-    /// Adds a node that was started elsewhere, once it is a member.
+    /// Waits until a node that the test has started itself is a member, and adds it to this `Cluster`. Returns the
+    /// node's number.
     ///
     /// # Panics
     /// See [`Cluster::add`].
@@ -110,7 +111,7 @@ impl Cluster {
         (self.subnet.host(number), GOSSIP_PORT).into()
     }
 
-    /// The gossip address of a node, for others to join.
+    /// Returns a node's gossip address, through which other nodes can join the cluster.
     pub fn join_addr(&self, number: usize) -> HostPort {
         self.gossip_addr(number).into()
     }
@@ -154,8 +155,8 @@ impl Cluster {
         until_or(PATIENCE, || find(self), || format!("{what}\n{}", self.sight()))
     }
 
-    /// Waits until every running node sees all others as members, the controller's
-    /// group has all its voters, and each partition has its replicas and one leader.
+    /// Waits until every running node sees all others as members, the controller's Raft group has all its voters, and
+    /// each partition has its replicas and one leader.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -172,9 +173,10 @@ impl Cluster {
         });
     }
 
-    /// Like [`TestNode::until_settled`], but for all running nodes. Every start and restart calls this. It does not
-    /// wait for a partition that lacks a majority of running replicas, and does not wait at all while a link is cut or
-    /// at most half of the nodes are running.
+    /// Like [`TestNode::until_settled`], but for all running nodes. Every start and restart calls this.
+    ///
+    /// Partitions without a majority of running replicas are skipped. The call returns at once if a link is cut, or if
+    /// no majority of the nodes is running.
     pub fn until_settled(&self) {
         let running: Vec<_> = self.nodes().map(|(_, node)| node).collect();
         if self.cuts.borrow().is_empty() && 2 * running.len() > self.members.len() {
@@ -182,7 +184,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until some node knows the topic, and returns the partition's group.
+    /// Waits until some node knows the topic, and returns the id of the partition's Raft group.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -208,7 +210,8 @@ impl Cluster {
         })
     }
 
-    /// Returns the current leader of a group. If several nodes claim leadership, returns the one with the highest term.
+    /// Returns the number of the node that leads a Raft group. If several nodes claim leadership, returns the one with
+    /// the highest term.
     pub fn leader_now(&self, group: GroupId) -> Option<usize> {
         let led = self.nodes().filter_map(|(number, node)| {
             let known = node.cluster().leadership.of(group)?;
@@ -309,7 +312,8 @@ impl Cluster {
         self.until_settled();
     }
 
-    /// Like [`Cluster::restart`], but returns as soon as recovery has finished, for tests of a node's first moments.
+    /// Like [`Cluster::restart`], but returns as soon as recovery has finished. Use this to test a node's behaviour
+    /// right after startup.
     ///
     /// # Panics
     /// See [`Cluster::restart`].
@@ -346,7 +350,7 @@ impl Cluster {
         *node
     }
 
-    /// Drops messages between the replicas of two nodes. Gossip and calls still work.
+    /// Cuts the link between two nodes, so that their Raft messages are dropped. Gossip and other RPCs still work.
     pub fn cut(&self, one: usize, other: usize) {
         self.set_link_cut(one, other, true);
     }
@@ -356,7 +360,7 @@ impl Cluster {
         self.set_link_cut(one, other, false);
     }
 
-    /// Cuts a node off from all others that run.
+    /// Cuts the links between a node and all other running nodes.
     pub fn isolate(&self, number: usize) {
         let others = self.nodes().filter(|(other, _)| *other != number);
         others.for_each(|(other, _)| self.cut(number, other));

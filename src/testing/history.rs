@@ -29,7 +29,7 @@ pub enum What {
 }
 
 impl What {
-    /// The kind of an event.
+    /// Returns the kind of a supervision event, without its details.
     pub fn of(kind: &EventKind) -> Self {
         match kind {
             EventKind::Started => Self::Started,

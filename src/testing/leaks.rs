@@ -11,9 +11,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// The states of a TCP socket that is still in use, as procfs writes them.
+/// The code with which procfs marks a listening TCP socket.
 const LISTENING: &str = "0A";
+/// The code of an established connection.
 const ESTABLISHED: &str = "01";
+/// The code of a connection that only the remote side has closed.
 const CLOSE_WAIT: &str = "08";
 
 /// A resource that should have been released when the node stopped.
@@ -118,7 +120,7 @@ impl NodeLeakChecker {
         }
     }
 
-    /// The threads of the shards and of the log that are still running.
+    /// Returns the shard threads and log pool threads that are still running, as leaks.
     pub(super) fn threads(&self) -> Vec<Leak> {
         let mut leaks = Vec::new();
         match self.shard.alive() {
@@ -221,7 +223,7 @@ fn open_files(directory: &Path) -> Vec<PathBuf> {
 /// The targets of this process's open file descriptors.
 fn descriptors() -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir("/proc/self/fd") else { return Vec::new() };
-    // A descriptor may be closed in the meantime.
+    // Ignore errors, because a descriptor may have been closed since the directory was listed.
     entries.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok()).collect()
 }
 

@@ -1,9 +1,9 @@
 //! A test harness that runs whole nodes within the process of a test, on real sockets.
 //!
-//! Tests can wait for nodes, inject faults, put load on them, crash them and start them
-//! again. Then they can check that no acknowledged record is lost, that the right actors
-//! restarted in the right order, and that a stopped node left nothing behind. For duramen's
-//! own tests, and for those of programs that use it. `docs/testing.md` is the guide.
+//! Tests can wait for nodes, inject faults, put load on them, crash them and start them again. Then they can check that
+//! no acknowledged record is lost, that the right actors restarted in the right order, and that a stopped node leaked
+//! nothing. The harness serves both duramen's own tests and those of programs that use duramen. `docs/testing.md` is
+//! the guide.
 //!
 //! ```
 //! use duramen::supervision::Fault;
@@ -23,8 +23,8 @@
 //! node.stop().assert_nothing_left();
 //! ```
 //!
-//! Everything here blocks the calling thread, but never a node, which
-//! has its own threads. It can also be used within asynchronous tests.
+//! The harness's functions block the calling thread. They never block a node, because each node has its own threads.
+//! They can also be called from asynchronous tests.
 //!
 //! If a test panics while one of its nodes is running, the seeds and the last
 //! messages of all its nodes are printed, in the order in which they were sent.
@@ -50,7 +50,7 @@ mod wait;
 #[cfg(test)]
 mod tests;
 
-/// The guide's examples are compiled and run.
+/// Makes the examples in `docs/testing.md` run as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/testing.md")]
 struct Guide;

@@ -159,11 +159,12 @@ impl TestNode {
         until_or(patience, || find(self), || format!("{what}\n{}", self.sight()))
     }
 
-    /// Waits until the catalogue has been read and has the node's version, all replicas are running and have leaders,
-    /// and queue shards and group coordinators are serving. Every start calls this.
+    /// Waits until the node has settled after startup: it has read the catalogue and recorded its version there, all
+    /// replicas are running and have leaders, and queue shards and group coordinators are serving. Every start calls
+    /// this.
     ///
-    /// It does not wait for anything that a full or damaged disk prevents, and fails only in duramen's own tests. It
-    /// returns immediately for a node that depends on other nodes; see
+    /// Conditions that a full or damaged disk makes impossible are skipped. A timeout panics only in duramen's own
+    /// tests. For a node in a cluster of several nodes, the call returns immediately; use
     /// [`Cluster::until_settled`](super::Cluster::until_settled).
     pub fn until_settled(&self) {
         if self.installation().is_alone {
@@ -226,7 +227,7 @@ impl TestNode {
         self.handles().history.since(mark)
     }
 
-    /// Checks that these events came after the mark, in this order; others may lie between them.
+    /// Asserts that the `wanted` events occurred after the mark, in this order. Other events may occur between them.
     ///
     /// # Panics
     /// Panics if the events did not occur in this order.
@@ -387,7 +388,8 @@ impl TestNode {
         mark
     }
 
-    /// Makes the actor panic at, delay or drop the `n`-th message with this name from now on.
+    /// Injects a fault into the handling of the actor's `n`-th message with this name, counted from now. The actor
+    /// panics, delays the message or drops it, as `mishap` specifies.
     ///
     /// # Panics
     /// Panics if there is no such actor.
@@ -524,7 +526,7 @@ impl Drop for TestNode {
     fn drop(&mut self) {
         story::print_if_panicking();
         if let Some(TestNodeIncarnation { thread, .. }) = self.live.take() {
-            // Only `stop`, `crash` and `power_cut` check that the node actually stops.
+            // Ignore whether the node stops in time. Only `stop`, `crash` and `power_cut` check that.
             thread.end(Some(Duration::ZERO), Duration::from_secs(10));
         }
     }

@@ -1,4 +1,5 @@
-//! Waits for the conditions that tests assume of a node, but that do not hold immediately after its start.
+//! Waits until a newly started node has *settled*, meaning that it has a current catalogue, leaders for its partitions,
+//! and running services. Most tests assume this state.
 
 use super::node::{TestNode, flatten_tree};
 use super::wait::eventually;
@@ -10,17 +11,17 @@ use duramen_supervision::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The maximum time to wait for a node that fails to settle for a reason that the harness does not recognise.
+/// How long users' tests wait for a node to settle before they continue anyway.
 const SETTLE_MAX: Duration = Duration::from_secs(15);
 /// The timeout for a node to settle in duramen's own tests, which fail when it expires. It must be long enough for a
 /// heavily loaded machine.
 const STRICT_SETTLE_MAX: Duration = Duration::from_secs(60);
 
-/// Waits until the given nodes are as settled as they can be without other nodes. Users' tests continue on timeout,
-/// because they may deliberately start nodes that cannot work.
+/// Waits until the given nodes have settled, skipping whatever depends on nodes that are not running. Users' tests
+/// continue after a timeout, because they may deliberately start nodes that cannot work.
 ///
 /// # Panics
-/// In duramen's own tests, if a node does not settle. Such a test must start its node `unsettled`.
+/// Panics in duramen's own tests if a node does not settle. A test that expects this must use `unsettled`.
 pub(super) fn until_settled(nodes: &[&TestNode]) {
     let mut last = Ok(());
     let time_max = if IS_OWN_TEST_BUILD { STRICT_SETTLE_MAX } else { SETTLE_MAX };
@@ -38,7 +39,8 @@ pub(super) fn until_settled(nodes: &[&TestNode]) {
     }
 }
 
-/// Returns `false` for a node that was removed, is in a minority, or has a full or failed disk.
+/// Returns whether the node can be expected to settle. It cannot if it was removed from the cluster, is in a minority,
+/// or has a full or failed disk.
 fn can_settle(node: &TestNode, nodes: &[&TestNode], running: &BTreeSet<NodeId>) -> bool {
     let me = node.cluster().control.node();
     let is_excluded = nodes.iter().any(|other| {
@@ -134,7 +136,7 @@ fn check_partition(
     if leader? == me && (replica.leads().is_none() || replica.readable().is_err()) {
         return Err("a leader does not know what is committed");
     }
-    // A queue shard or group coordinator accepts requests as soon as it reads its partition.
+    // A queue shard or group coordinator is ready once it reads its partition, so check that there is a reader.
     if topic.internal().is_some() && replica.published().readers().count() == 0 {
         return Err("the service of a partition is not started");
     }

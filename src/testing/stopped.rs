@@ -25,8 +25,8 @@ impl Stopped {
         if gone.is_some() { Vec::new() } else { self.remains.find_leaks() }
     }
 
-    /// Waits until the node's shard and log threads have exited. Unlike the threads of a killed process, they could
-    /// otherwise run alongside those of the next start.
+    /// Waits until the node's shard threads and log pool threads have exited. A simulated crash cannot kill threads, so
+    /// they could otherwise still be running when the node is restarted.
     pub(super) fn await_threads(&self) {
         let find = || self.remains.threads().is_empty().then_some(());
         until_or(self.installation().patience, find, || {
@@ -74,7 +74,8 @@ impl Stopped {
         self.kept.take().expect("started once").start(true)
     }
 
-    /// Like [`Stopped::start`], but returns as soon as recovery has finished, for tests of a node's first moments.
+    /// Like [`Stopped::start`], but returns as soon as recovery has finished. Use this to test a node's behaviour right
+    /// after startup.
     ///
     /// # Panics
     /// Panics if the node does not start.

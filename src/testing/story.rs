@@ -15,7 +15,7 @@ thread_local! {
     static IS_TOLD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The messages of a node, over all its restarts.
+/// The recorded actor messages of one node, across all its restarts.
 #[derive(Debug)]
 pub(super) struct NodeMessageLog {
     /// The node's number among those that its thread started, counting from 1.
@@ -23,14 +23,14 @@ pub(super) struct NodeMessageLog {
     name: String,
     seed: u64,
     hub: Mutex<Option<Arc<Hub>>>,
-    /// The last messages before the current start.
+    /// The last messages that were recorded before the node's latest restart.
     past: Mutex<Vec<(Arc<str>, Entry)>>,
 }
 
 impl NodeMessageLog {
     /// Creates the message log of a node that the calling thread is starting.
     pub(super) fn begin(seed: u64) -> Arc<Self> {
-        // Reset the flag that the messages were printed, because a thread may run one test after another.
+        // Allow the messages to be printed again, because this thread may now be running another test.
         IS_TOLD.set(std::thread::panicking());
         STORIES.with_borrow_mut(|stories| {
             stories.retain(|story| story.strong_count() > 0);

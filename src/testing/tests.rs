@@ -215,8 +215,8 @@ fn a_hang_is_found_and_its_thread_replaced() {
     node.stop().assert_nothing_left();
 }
 
-/// No thread of a killed node runs alongside those of its next start. The test kills the node while a pool thread is
-/// sleeping inside a write.
+/// `crash` must wait for the node's threads, so that none of them still runs after a restart. The test crashes the node
+/// while a pool thread is sleeping inside a write.
 #[test]
 fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     const FLUSH: &str = "log/0/log/flush";

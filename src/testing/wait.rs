@@ -12,9 +12,10 @@ use std::time::Duration;
 /// The default timeout for a condition in a test. It is generous because test machines can be slow, and is not a
 /// promise of speed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// The pause between two checks is an eighth of the time waited so far, within these limits. A short wait ends
-/// promptly, and a long one leaves the CPU to the nodes, even if each check starts a process.
+/// The shortest pause between two checks of a condition. The pause grows to an eighth of the time waited so far, so
+/// that a short wait ends promptly and a long one leaves the CPU to the nodes, even if each check starts a process.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The longest pause between two checks of a condition.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Blocks and polls until the condition holds.

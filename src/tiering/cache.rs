@@ -13,16 +13,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The number of bytes of an object that are fetched at a time. The last block of a part may extend further.
+/// The number of bytes of an object that are fetched at a time. A fetch may exceed this to include a whole last block.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
 /// The maximum total size of all cached object ranges, including those being fetched.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
-/// The minimum size that a cached object range is accounted with, which bounds the number of ranges.
+/// A cached range counts as at least this size against the cache's limit, which bounds the number of cached ranges.
 const PART_BYTES_MIN: u64 = 256 << 10;
 /// The maximum number of queued loads. A reader that finds the queue full retries later.
 const WAITING_MAX: usize = 256;
-/// The time for which a part that has not been read to its end is protected from eviction. Otherwise the loads of many
-/// readers would evict each other's parts before they are read.
+/// How long a cached range is protected from eviction while it has not been read to its end. Without this protection,
+/// concurrent readers would evict each other's ranges before reading them.
 const GRACE: Duration = Duration::from_secs(1);
 /// The time for which readers get the error of a failed load, before the load is retried.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
@@ -43,14 +43,14 @@ pub(crate) struct ObjectRangeLoad {
     pub group: GroupId,
     pub object: TieredObject,
     pub from: Offset,
-    /// If set, blocks with only older records are skipped.
+    /// The timestamp that a search by time is looking for. Blocks that hold only older records are skipped.
     pub at: Option<Timestamp>,
-    /// The replica whose readers are woken.
+    /// The replica whose readers are woken when the load completes.
     pub published: Weak<Published>,
 }
 
 impl ObjectRangeLoad {
-    /// Returns the offset at which the reader continues.
+    /// Returns the offset at which to start reading. This is `from`, unless a search by time can skip older blocks.
     pub fn offset(&self, index: &ColdIndex) -> Offset {
         self.at.map_or(self.from, |at| index.skip_older(at, self.from))
     }
@@ -71,7 +71,7 @@ struct ObjectCacheEntry {
     key: ObjectCacheKey,
     piece: Arc<CachedObjectRange>,
     used_at: Instant,
-    /// Whether the last reader has reached the end of the part.
+    /// Whether the most recent reader has reached the end of this range, so that the range may be evicted.
     is_spent: bool,
 }
 
@@ -93,7 +93,7 @@ struct ObjectCacheState {
 #[derive(Debug, Default)]
 pub(crate) struct TieredObjectCache {
     content: Mutex<ObjectCacheState>,
-    /// Wakes the tiering actor.
+    /// Wakes the tiering actor when a reader has queued a load.
     pub asked: Notify,
     /// Wakes all waiting readers when a load has completed.
     pub loaded: Notify,
@@ -143,7 +143,8 @@ impl TieredObjectCache {
         content.fail((group, object), error.clone());
     }
 
-    /// Starts the next load if there is room for it. Returns it with the index of its object, if that is known.
+    /// Starts the next queued load if the cache has room for it. Returns the load, and its object's block index if that
+    /// is already cached.
     pub fn begin(&self) -> Option<(ObjectRangeLoad, Option<Arc<ColdIndex>>)> {
         let mut content = self.content.lock();
         let now = Instant::now();

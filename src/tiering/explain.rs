@@ -1,4 +1,4 @@
-//! Explains why the old records of a tiered partition cannot be read, or do not leave the disk.
+//! Explains why the old records of a tiered partition cannot be read, or are not being moved to the object store.
 
 use crate::diagnosis::explain::wording::blank_explanation;
 use crate::diagnosis::explain::{Explanation, NodeObservations, PartitionFacts, Reason};
@@ -8,8 +8,8 @@ use duramen_supervision::State as ActorState;
 const MEANWHILE: &str = "appends and reads of local records continue, and no local record is removed; \
                          readers of older ones are told to try again";
 
-/// Explains a tiered partition while the node's tiering actor is quarantined. Readers of old records wait for that
-/// actor, even if the replica has no request of its own.
+/// Returns an explanation for a tiered partition if the node's tiering actor is quarantined. This affects even a
+/// replica with no tiering work of its own, because reads of old records also need that actor.
 pub(crate) fn explain_quarantined(
     known: &PartitionFacts,
     facts: &NodeObservations,

@@ -1,5 +1,5 @@
-//! The file `tiered`, which holds the floor: a replica's start offset when its topic became tiered. It is needed to
-//! distinguish records that retention had already removed from records that the store has lost.
+//! The file `tiered`, which stores a replica's *floor*, its start offset at the time when its topic became tiered. The
+//! floor distinguishes records that retention had already removed from records that the object store has lost.
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
@@ -10,8 +10,8 @@ const NAME: &str = "tiered";
 const MAGIC: [u8; 4] = *b"DTIR";
 const VERSION: u32 = 1;
 
-/// Reads the offset at which the replica in `directory` started when its topic became tiered, or returns `None` if none
-/// was saved. Blocks on disk I/O.
+/// Reads the start offset that the replica in `directory` had when its topic became tiered. Returns `None` if none was
+/// saved. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails in the same cases as [`stable::read`].
@@ -22,7 +22,7 @@ pub fn read_floor(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>, L
     })
 }
 
-/// Durably saves the offset at which a replica started when its topic became tiered. Blocks on disk I/O.
+/// Durably saves the start offset that a replica had when its topic became tiered. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails in the same cases as [`stable::write`].

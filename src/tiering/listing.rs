@@ -1,5 +1,5 @@
-//! The objects that the store has of a partition. There is no manifest, because the object names carry all the
-//! information.
+//! The list of a partition's objects in the object store. There is no manifest, because the objects' names carry all
+//! the metadata.
 
 use super::object::{TieredObject, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The retention limits of a partition, for the store and the local disk together.
+/// The retention limits of a partition, which apply to the object store and the local disk together.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TieredRetentionLimits {
     /// The maximum age of a record, measured from its timestamp.
@@ -22,9 +22,10 @@ pub struct TieredRetentionLimits {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionObjectListing {
     all: Vec<TieredObject>,
-    /// The stored start offsets in ascending order. The last one is in effect.
+    /// The partition's start offsets that are recorded in the object store, in ascending order. The last one applies.
     starts: Vec<Offset>,
-    /// The objects that end after the start and lie within no other object. Their bases and ends ascend.
+    /// The objects that readers need, sorted by offset. This omits objects that lie entirely below the start offset or
+    /// within another object, so both the base offsets and the end offsets ascend.
     needed: Vec<TieredObject>,
     /// The offset ranges that `needed` covers. There is a gap between any two ranges.
     covered: Vec<Range<Offset>>,
@@ -43,8 +44,8 @@ impl PartitionObjectListing {
             starts.extend(parse_start(name));
             conflict = conflict.or(parse_conflict(name));
         }
-        // Clamp the start offsets to the offset from which the store conflicts with the nodes, because a higher start
-        // would hide the nodes' own records.
+        // From the conflict offset on, the object store holds different records than the nodes. Cap the start offsets
+        // at that point, because a higher one would hide the nodes' own records.
         starts.iter_mut().for_each(|start| *start = conflict.unwrap_or(*start).min(*start));
         Self { conflict, ..Self::of(all, starts) }
     }
@@ -75,7 +76,8 @@ impl PartitionObjectListing {
         Self::of([&self.all[..], &[object]].concat(), self.starts.clone())
     }
 
-    /// Completes a listing that began at `from` with the objects of an earlier listing that begin below it.
+    /// Completes this partial listing, which starts at `from`, by adding the objects of `earlier` that start below
+    /// `from`.
     #[must_use]
     pub fn merged_with_earlier(self, earlier: &Self, from: Offset) -> Self {
         let older = earlier.all.iter().filter(|object| object.base < from);
@@ -83,8 +85,7 @@ impl PartitionObjectListing {
         Self { conflict: self.conflict, ..Self::of(all, self.starts) }
     }
 
-    /// Returns the name of an object that an earlier listing had and this one lacks, although nothing has made it
-    /// obsolete.
+    /// Returns the name of an object that has disappeared since the `earlier` listing even though it is still needed.
     pub fn find_missing_object(&self, earlier: &Self) -> Option<String> {
         if self.conflict.is_none()
             && let Some(end) = earlier.conflict
@@ -114,18 +115,18 @@ impl PartitionObjectListing {
         Self::of(all, starts)
     }
 
-    /// Returns the offset before which records were removed on purpose.
+    /// Returns the partition's start offset in the object store. Earlier records were deleted on purpose, not lost.
     pub fn start(&self) -> Offset {
         self.starts.last().copied().unwrap_or_default()
     }
 
-    /// Returns the offset after the newest record that the store has or had.
+    /// Returns the end offset of the newest object, or the start offset if no object is left.
     pub fn end(&self) -> Offset {
         self.needed.last().map_or(self.start(), |newest| newest.end)
     }
 
-    /// Returns the offset from which the store's records differ from those of the nodes, if any. The store must not be
-    /// changed in that case.
+    /// Returns the offset from which the object store's records differ from those on the nodes, if they do. While there
+    /// is such a conflict, the partition's objects must not be changed.
     pub fn conflict(&self) -> Option<Offset> {
         self.conflict
     }
@@ -159,8 +160,8 @@ impl PartitionObjectListing {
         (from < offsets.end).then(|| from..next.unwrap_or(offsets.end).min(offsets.end))
     }
 
-    /// Returns the start offset that retention requires. `local_bytes` is the size of the records that are not in the
-    /// store yet.
+    /// Returns the offset to which the partition's start must advance to meet the retention limits. `local_bytes` is
+    /// the size of the records that are not uploaded yet.
     pub fn retention_start(
         &self,
         limits: TieredRetentionLimits,
@@ -190,9 +191,10 @@ impl PartitionObjectListing {
     }
 }
 
-/// Whether size retention removes the oldest object of a partition that has `size` bytes. An object that is larger than
-/// the segments made for this limit, which restored records can produce, is removed only if at least `limit` bytes
-/// remain without it.
+/// Returns whether size-based retention should delete the oldest object of a partition whose total size is `size`.
+///
+/// Normally it should as soon as `size` exceeds `limit`. A restore can produce objects that are larger than the segment
+/// size for this limit. Such an object is deleted only if at least `limit` bytes remain afterwards.
 fn is_surplus(oldest: &TieredObject, size: u64, limit: u64) -> bool {
     if oldest.bytes <= segment_bytes_for(limit) {
         size > limit

@@ -1,4 +1,5 @@
-//! The object by which a cluster distinguishes its store from an empty one, such as the mount point of a missing disk.
+//! The marker object by which a cluster recognises its object store. Without it, the cluster could mistake an empty
+//! location, such as the mount point of a missing disk, for its store.
 
 use bytes::Bytes;
 use duramen_store::{Store, StoreError};
@@ -14,8 +15,8 @@ impl StoreIdentityMarker {
         Self { key: format!("{cluster_id}/marker-{id}") }
     }
 
-    /// Whether the store has the marker. This reads the object instead of only checking that it exists, so it also
-    /// fails if the process runs as another user who may not read the store's objects.
+    /// Returns whether the object store has the marker. The marker is read, not just checked for existence, so that
+    /// this call also detects a process that lacks permission to read the store's objects.
     pub async fn is_in(&self, store: &Store) -> Result<bool, StoreError> {
         match store.get(&self.key).await {
             Err(error) if error.is_not_found() => Ok(false),

@@ -1,4 +1,4 @@
-//! The names of a partition's objects.
+//! Builds and parses the names of a partition's objects in the object store.
 
 use crate::log::cold::ColdFile;
 use duramen_model::{GroupId, Offset, Timestamp};
@@ -6,7 +6,7 @@ use duramen_model::{GroupId, Offset, Timestamp};
 const START: &str = "start-";
 const CONFLICT: &str = "conflict-";
 
-/// A cold file in the store, as described by a listing.
+/// A cold file in the object store, as described by its name and size in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TieredObject {
     /// The first offset that the object covers. The object need not hold a record at this offset.
@@ -31,8 +31,8 @@ impl TieredObject {
         Some(Self { base, end, newest, bytes, crc }).filter(|it| base < end && it.name() == name)
     }
 
-    /// Returns the object that holds this file, or `None` if its newest timestamp is negative, which no writer
-    /// produces.
+    /// Returns the description of the object that stores this cold file. Returns `None` if the file's newest timestamp
+    /// is negative, which is never the case in a file that duramen wrote.
     pub fn of(file: &ColdFile) -> Option<Self> {
         Self::parse(&file.name(), file.bytes)
     }
@@ -58,8 +58,8 @@ pub(super) fn parse_start(name: &str) -> Option<Offset> {
     offset(name.strip_prefix(START)?).filter(|start| start_name(*start) == name)
 }
 
-/// Returns the name of the empty object that records a conflict: the store had records from `end` on, although the
-/// partition ended at `end`.
+/// Returns the name of the empty object that records a conflict. A conflict means that the partition ended at `end` on
+/// the nodes, but the object store already had records beyond that offset.
 pub fn conflict_name(end: Offset) -> String {
     format!("{CONFLICT}{:020}", end.0)
 }

@@ -18,7 +18,8 @@ pub async fn list_objects(
     Ok(listing_of(&prefix, &store.list(&prefix).await?))
 }
 
-/// Lists the objects of a partition again. With `from`, the objects that begin below it are taken from `known`.
+/// Refreshes the `known` listing of a partition's objects. If `from` is given, only the objects from that offset on are
+/// listed, and the older ones are taken from `known`.
 ///
 /// # Errors
 /// Fails if a request to the store fails, or if the listing omits a known object that the store still has.
@@ -52,7 +53,8 @@ fn listing_of(prefix: &str, listed: &[duramen_store::Object]) -> PartitionObject
     PartitionObjectListing::new(&mut entries)
 }
 
-/// Lists twice, and returns the second listing after checking it against the first.
+/// Lists a partition's objects twice, to detect an incomplete listing. Returns the second listing after checking it
+/// against the first.
 async fn list_twice(
     store: &Store,
     cluster_id: &str,
@@ -62,7 +64,8 @@ async fn list_twice(
     list_again(store, cluster_id, group, &first, None).await
 }
 
-/// The offset after the newest record that the store has or had of a partition; 0 if there is none.
+/// Returns a partition's end offset in the object store, counting records that have since been deleted there. Returns 0
+/// if the store has nothing of the partition.
 ///
 /// # Errors
 /// Fails if a request to the store fails.
@@ -74,7 +77,7 @@ pub async fn stored_end(
     Ok(list_twice(store, cluster_id, group).await?.end())
 }
 
-/// Copies a partition's objects to another cluster, inside the store. Returns their [`stored_end`].
+/// Copies a partition's objects to another cluster's prefix in the same object store. Returns their [`stored_end`].
 ///
 /// # Errors
 /// Fails if a request to the store fails.

@@ -1,4 +1,4 @@
-//! Decides which requests to the store a replica needs now.
+//! Decides which tiering work is due for a replica: listing, uploading or deleting objects.
 
 use super::TierState;
 use super::state::PAUSE_MIN;
@@ -11,25 +11,26 @@ use std::time::Duration;
 const REFRESH: Duration = Duration::from_secs(600);
 /// The interval between listings while objects are missing.
 const REFRESH_WITH_GAP: Duration = Duration::from_secs(15);
-/// The number of objects in one page of a listing. With more objects, only the newest are listed between two refreshes.
+/// The number of objects in one page of a listing. If a partition has more, routine listings cover only its newest
+/// objects, with one full listing per `REFRESH`.
 const PAGE_OBJECTS: usize = 1000;
 /// The interval at which an idle replica checks for work.
 const LOOK_AT_REST: Duration = Duration::from_secs(5);
 
-/// The tiering work that is due for a replica. A listing comes first, and may change the remaining work. Only a leader
-/// changes the store.
+/// The tiering work that is due for a replica. The objects are listed first, and the result may change the remaining
+/// work. Followers only list objects, because only the leader modifies the object store.
 #[derive(Debug, Default)]
 pub(super) struct DueTieringWork {
     pub lists: bool,
-    /// The start offset to store because the records before it were already gone when tiering began.
+    /// The initial start offset to record in the object store, if earlier records were deleted before tiering began.
     pub begins_at: Option<Offset>,
-    /// The start offset that retention or a client requires.
+    /// The new start offset to record in the object store, if retention or a client's deletion has advanced it.
     pub starts_at: Option<Offset>,
     /// Whether objects below the start offset must be deleted.
     pub deletes: bool,
-    /// The closed, stable records that the store lacks.
+    /// The offsets to upload. They are in closed segments, below the last stable offset, and not in any object yet.
     pub uploads: Option<Range<Offset>>,
-    /// Whether nothing will be due soon, unless something is appended or read.
+    /// Whether the replica can check for work less often, because only an append or a read could make work due soon.
     is_at_rest: bool,
 }
 
@@ -45,7 +46,8 @@ impl TierState {
     /// imminent.
     pub const LOOK_SOON: Duration = Duration::from_millis(500);
 
-    /// Requests the sync cycles with the store that the replica needs, and schedules the next check.
+    /// Checks whether the replica has tiering work to do, and if so, asks for permission to run a sync cycle with the
+    /// object store. Also schedules the next check.
     pub(crate) fn check_for_work(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         if !self.has_store || !self.is_open {
             return;
@@ -64,8 +66,8 @@ impl TierState {
         out.push(Command::LookIn(if is_at_rest { LOOK_AT_REST } else { Self::LOOK_SOON }));
     }
 
-    /// Returns the offset at which the next listing begins, which is that of the oldest object whose records are also
-    /// local. Returns `None` if all objects must be listed.
+    /// Chooses the offset from which to list the partition's objects, or returns `None` to list them all. A partial
+    /// listing starts at the object that contains the local start offset `local`, or else at the newest object.
     pub(super) fn begin_listing(
         &mut self,
         local: Offset,
@@ -107,8 +109,8 @@ impl TierState {
         let covered = listing.contiguous_end(first);
         let from = listing.contiguous_end(first.max(local.start()));
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
-        // Stop retention at the first gap unless the gap is confirmed: an object that one listing lacks may exist, and
-        // be younger than the objects after it.
+        // Retention must not pass a gap in the listing until a second listing has confirmed the gap. The missing object
+        // may still exist, and its records may have newer timestamps than those after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
         let retained =
             listing.retention_start(self.retention, pending, facts.wall).min(seen).max(deleted);
@@ -139,7 +141,8 @@ impl TierState {
         local_start: Offset,
         awaits_leader: bool,
     ) -> Duration {
-        // Local records are removed only after a new listing, so none is removed while the store is unreachable.
+        // List again soon if local records are waiting to be removed. Their removal requires a fresh listing, which
+        // ensures that none is removed while the object store is unreachable.
         let may_release = self.wanted.min(covered) > self.granted.max(local_start);
         let is_behind = covered < local_start && self.gap.is_none();
         if may_release || is_behind || self.is_doubted || self.failure.is_some() {

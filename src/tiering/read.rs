@@ -1,4 +1,4 @@
-//! Reads the records of a tiered partition that lie before this replica's local records.
+//! Reads a tiered partition's old records, those below the replica's local start offset, from the object store.
 
 use crate::history::Event;
 use crate::log::cold::first_since;
@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The maximum time that a read waits for the store. It is shorter than a client waits before it considers the node
-/// unresponsive. The load continues, so the client's retry may find it complete.
+/// The maximum time that a read waits for the object store. It is short enough that the client does not consider the
+/// node unresponsive. The download continues after the timeout, so the client's retry may find the data cached.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// The size of each read in a search by timestamp.
 const STEP_BYTES: usize = 256 << 10;
@@ -25,8 +25,8 @@ const STEP_BYTES: usize = 256 << 10;
 impl PartitionHandle {
     /// Returns the first offset on this replica's disk.
     pub(crate) fn local_start(&self, view: &LogView) -> Offset {
-        // Read the log's start before the list of cold files, because the log is released only after that list was
-        // replaced.
+        // Read the log's start offset before the list of cold files. Records are added to that list before the log
+        // drops them, so this order cannot miss records that are being moved.
         let log_start = view.start();
         self.inner.published.history().start_with(log_start)
     }
@@ -48,7 +48,7 @@ impl PartitionHandle {
         }
     }
 
-    /// Returns whether a read at this offset would wait for the object store. If so, this call has queued the load.
+    /// Returns whether a read at this offset would wait for the object store. If so, also queues the download.
     pub(crate) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
         match self.tier_for(from) {
             Some(tier) if from >= self.start_offset() => {
@@ -60,7 +60,8 @@ impl PartitionHandle {
         }
     }
 
-    /// Reads from one part of one object. The chunk is empty at a gap in the offsets.
+    /// Reads batches from the object store, out of a single cached range of one object. Returns an empty chunk if the
+    /// offsets that it covers have no records.
     pub(crate) async fn read_tiered(
         &self,
         tier: &TieredReplica,
@@ -97,7 +98,7 @@ impl PartitionHandle {
         Ok(chunk)
     }
 
-    /// The first record from `from` to `until` in the store whose timestamp is `at` or later.
+    /// Searches the object store for the first record in `from..until` whose timestamp is `at` or later.
     pub(crate) async fn find_tiered(
         &self,
         tier: &TieredReplica,

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The size at which an object is closed, unless segments are smaller. Its last batch may take it beyond this size.
-/// An upload holds its object in memory.
+/// The target size of an uploaded object, unless the topic's segments are smaller. The last batch may exceed it. The
+/// size is limited because an upload holds the whole object in memory.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 /// The retry delay for readers.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ pub(crate) struct TierConfig {
     pub group: GroupId,
     pub topic: TopicName,
     pub partition: u32,
-    /// The topic's settings, which the controller must confirm before records are deleted from the store.
+    /// The topic's settings. The controller must confirm that they are current before any object is deleted.
     pub settings: TopicSettings,
     pub retention: TieredRetentionLimits,
     pub segment_bytes_max: u64,
@@ -118,7 +118,8 @@ impl Published {
         )
     }
 
-    /// Reports a reader's observation to the log actor, unless it is already known.
+    /// Tells the log actor what a reader has found out about an object, such as that it is missing or damaged. Sends
+    /// nothing if the event would not change the tiering state.
     pub(crate) fn report_store_event(&self, event: Event) {
         if self.history().state().tier().is_some_and(|tier| tier.would_change_state(&event)) {
             self.history().send_event(event);

@@ -1,5 +1,5 @@
-//! A tiered replica's knowledge of its objects. `plan.rs` decides which requests to the store it needs, and `turn.rs`
-//! issues them one after another.
+//! What a tiered replica knows about its objects in the object store. `plan.rs` decides from this state which requests
+//! are due, and `turn.rs` issues them one after another.
 
 use super::turn::TieringSyncCycle;
 use crate::history::{Command, HistoryInputs};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// The shortest time between two listings of a partition, and the first pause after a failure.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest time between two listings of a follower that waits for its leader's uploads or deletions.
+/// The longest interval at which a follower lists the objects while it waits for its leader to upload or delete some.
 const POLL_MAX: Duration = Duration::from_secs(60);
 
 /// An event that is written to the node's log for operators.
@@ -20,7 +20,7 @@ pub enum TieringLogEvent {
     /// Requests to the store have begun to fail.
     Failing(String),
     Working,
-    /// The store lacks records, or has wrong ones.
+    /// The object store has lost records, or holds records that differ from the partition's.
     Damaged(String),
     LoadFailed(String),
     ObjectDamaged(String),
@@ -39,32 +39,35 @@ pub struct TierSettings {
 pub struct TierState {
     pub(super) retention: TieredRetentionLimits,
     pub(super) has_store: bool,
-    /// Whether this incarnation's log is open.
+    /// Whether the log has been opened since the replica last restarted.
     pub(super) is_open: bool,
-    /// The replica had no record below this offset when it became tiered.
+    /// The replica's start offset when its topic became tiered. Earlier records do not count as lost.
     floor: Offset,
     /// The partition's start offset, ignoring deletions by clients, or `None` before the first listing.
     pub(super) start: Option<Offset>,
     pub(super) listing: Arc<PartitionObjectListing>,
-    /// The time at which the last listing completed, and the term in which the replica led when it began.
+    /// The time at which the last listing completed. The term is set if the replica was the leader when that listing
+    /// began.
     pub(super) listed: Option<(Instant, Option<Term>)>,
     /// The time at which the last full listing began.
     pub(super) listed_whole: Option<Instant>,
-    /// A follower's interval between listings, which grows while they show nothing new.
+    /// The interval at which a follower lists the objects. It doubles each time that a listing shows no change.
     pub(super) poll: Duration,
     /// Whether a reader has found the listing outdated.
     pub(super) is_doubted: bool,
     /// The offset below which local retention wants to remove records.
     pub(super) wanted: Offset,
-    /// The offset below which local retention may remove records.
+    /// The offset below which local retention may remove records, because a listing has shown them to be uploaded.
     pub(super) granted: Offset,
-    /// The offset up to which there was nothing to upload except aborted records.
+    /// The offset up to which the last upload attempt found only aborted records, and therefore uploaded nothing.
     pub(super) searched: Offset,
-    /// The range below the local start that the last listing lacked.
+    /// The first range of offsets that is neither on the local disk nor in the last listing, and so may be lost.
     pub(super) suspected: Option<Range<Offset>>,
-    /// The missing range, once two listings in a row have lacked it. A single listing may have raced with retention.
+    /// The range of offsets that counts as lost, because two listings in a row have lacked it. One listing is not
+    /// proof, because it may have raced with retention.
     pub(super) gap: Option<Range<Offset>>,
-    /// The local start before the last listing. If there is a gap, later gaps up to this offset count as damage too.
+    /// The local start offset when the last listing began. Once `gap` is set, any further gap below this offset also
+    /// counts as lost.
     pub(super) judged_end: Offset,
     /// Whether the replica has requested a sync cycle without an upload (index 0), and one with an upload (index 1).
     pub(super) awaited: [bool; 2],
@@ -74,7 +77,7 @@ pub struct TierState {
     /// The number of consecutive failed sync cycles.
     pub(super) failures: u32,
     pub(super) retry_at: Option<Instant>,
-    /// The time and error of the last load, if it failed.
+    /// The time and error of the last download for a reader, if that download failed.
     pub(super) load_failure: Option<(Instant, String)>,
     /// The offset at which a reader found an object damaged, and a description.
     pub(super) damage: Option<(Offset, String)>,
@@ -105,7 +108,8 @@ impl TierState {
         self.start
     }
 
-    /// Whether the store must have objects of a replica whose records begin at `local_start`.
+    /// Returns whether the object store should have objects of this partition. It should if there are records below
+    /// `local_start` that were deleted neither by a client nor before tiering began.
     pub fn expects_objects(&self, local_start: Offset, deleted: Offset) -> bool {
         self.floor.max(deleted) < local_start
     }
@@ -138,8 +142,8 @@ impl TierState {
         self.check_for_work(facts, out);
     }
 
-    /// Adopts a listing that began when the local records started at `local_start`. Returns whether more local records
-    /// may be removed now.
+    /// Updates the state from a new listing of the objects. `local_start` is the local start offset at the time when
+    /// the listing began. Returns whether retention may now remove more local records.
     pub(super) fn take_listing(
         &mut self,
         listing: PartitionObjectListing,

@@ -8,7 +8,7 @@ use duramen_model::Offset;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// The time for which a failed load is reported, if no other load follows.
+/// How long the status reports a failed download, unless another download completes in the meantime.
 const LOAD_FAILURE_SHOWN: Duration = Duration::from_secs(30);
 const REPAIR: &str = "docs/runbooks.md (\"An object is missing or damaged\") says what to do";
 
@@ -38,7 +38,7 @@ impl TierState {
         self.listing.gap(offset..self.judged_end).map(|gap| describe_gap(&gap))
     }
 
-    /// Returns the reason why the objects of old records are not listed.
+    /// Returns the reason why this node has no listing of the objects that hold the old records.
     pub fn why_unlisted(&self) -> &str {
         match &self.failure {
             _ if !self.has_store => "this node has no store.url",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use duramen_model::{Chance, Offset, Record, Timestamp};
 use std::time::Duration;
 
-/// An object of 10 bytes whose newest timestamp is its end.
+/// Returns the name of an object that covers `base..end`, and whose newest timestamp equals `end`.
 fn name(base: u64, end: u64) -> String {
     format!("{base:020}-{end:020}-{end}-0000abcd.cold")
 }
@@ -82,7 +82,7 @@ fn a_changed_name_is_ignored_or_read_back_as_it_is() {
     }
 }
 
-/// Batches of one record at the even offsets from 10 to 58, in a file that covers 7 to 70.
+/// Returns a cold file that covers the offsets 7 to 70, with a one-record batch at each even offset from 10 to 58.
 fn encoded() -> Bytes {
     let mut encoder = ColdEncoder::new(Offset(7), 0);
     for offset in (10..60).step_by(2) {

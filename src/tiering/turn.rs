@@ -27,21 +27,23 @@ pub(super) struct TieringSyncCycle {
 }
 
 pub enum StoreRequest {
-    /// Make sure that the store is the cluster's.
+    /// Verify that the object store belongs to this cluster.
     Check,
-    /// List the objects from `from` on, or all. For a leader, also make sure that they end within the partition.
+    /// List the objects from offset `from` on, or all objects if it is `None`. On a leader, also verify that no object
+    /// extends beyond the partition's end offset.
     List {
         known: Arc<PartitionObjectListing>,
         from: Option<Offset>,
         leads: bool,
     },
-    /// Have the controller confirm the topic's settings. The store has the only copy, so a node that may have missed a
-    /// longer retention removes nothing.
+    /// Have the controller confirm that this node's topic settings are current, before anything is deleted. The node
+    /// may have missed an increase of the retention, and the object store holds the only copy of old records.
     Confirm,
-    /// Store a new start offset. This precedes any deletion, so that no listing mistakes the deletion for a loss.
+    /// Record a new start offset in the object store. This precedes the deletion of older objects, so that no replica
+    /// mistakes the deletion for a loss.
     StartAt(Offset),
     Delete(Vec<String>),
-    /// Upload the first of these records as one object.
+    /// Upload one object, with as many records from the start of this range as fit into it.
     Upload(Range<Offset>),
 }
 
@@ -52,12 +54,12 @@ pub enum ObjectStoreResponse {
     Started(Offset),
     Deleted(Vec<String>),
     Uploaded(TieredObject),
-    /// Only aborted records wait for an upload, up to this offset.
+    /// Nothing was uploaded, because all pending records below this offset belong to aborted transactions.
     Searched(Offset),
-    /// The request failed. Holds a human-readable clause that can complete a sentence.
+    /// The request failed. Holds the reason, worded so that it can be embedded in a longer message.
     Failed(String),
-    /// The request has no result, which says nothing about the store: the tiering actor has stopped, or a backup has
-    /// begun.
+    /// The request was abandoned, because the tiering actor has stopped or a backup has begun. This does not count as a
+    /// failure of the object store.
     Unanswered,
 }
 
@@ -153,7 +155,8 @@ impl TierState {
             matches!(answer, ObjectStoreResponse::Uploaded(_) | ObjectStoreResponse::Searched(_));
         let is_unanswered = matches!(answer, ObjectStoreResponse::Unanswered);
         let failure = match self.next_request(answer, turn, facts, out) {
-            // If uploads fail, only an upload can show that they work again.
+            // An upload is due, but this cycle may not upload. Do not count the cycle as a success, because only a
+            // successful upload may clear an earlier upload failure.
             Ok(Some(StoreRequest::Upload(_))) if !turn.may_upload => return self.abort_cycle(out),
             Ok(None) if is_unanswered => return self.abort_cycle(out),
             Ok(Some(request)) => return out.push(Command::Store(request)),
@@ -161,8 +164,8 @@ impl TierState {
             Err(why) => Some(why),
         };
         self.end_cycle(failure, facts, out);
-        // Pause unless the cycle ended with an upload, because other work that stays due would call the store in a
-        // tight loop.
+        // After an upload, check for more work at once. Otherwise pause first, because work that is still due after its
+        // cycle would call the object store in a tight loop.
         if has_uploaded {
             self.check_for_work(facts, out)
         } else {
@@ -228,7 +231,8 @@ impl TierState {
         facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) -> Result<(), String> {
-        // SeaweedFS lists nothing while it shuts down. Treating that as damage would make consumers fail.
+        // Treat an unexpectedly empty listing as a failed request, not as lost data, which would make consumers fail.
+        // SeaweedFS, for example, returns empty listings while it shuts down.
         if listing == PartitionObjectListing::default()
             && self.expects_objects(turn.before.0, facts.deleted)
         {

@@ -35,7 +35,8 @@ use duramen_services::transactions::SERVICE;
 pub(super) const PARTITIONS: u32 = 8;
 /// The maximum time that a request waits for a coordinator that is being created or elected.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-/// The maximum time that a request waits for its markers. After that, the client is told to retry.
+/// The maximum time that a request waits for a transaction's markers to be stored in all participants. After that, the
+/// client is told to retry.
 const MARKING_MAX: Duration = Duration::from_secs(3);
 
 /// A handle to this node's transaction coordinators. Cheap to clone.
@@ -50,8 +51,8 @@ pub(super) struct Inner {
     pub(super) hosts: Arc<ServiceHosts<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) wanted: Notify,
-    /// The lock that pauses commits. It is held shared while a commit is decided, and exclusively while a backup
-    /// collects its end offsets.
+    /// The lock with which a backup pauses commits. A coordinator holds a read lock while it decides a commit, and a
+    /// backup holds the write lock while it collects the partitions' end offsets.
     pub(super) commits: Arc<RwLock<()>>,
     pub(super) metrics: Arc<TransactionMetrics>,
     pub(super) clock: Arc<dyn Clock>,
@@ -76,7 +77,8 @@ impl NodeTransactionCoordinators {
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> Self {
-        // Do not use the node's seed, which may be configured: producer ids must differ across all nodes and restarts.
+        // Seed the producer ids randomly, because they must differ across all nodes and restarts. The node's own seed
+        // is unsuitable, because it can be set to a fixed value.
         let seeds = Mutex::new(Chance::new(uuid::Uuid::new_v4().as_u64_pair().0));
         let outcomes = Arc::clone(&metrics.outcomes);
         let create = move |_, _| {
@@ -185,7 +187,7 @@ impl NodeTransactionCoordinators {
         by: TransactionCaller,
     ) -> Result<TransactionGrant, TransactionError> {
         let shard = self.coordinator_partition_of(id)?;
-        // Allow two iterations, because the first may only finish the id's previous transaction.
+        // Try the request up to twice, because the first attempt may only finish this id's previous transaction.
         for _ in 0..2 {
             let asked =
                 TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());
@@ -227,8 +229,8 @@ impl NodeTransactionCoordinators {
         }
     }
 
-    /// Lists the transactional ids in one partition of the internal topic. With `CoordinatorScope::Here`, a partition that another
-    /// node leads contributes nothing.
+    /// Lists the transactional ids in one partition of the internal topic. With `CoordinatorScope::Here`, the result is
+    /// empty if another node leads the partition.
     async fn list_in_partition(
         &self,
         shard: CoordinatorPartitionKey,
@@ -333,8 +335,8 @@ impl TransactionsApi for NodeTransactionCoordinators {
         let this = self.clone();
         let id = id.to_owned();
         Box::pin(async move {
-            // A produce response cannot redirect the producer to another coordinator, so this node follows a leader
-            // change itself.
+            // If the coordinator has moved, retry at the new one from here. A produce response has no way to redirect
+            // the producer to another coordinator.
             let mut until = None;
             let mut wait = LeaderWait::new(&this.0.topics);
             loop {

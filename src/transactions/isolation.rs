@@ -20,14 +20,16 @@ impl PartitionHandle {
             self.readable()?;
         }
         let settled = self.inner.published.settled();
-        // Tiered objects and restored cold files may contain markers of transactions that this replica has never seen.
+        // Skip the filtering only if there can be no transaction markers. Tiered objects and restored cold files may
+        // contain some even if this replica has never seen a transaction.
         let is_plain = !settled.has_transactions
             && self.inner.published.tier().is_none()
             && self.inner.published.history().view().is_none();
         if is_plain || isolation == Isolation::Everything {
             return self.read_stored(from, settled.high_watermark, max_bytes).await;
         }
-        // The log is read in whole entries, and the stable offset may lie inside one.
+        // Read up to the high watermark and filter afterwards, because the log returns whole entries and the last
+        // stable offset may lie inside one. Read nothing if `from` has already reached the last stable offset.
         let is_held = (settled.stable..settled.high_watermark).contains(&from);
         let until = if is_held { from } else { settled.high_watermark };
         let chunk = self.read_stored(from, until, max_bytes).await?;

@@ -4,8 +4,8 @@ use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_observe::metrics::{Snapshot, catalogue as of};
 
-/// Adds the series for one partition, or for the aggregate of several. Unless `whole` is set, series are added only if
-/// one of the partitions has seen a transaction.
+/// Adds the transaction metrics of the partitions in `group`, aggregated, to the snapshot. If none of them has seen a
+/// transaction, the metrics are added only if `whole` is set.
 pub(crate) fn read(
     snapshot: &mut Snapshot,
     place: [&str; 2],

@@ -37,8 +37,8 @@ impl NodeTransactionCoordinators {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
 
-    /// Like [`NodeTransactionCoordinators::finish`], but calls `failed` after each failed attempt, which returns whether to
-    /// continue.
+    /// Like [`NodeTransactionCoordinators::finish`], but calls `failed` after each failed attempt. Delivery is retried
+    /// only if `failed` returns `true`.
     pub(super) async fn finish_reporting(
         &self,
         host: &ServiceHandle<TransactionCoordinatorState>,
@@ -56,8 +56,8 @@ impl NodeTransactionCoordinators {
             participants = unmarked.into_iter().map(|(participant, _)| participant).collect();
             sleep(RETRIES.pause(failures, 0.0)).await;
         }
-        // A single poll enqueues this request ahead of the producer's next one. If it is lost, the markers are sent
-        // again.
+        // Tell the coordinator that all markers are stored, without waiting for its response. Polling the future once
+        // enqueues the request ahead of the producer's next one. If the request is lost, the markers are sent again.
         let _ = host.request_hint(TransactionCoordinatorRequest::Marked(id, marker)).now_or_never();
     }
 
@@ -121,7 +121,8 @@ impl NodeTransactionCoordinators {
         }
     }
 
-    /// Returns whether the participant's topic was deleted. Topic ids are assigned in order and never reused.
+    /// Returns whether the participant's topic was deleted. Topic ids are assigned in order and never reused, so an id
+    /// that the catalogue has assigned but no longer lists belongs to a deleted topic.
     fn is_deleted(&self, participant: &Participant) -> bool {
         let catalogue = self.0.topics.control().catalogue();
         matches!(participant, Participant::Partition(topic, _)

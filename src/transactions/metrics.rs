@@ -13,9 +13,9 @@ use std::sync::Arc;
 pub(crate) struct TransactionMetrics {
     pub outcomes: Arc<TransactionOutcomeCounters>,
     pub summary: Mutex<TransactionStats>,
-    /// The markers that keep failing, by transactional id.
+    /// The transaction markers whose delivery keeps failing, by transactional id.
     pub failures: Mutex<BTreeMap<Arc<str>, StuckTransactionMarker>>,
-    /// The names of the transactions that stay open in local partitions, whichever node coordinates them.
+    /// The transactional ids of long-open transactions in this node's partitions, whichever node coordinates them.
     pub names: Mutex<TransactionNames>,
 }
 

@@ -6,8 +6,8 @@ use crate::log::{Entry, EntryPayload, LogError};
 use duramen_model::{Durability, Offset, RaftIndex};
 
 impl OpenLog {
-    /// Returns the durability that these entries require. Transactional entries are always synced, because a power cut
-    /// must lose neither a marker nor a record whose transaction commits afterwards.
+    /// Returns the durability that these entries require. Transactional entries are always fsynced, because a power cut
+    /// must not lose a transaction marker, or a record of a transaction that later commits.
     pub fn durability_of(&self, entries: &[Entry]) -> Durability {
         let has_transactions = |entry: &Entry| match &entry.payload {
             EntryPayload::Data(groups) => groups.iter().any(|group| group.has_transactions()),
@@ -37,7 +37,7 @@ impl OpenLog {
         table: &ProducerTable,
     ) -> Result<(), LogError> {
         if table.has_transactions() {
-            // Sync first, so that after a power cut the log does not end before the table.
+            // Sync the log first, so that after a power cut the saved table cannot cover entries that the log lost.
             let _synced = self.log.sync()?;
         }
         producers::save(self.plan.disk.as_ref(), &self.plan.directory, upto, table)?;

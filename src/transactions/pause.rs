@@ -1,5 +1,5 @@
-//! Pauses commits while a backup collects the partitions' end offsets. During the pause, every committed transaction
-//! has its marker in all participants, and no other transaction has a commit marker in any.
+//! Pauses transaction commits while a backup collects the partitions' end offsets, so that the backup never contains
+//! half a commit. During the pause, each transaction has its commit marker either in all participants or in none.
 
 use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
 use crate::diagnosis::explain::StuckTransactionMarker;
@@ -40,7 +40,7 @@ impl NodeTransactionCoordinators {
     /// already decided.
     ///
     /// # Errors
-    /// The commits did not finish in time, or a coordinator is changing.
+    /// Fails if the decided commits do not finish in time, or if a coordinator's leadership is changing.
     #[allow(clippy::disallowed_methods, reason = "only ends one pause, in two seconds at most")]
     pub async fn pause(&self) -> Result<CommitPauseGuard, &'static str> {
         let until = Instant::now() + PAUSE_MAX;
@@ -50,8 +50,8 @@ impl NodeTransactionCoordinators {
         let (release, mut released) = oneshot::channel();
         tokio::spawn(async move {
             let _ = timeout_at(until, &mut released).await;
-            // Close the channel before releasing the lock, so that an open channel proves that no commit has been
-            // decided.
+            // Close the channel before releasing the lock. If `end` finds the channel open, it then knows that the lock
+            // was held throughout, and that no commit was decided during the pause.
             drop(released);
             drop(closed);
         });
@@ -72,7 +72,8 @@ impl NodeTransactionCoordinators {
         Ok(CommitPauseGuard { transactions: self.clone(), release, coordinators })
     }
 
-    /// Describes the commits of this node's coordinators that would make a pause time out. Does not block any commit.
+    /// Describes the commits on this node's coordinators that are stuck, and would therefore make `pause` time out.
+    /// This call itself does not pause commits.
     pub async fn stuck_commits(&self) -> Vec<String> {
         let Some((_, topic)) = self.topic() else { return Vec::new() };
         let led =
@@ -81,8 +82,8 @@ impl NodeTransactionCoordinators {
         stuck.into_iter().flatten().take(NAMED_MAX).collect()
     }
 
-    /// Watches the commits that are currently decided until they finish, one is known to fail, or the timeout expires.
-    /// Returns a description of each stuck commit.
+    /// Returns a description of each stuck commit of one coordinator. To find them, it watches the commits in progress
+    /// until all have finished, one is known to be failing, or `PAUSE_MAX` has passed.
     async fn stuck_at(&self, shard: CoordinatorPartitionKey) -> Vec<String> {
         let until = Instant::now() + PAUSE_MAX;
         let filter = TransactionFilter {
@@ -120,7 +121,7 @@ impl NodeTransactionCoordinators {
         }
     }
 
-    /// Returns the reason why a commit cannot finish, if its markers keep failing.
+    /// Returns the reason why a commit cannot finish, if the delivery of its markers keeps failing.
     fn marker_failure_reason(&self, commit: &TransactionDescription) -> Option<String> {
         let failures = self.0.metrics.failures.lock();
         let StuckTransactionMarker { id, participant, error, .. } =
@@ -130,8 +131,8 @@ impl NodeTransactionCoordinators {
         ))
     }
 
-    /// Waits until all of a coordinator's commits have their markers. Returns false if the coordinator does not
-    /// respond.
+    /// Waits until a coordinator has delivered the markers of all its decided commits. Returns `false` if the
+    /// coordinator does not respond.
     async fn wait_for_markers(&self, topic: TopicId, partition: u32) -> bool {
         let filter = TransactionFilter {
             phases: vec![TransactionPhase::Committing],
@@ -157,7 +158,7 @@ impl CommitPauseGuard {
     /// Resumes commits.
     ///
     /// # Errors
-    /// A commit may have been decided during the pause, because the pause expired or a coordinator changed.
+    /// Fails if the pause expired or a coordinator changed, because a commit may then have been decided during it.
     pub async fn end(self) -> Result<(), &'static str> {
         let Self { transactions, release, coordinators } = self;
         release.send(()).map_err(|()| "the cut took longer than commits wait: two seconds")?;

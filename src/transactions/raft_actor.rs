@@ -1,5 +1,5 @@
-//! The raft actor's handling of transactions. It publishes them for readers, prunes and saves the producer table, and
-//! accepts markers even when the disk is full.
+//! The raft actor's handling of transactions. The actor publishes the open and aborted transactions for readers, prunes
+//! and saves the producer table, and accepts transaction markers even when the disk is full.
 
 use crate::actors::raft::{AppendRejection, ListProducers, RaftActor};
 use crate::log::producers::ProducerTable;
@@ -22,16 +22,17 @@ impl RaftActor {
         }
     }
 
-    /// Returns whether the producer table has transactions and comes from a Raft snapshot to which the log has not been
-    /// reset yet. Such a table may lack aborted transactions of the old log, so it is neither published nor saved.
+    /// Returns whether the producer table is ahead of the log, and must therefore be neither published nor saved. This
+    /// is so while a Raft snapshot with transactions is being installed. The table then already comes from the
+    /// snapshot, and may lack aborted transactions whose records are still in the old log.
     pub(crate) fn is_table_ahead(&self) -> bool {
         let is_in_flight = self.appending.as_ref().is_some_and(|one| one.installed.is_some());
         (is_in_flight || self.writes.install.is_some())
             && self.sequences.committed().has_transactions()
     }
 
-    /// Restarts the actor after a log reset may have failed, because only recovery can tell which table matches the
-    /// log.
+    /// Restarts the actor after a snapshot install has failed. The log may or may not have been reset, and only
+    /// recovery can tell which producer table matches it.
     pub(crate) fn restart_for_table(&self, refusal: &AppendRejection, context: &mut Context<Self>) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
@@ -46,7 +47,8 @@ impl RaftActor {
         self.sequences.take_unsaved()
     }
 
-    /// Removes the table entries that housekeeping has made obsolete.
+    /// Prunes the producer table after retention has run. Drops idle producers, and the aborted transactions whose
+    /// records are no longer in the log.
     pub(crate) fn after_retention(&mut self) {
         let Some(view) = &self.view else { return };
         if !self.sequences.committed().has_transactions() || self.is_table_ahead() {
@@ -55,16 +57,17 @@ impl RaftActor {
         self.sequences.forget_old(view.start(), self.env.clock().wall());
         self.publish_transactions();
         let published = &self.plan.published;
-        // The saved producer table is behind, because saving failed or entries were committed since. Save it again,
-        // because an outdated table blocks retention.
+        // Have the producer table saved again if the saved copy is behind, because an outdated copy blocks retention.
+        // This happens if the last save failed, or if entries were committed after it.
         if published.transactions().saved_end() < published.high_watermark() {
             self.sequences.mark_unsaved();
         }
         published.transactions().set_needs_housekeeping(self.sequences.needs_housekeeping());
     }
 
-    /// Rejects the pending proposals while the disk is full. A leader still stores markers, using the disk's reserve,
-    /// because an open transaction blocks retention and the disk would stay full.
+    /// Handles the pending proposals while the disk is full. Records are rejected, but a leader still stores
+    /// transaction markers, using the disk's reserve. Otherwise an open transaction would block retention, and the
+    /// disk would stay full.
     pub(crate) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
         let answers = self.proposals.reject_pending_records(full);
         self.record_outcomes(answers);

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The number of aborted transactions in a log above which the partition removes their records.
+/// Once a log holds more aborted transactions than this, the partition removes the records of those transactions.
 const ABORTED_KEPT: usize = 10_000;
 
 /// The transaction state within [`Published`].
@@ -23,25 +23,26 @@ pub struct PublishedTransactions {
     aborts: AtomicU64,
 }
 
-/// A snapshot of a partition's high watermark, stable offset and aborted transactions. Take it before a read: it then
-/// includes every aborted transaction below `stable` that the read can find in the log.
+/// A snapshot of a partition's high watermark, last stable offset and aborted transactions. Take the snapshot before
+/// reading the log, so that it lists every aborted transaction below `stable` that the read can encounter.
 #[derive(Debug, Clone)]
 pub struct Settled {
     pub high_watermark: Offset,
     /// The last stable offset. All transactions with records below it have ended.
     pub stable: Offset,
     pub aborted: Aborted,
-    /// False if the partition has neither transactional batches nor markers.
+    /// Whether the partition may contain transactional batches or transaction markers.
     pub has_transactions: bool,
 }
 
 impl PublishedTransactions {
-    /// Returns the current view, or `None` until the partition has seen a transaction.
+    /// Returns the published open and aborted transactions, or `None` if the partition has never seen a transaction.
     pub(crate) fn view(&self) -> Option<Arc<TransactionView>> {
         self.is_used.load(Ordering::Acquire).then(|| self.view.read().clone()).flatten()
     }
 
-    /// Replaces the view, unless the new one is older, which can happen when a restarted partition rereads its table.
+    /// Publishes a new view of the transactions. A view that is older than the current one is ignored. A restarted
+    /// partition can produce such a view when it reloads its saved producer table.
     pub(crate) fn publish(&self, new: TransactionView) {
         let new = Arc::new(new);
         let mut view = self.view.write();
@@ -96,14 +97,16 @@ impl Published {
         }
     }
 
-    /// Returns the offset below which records may be removed from the log. Without the later records, recovery could
-    /// not determine the outcome of their transactions.
+    /// Returns the offset below which records may be removed from the log. Records must stay until they are below the
+    /// last stable offset and covered by the saved producer table, because recovery needs them to determine the outcome
+    /// of their transactions.
     pub fn removable(&self) -> Offset {
         let Settled { stable, has_transactions, .. } = self.settled();
         if has_transactions { stable.min(self.transactions().saved_end()) } else { stable }
     }
 
-    /// Returns whether enough aborted transactions end below the stable offset that their records should be removed.
+    /// Returns whether it is time to remove the records of aborted transactions. It is once more than `ABORTED_KEPT`
+    /// such transactions end below the last stable offset.
     pub fn wants_purge(&self, Settled { stable, aborted, .. }: &Settled) -> bool {
         // Do not count transactions below the log's start, which are about to be dropped.
         let start = self.view().map_or(Offset(0), |view| view.start());

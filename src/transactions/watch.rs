@@ -1,5 +1,5 @@
-//! The node's background task for transactions. It creates the internal topic, finishes transactions that no request is
-//! finishing, and collects the data for metrics and `explain`. It is idle while the topic does not exist.
+//! The node's background task for transactions. It creates the internal topic, finishes transactions that have timed
+//! out or were abandoned, and collects the data for metrics and `explain`. It is idle while the topic does not exist.
 
 use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
 use super::markers::UndeliveredMarkers;
@@ -29,15 +29,15 @@ use tokio::time::{sleep, timeout};
 
 /// The topic name that Kafka's tools expect. If a user's topic has this name, a numeric suffix is added.
 const NAME: &str = "__transaction_state";
-/// The interval at which coordinators are polled. A service starts leading, and therefore running its timers, only when
-/// it receives a request.
+/// The interval at which this node's coordinators are polled. Polling also activates a newly elected coordinator, which
+/// starts its transaction timers only when it receives its first request.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of transactions that the task finishes concurrently.
 const FINISHING_MAX: usize = 1_000;
-/// The time for which failures must last before they are reported. Shorter ones are normal, for example during a leader
-/// change.
+/// How long the delivery of a marker must keep failing before it is reported. Brief failures are normal, for example
+/// during a leader change.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
-/// The minimum interval between log messages about a marker that keeps failing.
+/// The minimum interval between log messages about a transaction marker that cannot be delivered.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval between searches for transactions that block readers.
 const NAMING_INTERVAL: Duration = Duration::from_secs(2);
@@ -45,7 +45,7 @@ const NAMING_INTERVAL: Duration = Duration::from_secs(2);
 const NAMED_MAX: usize = 100;
 
 impl NodeTransactionCoordinators {
-    /// Runs the coordinators below `root`, on the thread of the Kafka port.
+    /// Spawns the task that runs the transaction coordinators, as a child of `root` and on the Kafka port's thread.
     pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
         let this = self.clone();
         task::spawn_on(root, "transactions", place.thread(), move || {
@@ -79,7 +79,8 @@ impl NodeTransactionCoordinators {
         self.remote_leader(shard) == Ok(None)
     }
 
-    /// Delivers the markers that are left over after a timeout, after a failover, or when a client has given up.
+    /// Delivers the markers of transactions that no client request is finishing. These are left over after a
+    /// transaction timeout, after a coordinator failover, or when a client has given up.
     async fn finish_overdue(&self) {
         let mut tasks = JoinSet::new();
         let mut running = HashSet::<Arc<str>>::new();
@@ -127,8 +128,8 @@ impl NodeTransactionCoordinators {
         }
     }
 
-    /// Delivers a transaction's markers for as long as this node leads its coordinator, and reports persistent
-    /// failures. Returns the transactional id.
+    /// Retries delivering a transaction's markers for as long as this node is the transaction's coordinator, and
+    /// reports persistent failures. Returns the transactional id.
     async fn finish_while_leading(
         self,
         shard: CoordinatorPartitionKey,

@@ -1,5 +1,5 @@
 //! Background tasks of a node. Like front ends, they are restarted after a panic and stopped when the node stops. A
-//! task that keeps crashing is taken out of service, unless it was added through [`Supervisor::vital`].
+//! task that keeps crashing is quarantined. If it was added through [`Supervisor::vital`], the node exits instead.
 
 use super::CLOSE_GRACE;
 use crate::actors::task::{self as task_actor, DrainSignal, ServeFuture, TaskActor, TaskFactory};
@@ -9,7 +9,7 @@ use std::future::Future;
 
 pub(crate) use crate::actors::task::{TaskStep, blocking};
 
-/// Adds a task below `root`, on the control thread. `work` is called at each start.
+/// Spawns a task on the control thread, as a child of `root`. `work` is called each time the task starts or restarts.
 pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,

@@ -1,4 +1,4 @@
-//! A dry run of a start: reads what a start reads, with the same functions, and changes nothing.
+//! A dry run of a node's startup. It reads the same files with the same functions as a real one, but changes nothing.
 
 use super::check_controller_directory;
 use crate::log::disk::RealDisk;
@@ -15,8 +15,8 @@ use slog::{Logger, o, warn};
 use std::sync::Arc;
 
 impl Node {
-    /// Checks whether a node could start with these settings, without opening its ports, and logs the
-    /// warnings of a start. Blocks on disk I/O.
+    /// Checks whether a node could start with these settings, and logs the warnings that startup would log. Opens
+    /// no ports. Blocks on disk I/O.
     ///
     /// Returns the problems that do not prevent a start but cause rejections later: certificates that peers would
     /// reject, and unusable access control files.

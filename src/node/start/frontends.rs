@@ -64,8 +64,8 @@ impl NodeStartContext {
         ends
     }
 
-    /// Creates the APIs that compact and check the files of replicas. Compaction runs and copies of cold files can
-    /// start only after this call, and only while the result is alive.
+    /// Creates the APIs that compact and check the files of replicas. The caller must keep the result alive, because
+    /// replicas can start a compaction run or copy cold files only while it exists.
     pub(super) fn compaction_and_integrity_apis(
         &self,
         topics: &NodeTopics,

@@ -1,5 +1,5 @@
-//! Starts a node. All its components are built from one [`NodeStartContext`], in dependency order: partitions, the cluster, the
-//! APIs of the front ends, and the listeners.
+//! Starts a node. All its components are built from one [`NodeStartContext`], in dependency order: partitions, the
+//! cluster, the APIs of the front ends, and the listeners.
 
 mod dry_run;
 mod frontends;
@@ -81,7 +81,7 @@ struct NodeStartContext {
     hub: Arc<Hub>,
     crashes: Arc<CrashStore>,
     root: Supervisor,
-    /// The supervisor of the services' hosts.
+    /// The supervisor of the actors that host replicated services, such as the work queue. It is created on first use.
     services: std::sync::OnceLock<Supervisor>,
     peers: Arc<Peers>,
     links: NodeLinks,
@@ -91,7 +91,7 @@ struct NodeStartContext {
     limits: SharedLimits,
     rpc_addr: SocketAddr,
     kafka_advertised: Arc<ArcSwapOption<String>>,
-    /// Whether the node is not in a cluster yet and has none to join.
+    /// Whether the node is not a member of a cluster yet and is not configured to join one.
     is_new: bool,
 }
 
@@ -478,7 +478,7 @@ impl NodeStartContext {
     ) -> Arc<NodeMetrics> {
         let context = &self.partition_context;
         let controller = Arc::clone(&cluster.controller);
-        // Register each protocol's series now, so that they exist even before the front ends start.
+        // Register each protocol's metrics now, so that they exist even before the front ends start.
         for state in &self.ports.0 {
             self.instruments.metrics.protocol(state.port.protocol);
         }
@@ -604,8 +604,8 @@ fn new_hub(settings: &Settings, logger: &Logger, log_control: Option<LogControl>
     Hub::new(logger.clone(), filter, limits)
 }
 
-/// Rejects a cluster member's data directory if `controller/` is missing, because the member has then lost its vote in
-/// the controller's group.
+/// Rejects a cluster member's data directory if `controller/` is missing. Without that folder, the member no longer
+/// knows how it voted in the controller's Raft group.
 pub(super) fn check_controller_directory(
     disk: &dyn Disk,
     directory: &Path,

@@ -1,5 +1,5 @@
-//! The checks that a start makes of a data directory apart from the logs' contents, for `duramen segment verify`. They
-//! block on disk I/O and modify nothing.
+//! Lets `duramen segment verify` check a data directory as a starting node would. These checks do not cover the
+//! contents of the logs. They block on disk I/O and modify nothing.
 
 pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
 
@@ -13,8 +13,9 @@ use duramen_ops::data_dir::{DataDirError, read_cluster_and_replicas};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Returns the logs that a node would expect at its start, each with the reason if its files are missing. `found` lists
-/// the log directories that exist. Directories that a cluster member was still creating or removing are omitted.
+/// Returns the log directories that a starting node would expect. A log whose files are missing maps to a description
+/// of the problem. `found` lists the log directories that exist. The result omits directories that a cluster member
+/// was still creating or removing.
 pub fn expected_logs(
     data_dir: &Path,
     found: Vec<PathBuf>,
@@ -49,7 +50,8 @@ pub fn expected_logs(
     Ok(logs)
 }
 
-/// Checks that a log's stored vote can be decoded. A replica that has not voted yet has no such file.
+/// Checks that the file with a replica's Raft vote can be decoded. A missing file is not an error, because a replica
+/// that has not voted yet has none.
 pub fn check_vote(log: &Path) -> Result<(), LogError> {
     let path = log.join(HARD_STATE_FILE);
     let decode = |version, bytes: &[u8]| {

@@ -30,7 +30,7 @@ use duramen_store::{Location, Store};
 use duramen_supervision::{ActorThread, Exhausted, Order, Shard, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
-/// Opens the store that `store.url` names, without sending a request to it.
+/// Opens the object store that `store.url` names, without sending a request to it.
 pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError> {
     let invalid =
         |error| LogError::InvalidOption { field: "store.url", reason: with_causes(&error) };
@@ -70,7 +70,8 @@ impl NodeStartContext {
         access.connect(actor);
     }
 
-    /// Returns the placement for a service's hosts on the given thread. The first call adds their supervisor.
+    /// Returns the supervisor and thread on which a service's host actors are to run. All services share that
+    /// supervisor, which the first call creates.
     fn host_placement(&self, thread: &ActorThread) -> ServiceHostPlacement {
         let parent = self.services.get_or_init(|| {
             let spec =
@@ -130,8 +131,8 @@ impl NodeStartContext {
             actor_logger,
             Arc::clone(&metrics),
         );
-        // The coordinator runs even without a Kafka port, because another node may have one and the groups' log must be
-        // kept short.
+        // The group coordinator runs even if this node has no Kafka port. Consumers may use another node's port, and
+        // the internal topic that stores their groups must still be kept short.
         if topics.read_only.is_none() {
             groups.spawn(&self.root, self.host_placement(&ActorThread::Control), Arc::clone(&ends));
         }

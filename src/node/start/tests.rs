@@ -1,4 +1,4 @@
-//! Tests of what a start decides before any actor runs.
+//! Tests of the decisions that a starting node makes before any actor runs.
 
 use super::NodeStartContext;
 use crate::node::Surroundings;

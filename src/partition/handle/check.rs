@@ -33,7 +33,7 @@ pub(super) fn check_records(
     Ok(bytes)
 }
 
-/// Checks every byte of a client's batches.
+/// Fully validates the record batches that a client has sent.
 pub(super) fn check_batches(
     limits: &BatchLimits,
     raw: Bytes,
@@ -78,7 +78,8 @@ pub(crate) fn invalid(error: BatchError) -> ProduceError {
     }
 }
 
-/// Returns an upper bound on a record's size in a batch: its bytes and the widest framing of each part.
+/// Returns an upper bound on a record's size in a batch: its key, value and headers, plus the largest possible
+/// encoding overhead.
 pub(super) fn encoded_bytes_max(record: &Record) -> usize {
     const FRAMING: usize = 48;
     const PART: usize = 10;

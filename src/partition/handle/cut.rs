@@ -22,8 +22,10 @@ impl PartitionHandle {
             .map_or(Offset(0), |store| store.view().list().compacted)
     }
 
-    /// Reads the batches from `from` to `end`, which this replica knows to be committed. Omits the transactions that
-    /// were `open` at `end`, given by producer id and first offset, regardless of their later outcome.
+    /// Reads the batches from `from` to `end`. This replica must know that the range is committed.
+    ///
+    /// `open` lists the producer id and first offset of each transaction that was still open at `end`. The batches of
+    /// those transactions are omitted, even if the transaction committed later.
     pub(crate) async fn read_at_cut(
         &self,
         from: Offset,

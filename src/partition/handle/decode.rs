@@ -6,7 +6,8 @@ use duramen_api::partition::{Chunk, Page, PartitionApi, ReadError};
 use duramen_model::{Header, Offset, Record};
 
 impl PartitionHandle {
-    /// Reads past gaps until it finds a record or reaches the stable offset.
+    /// Returns the next records at or after `from`. Skips offsets that have no record, until it finds a record or
+    /// reaches the last stable offset.
     pub(super) async fn next_records(
         &self,
         mut from: Offset,
@@ -25,8 +26,8 @@ impl PartitionHandle {
     }
 }
 
-/// Decodes records from `from` on: at most `max_records` and `max_bytes`, but at least one.
-/// Counts decoded bytes, because compressed batches within the limit can hold many times as much.
+/// Decodes the chunk's records, starting at `from`. Stops at `max_records` or `max_bytes`, but always includes the
+/// first record. `max_bytes` applies to the decoded size, which can be many times the size of a compressed batch.
 pub(super) fn decode(
     chunk: Chunk,
     limits: BatchLimits,

@@ -1,5 +1,5 @@
-//! A partition as front ends use it. It checks and admits requests, and reads through the
-//! state that the partition's actors publish. It stays valid while the actors restart.
+//! The handle through which front ends use a partition. The handle validates and admits requests, and serves reads
+//! from the state that the partition's actors publish. It stays valid while the actors restart.
 
 mod admission;
 pub(crate) mod check;
@@ -47,7 +47,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 /// The retry delay while a partition is being recovered or restarted.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The maximum number of concurrent cold reads of one partition. Further reads wait.
+/// The maximum number of a partition's reads that run on the blocking pool at once. Further reads wait.
 const COLD_READS_MAX: usize = 4;
 
 /// A handle for producing to and reading from a partition. Cheap to clone.
@@ -70,7 +70,7 @@ pub(crate) struct Inner {
     refused: AtomicU64,
     service_failures: ServiceFailures,
     overload: Mutex<OverloadRejectionLog>,
-    /// The first and last time that readers hit damage in the latest series of errors.
+    /// The times of the first and the last error in the latest series of reads that hit damaged data.
     damage_met: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
     instruments: Instruments,
@@ -80,7 +80,7 @@ pub(crate) struct Inner {
     expires_by_age: AtomicBool,
 }
 
-/// The latest refusals due to overload, and the number of them not logged yet.
+/// Tracks the latest requests that were rejected due to overload, and counts the rejections that are not logged yet.
 #[derive(Debug, Default)]
 struct OverloadRejectionLog {
     streak: Option<OverloadFacts>,
@@ -140,7 +140,7 @@ impl PartitionHandle {
         Ok(self.propose(ProposalBody::Copied(whole), bytes)?)
     }
 
-    /// Like [`PartitionApi::propose_records`], for one large record, which is compressed.
+    /// Like [`PartitionApi::propose_records`], but takes one large record and compresses it with Zstd.
     ///
     /// # Errors
     /// Fails in the same cases as `propose_records`.
@@ -158,8 +158,8 @@ impl PartitionHandle {
         self.inner.plugins.get_or_init(|| plugins);
     }
 
-    /// Returns the plugin queue that appends go through. It remains when the topic's plugins are removed, so that no
-    /// append overtakes another.
+    /// Returns the plugin queue that appends go through. The queue stays in use after the topic's plugins are removed,
+    /// so that new appends cannot overtake those that are still queued.
     pub(crate) fn plugin_queue(&self) -> Option<&PluginQueue> {
         self.inner.plugins.get().map(|queue| &**queue)
     }
@@ -211,8 +211,8 @@ impl PartitionHandle {
             && !matches!(body, ProposalBody::Marker(_))
         {
             let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
-                // The plugin actor is not running. A partition's actors stop together, so the raft actor's rejection
-                // gives the reason.
+                // The plugin actor is not running. A partition's actors stop together, so try to get admitted by the
+                // raft actor, whose error tells the producer why.
                 drop(self.admit(bytes)?);
                 let message = "the partition is starting; nothing was stored".into();
                 Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
@@ -264,7 +264,7 @@ impl PartitionHandle {
         }
     }
 
-    /// The partition's state, and the reason if it does not serve.
+    /// Returns the partition's state, with the reason if the partition is not serving.
     pub fn state(&self) -> (PartitionState, String) {
         let Inner { raft, published, .. } = &*self.inner;
         match raft.state() {
@@ -493,7 +493,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn faults_in(&self, raw: &Bytes) -> Vec<RecordFault> {
-        // With plugins, the topic's rules apply to their output, not to these records.
+        // If the topic has plugins, its rules apply to the plugins' output, not to these input records.
         self.find_invalid_records(raw, !self.has_plugins())
     }
 
@@ -502,7 +502,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn leads(&self) -> Option<Term> {
-        // The published role outlives the actor that published it.
+        // The published role stays set after the raft actor has stopped, so also check that the actor is running.
         let term = self.inner.published.leads()?;
         (self.inner.raft.state() == State::Running).then_some(term)
     }
@@ -542,8 +542,8 @@ impl PartitionApi for PartitionHandle {
             role: replica.role,
             leader: replica.leader,
             replicas: replica.progress.clone(),
-            // A mirror's source has at least the records that this replica has, even if the source's last report is
-            // older.
+            // On a mirror, the source's reported end offset may be stale. The source has every record that this
+            // replica has, so its end offset is at least the local high watermark.
             source_end: published.source_end().map(|end| end.max(published.high_watermark())),
         }
     }

@@ -8,14 +8,15 @@ use duramen_model::{Offset, with_causes};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which readers of a damaged leader are told to retry. Most clients treat the error for damage as fatal.
+/// How long a leader with damaged data returns a retriable error to readers, so that another replica can take over.
+/// Most clients would treat the corruption error itself as fatal.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(20);
-/// The time without readers hitting damage after which the retry period starts over, so that the next reader is told to
-/// retry again.
+/// If no read has hit damaged data for this long, the next such read starts a new `HAND_OVER_PATIENCE` period, during
+/// which readers are told to retry.
 const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 
 impl PartitionHandle {
-    /// The log as readers see it. Fails until it is also known how much of it is committed.
+    /// Returns the readers' view of the log. Fails until the log is open and the replica knows how much is committed.
     pub(crate) fn view(&self) -> Result<Arc<LogView>, ReadError> {
         let published = &self.inner.published;
         let view = if published.is_bounded() { published.view() } else { None };
@@ -34,15 +35,15 @@ impl PartitionHandle {
     pub(crate) fn start_in(&self, view: &LogView) -> Offset {
         let published = &self.inner.published;
         let start = match published.tier() {
-            // The start offset is too low until the store's objects are listed. Reads there fail, but not with "out of
-            // range".
+            // Until the object store has been listed, this start offset may be too low. A read below the real start
+            // offset then fails, but not with "out of range".
             Some(tier) => tier.start().unwrap_or_default().min(published.high_watermark()),
             None => self.local_start(view),
         };
         if self.shows_deleted {
             return start;
         }
-        // This replica may not yet have all the records that were deleted.
+        // Cap the deletion offset at the high watermark, because a lagging replica may not have reached it yet.
         start.max(published.deleted_before().min(published.high_watermark()))
     }
 

@@ -1,4 +1,4 @@
-//! Applies a topic's own rules to the records of a request, after its plugins.
+//! Checks a request's records against the topic's rules, such as timestamp limits. This runs after the topic's plugins.
 
 use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
@@ -18,11 +18,11 @@ use std::sync::atomic::Ordering;
 
 /// The value that Kafka's clients write for a record without a timestamp.
 const NO_TIMESTAMP: Timestamp = Timestamp(-1);
-/// A timestamp further in the future than this is reported, if it holds back retention.
+/// How far in the future a record's timestamp may be before the node reports that the timestamp delays retention.
 const AHEAD_MS_MAX: i64 = 3_600_000;
 
 impl PartitionHandle {
-    /// Sets the topic's rules for records, and whether records expire by age. They apply to later requests.
+    /// Sets the topic's rules for the records of later requests, and whether the topic has time-based retention.
     pub(crate) fn set_record_rules(&self, rules: RecordRules, expires_by_age: bool) {
         self.inner.rules.store((rules != RecordRules::default()).then(|| Arc::new(rules)));
         self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
@@ -44,7 +44,7 @@ impl PartitionHandle {
         apply(&rules, body, self.inner.limits, self.inner.clock.wall())
     }
 
-    /// Returns the placement of keys, if the topic is a table with several partitions.
+    /// Returns the mapping of keys to partitions, if the topic is a table with several partitions.
     fn placement(&self) -> Option<Placement> {
         self.inner.published.table().map(|table| table.placement).filter(|it| it.partitions > 1)
     }
@@ -189,7 +189,8 @@ fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), Prod
     Err(ProduceError::Invalid { message })
 }
 
-/// Returns the first records whose keys belong to another partition, each as its index and that partition.
+/// Finds up to `RECORD_FAULTS_MAX` records whose keys belong to another partition. Returns each record's index in the
+/// request, and the partition that it belongs to.
 fn find_misplaced_keys(
     placement: Placement,
     batches: &Bytes,
@@ -227,7 +228,8 @@ fn broken_rule(
     exceeded_limit(rules, time, now).map(|_| FaultKind::Timestamp)
 }
 
-/// Whether a record has the parts that the topic demands, and no others.
+/// Returns whether a record has the shape that the topic requires. A fixed-length topic allows only a value of the
+/// configured size, with no key or headers. Other topics may require a key.
 fn fits(rules: &RecordRules, shape: RecordShape) -> bool {
     match rules.value_bytes {
         Some(bytes) => {

@@ -1,4 +1,4 @@
-//! Reads stored batches for clients: from the replica's disk, or from the object store if they have left it.
+//! Reads stored batches for clients. Batches that are no longer on the replica's disk are read from the object store.
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::history::Event;
@@ -10,13 +10,15 @@ use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 
 impl PartitionHandle {
-    /// The state of the replica's compaction; `None` if it has no cold files and makes none.
+    /// Returns the replica's compaction status, or `None` if the replica neither has nor creates cold files.
     pub fn compaction(&self) -> Option<CompactionStatus> {
         self.inner.published.history().status()
     }
 
-    /// Reads batches, starting with the one that holds `from`, or with the next one after a gap. The result is empty
-    /// only if there is no batch before `until`, which must be committed, or at the end of an object in the store.
+    /// Reads the batches from `from` up to `until`, which must be committed. If no batch holds `from`, the read starts
+    /// at the next batch.
+    ///
+    /// The result is empty only if the range has no batch, or if a tiered read has reached the end of an object.
     pub(crate) async fn read_stored(
         &self,
         from: Offset,
@@ -25,7 +27,7 @@ impl PartitionHandle {
     ) -> Result<Chunk, ReadError> {
         let view = self.view()?;
         let mut at = from;
-        // Each round continues at a later offset, or follows a move of the log's start beyond `at`.
+        // The loop makes progress: it repeats only if `at` has advanced, or if the log's start has moved past `at`.
         loop {
             self.check_range(&view, at, until)?;
             if let Some(tier) = self.tier_for(at)
@@ -63,7 +65,8 @@ impl PartitionHandle {
         }
     }
 
-    /// The first committed offset whose record is at or after `at`; the high watermark if there is none.
+    /// Returns the offset of the first committed record with a timestamp of `at` or later, or the high watermark if
+    /// there is no such record.
     pub(super) async fn find_stored(&self, at: Timestamp) -> Result<Offset, ReadError> {
         let Some(tier) = self.inner.published.tier() else { return self.find_local(at).await };
         let view = self.view()?;
@@ -74,7 +77,8 @@ impl PartitionHandle {
                 return Ok(found);
             }
             let found = Box::pin(self.find_local(at)).await?;
-            // If the start has moved, records have left the disk between the two searches.
+            // If the local start offset has moved, records left the disk between the search of the object store and
+            // the local search. Both may have missed them, so search again.
             if self.local_start(&view) == local_start {
                 return Ok(found);
             }
@@ -124,7 +128,8 @@ impl PartitionHandle {
     }
 }
 
-/// Returns a retriable error for reads during a reset. "Out of range" would make consumers reset their offsets.
+/// Returns the retriable error for reads while the replica replaces its log with the leader's. An "out of range" error
+/// would make consumers reset their offsets.
 pub(super) fn log_reset_error() -> ReadError {
     let message = "the replica is replacing its records with its leader's".into();
     ReadError::Unavailable { message, retry_after: RETRY_AFTER }

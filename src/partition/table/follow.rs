@@ -1,4 +1,4 @@
-//! The task that reads a table's replica into its index: once from the start, and then as records are committed.
+//! The task that builds a table replica's key index. It reads the existing records, and then follows new commits.
 
 use super::index::{KeyIndexSection, keyed_records};
 use super::{IndexState, Table};
@@ -16,12 +16,12 @@ const READ_BYTES: usize = 512 << 10;
 /// The pauses between attempts while a replica cannot be read.
 const UNAVAILABLE_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
-/// The pauses after an error. They are long, because each attempt reads from the start again.
+/// The backoff after a read error. It is long, because each retry rebuilds the index from the first record.
 const ERROR_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(300));
 /// The interval at which an evicted index checks for free memory.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
-/// An evicted index is also rebuilt without more room, because keys may have been deleted since. These are the pauses
-/// between such attempts.
+/// The backoff between attempts to rebuild an evicted index even though no memory has been freed. The index may fit
+/// by then, because keys may have been deleted since the eviction.
 const NO_ROOM_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_secs(15), Duration::from_secs(600));
 
@@ -59,7 +59,8 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
         };
         match &outcome {
             Ok(_) => while_unavailable.reset(),
-            // Appends queue behind conditional writes, so those must not wait for an index that cannot advance.
+            // The index cannot advance, so mark it as not ready. Otherwise conditional writes would wait for it, and
+            // would block the appends that are queued behind them.
             Err(ReadError::Unavailable { .. } | ReadError::OutOfRange { .. }) => {
                 table.change(generation, |indexed| indexed.state = IndexState::Building);
             }
@@ -90,7 +91,7 @@ fn wake_index_waiters(table: &Table, partition: &PartitionHandle) {
     }
 }
 
-/// Returns once there is room for an index of the size at which this one was evicted.
+/// Waits until the index memory budget has `bytes` free, which is the size that the index had when it was evicted.
 async fn wait_for_index_memory(table: &Table, bytes: usize) {
     loop {
         sleep(ROOM_INTERVAL).await;
@@ -100,14 +101,14 @@ async fn wait_for_index_memory(table: &Table, bytes: usize) {
     }
 }
 
-/// Reads the next batches, if there are any.
+/// Reads the partition's next batches into the index, if there are any.
 async fn step(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
 ) -> Result<IndexCatchUpStatus, ReadError> {
-    // The check must follow the read of the index's generation, so that a snapshot that begins later discards the
-    // records read here.
+    // This check must come after the index's generation was read. If a snapshot install begins after the check, it then
+    // changes the generation, and the records that are read here are discarded.
     partition.check_whole_history()?;
     let settled = partition.published().settled();
     let start = partition.start_offset();

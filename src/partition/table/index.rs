@@ -1,8 +1,8 @@
 //! The keys of a table's replica, each with the offset of its newest record. Does no I/O.
 //!
-//! The index has two sections. The stable section has the committed records below the last stable offset. The unstable
-//! section has all records from there on, so that an open transaction holds back only the keys that transactions have
-//! written.
+//! The index has two sections. The stable section covers the committed records below the last stable offset, and the
+//! unstable section covers all later records. With this split, an open transaction delays only the lookups of keys
+//! that were written in transactions.
 
 use crate::log::batch::{self, BatchError, Unpacked};
 use crate::log::compact::key_hash;
@@ -11,8 +11,8 @@ use duramen_model::Offset;
 use std::collections::HashMap;
 use std::fmt;
 
-/// The number of hash maps that the keys are spread over. A map copies all its keys when it grows, which with this many
-/// maps takes 1 ms at ten million keys.
+/// The number of hash maps that the keys are spread over, to keep rehashing pauses short. With ten million keys in
+/// total, growing one of these maps takes 1 ms.
 const MAPS: usize = 256;
 
 /// The hash of a key, computed in the same way as in compaction.
@@ -25,7 +25,7 @@ impl KeyHash {
     }
 }
 
-/// Hides the hash, which would reveal a key that can be guessed.
+/// Omits the hash, because a reader of the output could use it to confirm a guessed key.
 impl fmt::Debug for KeyHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("key")
@@ -164,8 +164,8 @@ fn map_of(key: KeyHash) -> usize {
     key.0[0] as usize % MAPS
 }
 
-/// Estimates a map's memory usage. Its number of slots is a power of two, it fills up to seven eighths of them, and
-/// each has one extra byte.
+/// Estimates a hash map's memory usage. The map has a power-of-two number of slots, of which its capacity is seven
+/// eighths. Each slot holds one entry and one control byte.
 fn bytes_of<V>(map: &HashMap<KeyHash, V>) -> usize {
     match map.capacity() {
         0 => 0,

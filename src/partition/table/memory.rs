@@ -1,6 +1,8 @@
-//! The memory budget that the indexes of a node's tables share. Beyond the limit, the largest index is evicted, so that
-//! one table does not cost all others their index. An index that is being rebuilt after an eviction is evicted first,
-//! whatever its size. Otherwise tables that do not fit together would evict each other in turn.
+//! The memory budget that the key indexes of a node's tables share. When the budget is exceeded, the largest index is
+//! evicted, so that one large table cannot displace the indexes of all others.
+//!
+//! As an exception, an index that is being rebuilt after an eviction is evicted first, whatever its size. Otherwise
+//! tables that do not fit together would keep evicting each other.
 
 use super::Table;
 use parking_lot::Mutex;

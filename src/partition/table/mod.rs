@@ -1,5 +1,6 @@
-//! A table's replica: its index of keys, which any thread can read, and the task that keeps the index current. The
-//! index exists only in memory. The raft actor evaluates conditions against it, and compaction never overtakes it.
+//! The in-memory key index of a table's replica, and the task that keeps the index current. Any thread can read the
+//! index, and the raft actor checks conditional writes against it. Compaction leaves records alone until they are
+//! indexed.
 
 pub(crate) mod follow;
 mod index;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, watch};
 
-/// The maximum number of records that are added per acquisition of the lock.
+/// The maximum number of records that are added to the index each time its write lock is taken.
 const RECORDS_AT_ONCE: usize = 1024;
 
 /// A replica's partition, and the table's total number of partitions.
@@ -27,7 +28,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Returns the partition that a key belongs to, unless it is this one.
+    /// Returns the partition that `key` belongs to, or `None` if the key belongs to this partition.
     pub fn elsewhere(self, key: &[u8]) -> Option<u32> {
         Some(partition_of_key(key, self.partitions)).filter(|own| *own != self.partition)
     }
@@ -39,7 +40,7 @@ pub enum IndexState {
     #[default]
     Building,
     Ready,
-    /// The index was evicted at size `bytes`, under the limit `bytes_max` for all indexes.
+    /// The index was evicted when its size was `bytes`, because all indexes together exceeded `bytes_max`.
     NoRoom {
         bytes: usize,
         bytes_max: usize,
@@ -49,7 +50,7 @@ pub enum IndexState {
 }
 
 impl IndexState {
-    /// Returns the reason why there is no index and advice for the operator, unless the index is ready or being built.
+    /// If the index was evicted or has failed, returns the reason and advice for the operator.
     pub fn trouble(&self) -> Option<(String, String)> {
         match self {
             Self::Building | Self::Ready => None,
@@ -87,7 +88,7 @@ struct TableIndexData {
     generation: u64,
     /// The size that is accounted in [`IndexMemory`].
     bytes: usize,
-    /// The size at which the index was evicted, until it is complete again.
+    /// The size that the index had when it was evicted. Cleared once the index has been fully rebuilt.
     evicted_at_bytes: Option<usize>,
 }
 
@@ -137,8 +138,8 @@ impl Table {
             .then(|| indexed.index.end_of(KeyIndexSection::Unstable))
     }
 
-    /// Returns the offset below which compaction must stay. If compaction removed an indexed record and then the key's
-    /// unread tombstone, the key would stay in the index forever.
+    /// Returns the offset below which compaction must stay, so that it never removes a tombstone that the index has
+    /// not read yet. The deleted key would otherwise stay in the index forever.
     pub(crate) fn compactable(&self) -> Offset {
         let indexed = self.indexed.read();
         match indexed.state {
@@ -155,7 +156,7 @@ impl Table {
 
     pub fn status(&self) -> IndexStatus {
         let TableIndexData { index, state, bytes, evicted_at_bytes, .. } = &*self.indexed.read();
-        // The next attempt may not fit either, so the problem is reported until the index is complete.
+        // Keep reporting the lack of memory during a rebuild, because the rebuilt index may not fit either.
         let state = match (state, *evicted_at_bytes) {
             (IndexState::Building, Some(bytes)) => {
                 IndexState::NoRoom { bytes, bytes_max: self.memory.bytes_max }

@@ -17,7 +17,7 @@ pub enum SimulatedRaftWrite {
 #[derive(Default)]
 pub struct SimulatedRaftDisk {
     pub hard: Option<HardState>,
-    /// The entry before the first one.
+    /// The index and term of the entry just before the first one in `log`.
     pub before: (u64, u64),
     pub log: VecDeque<(u64, PeerPayload)>,
 }

@@ -8,7 +8,7 @@ fn propose(raft: &mut PartitionRaft) {
     settle(raft);
 }
 
-/// The receivers' nodes, and the commit index in each notice.
+/// Has the leader announce its commits, and returns the receiving node and the commit index of each notice.
 fn notices(raft: &mut PartitionRaft) -> Vec<(u32, u64)> {
     let mut notices = Vec::new();
     raft.announce_commits(|notice| notices.push((notice.to.node().0, notice.commit.0)));

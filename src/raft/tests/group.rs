@@ -1,4 +1,4 @@
-//! Single replicas of a group; the test plays their peers.
+//! Tests of one replica in a Raft group of several. Each test plays the role of the other replicas.
 
 use super::*;
 use bytes::Bytes;
@@ -31,7 +31,7 @@ fn sent(effects: &[RaftStepEffects]) -> Vec<PeerKind> {
     effects.iter().flat_map(|e| kinds(&e.messages)).collect()
 }
 
-/// A leader of three replicas, elected by the vote of 2. Its no-op is sent, but not durable yet.
+/// Returns the leader of three replicas, elected with replica 2's vote. Its no-op entry is sent, but not durable yet.
 fn leader() -> (PartitionRaft, Vec<RaftStepEffects>) {
     let mut raft = follower();
     raft.campaign().expect("campaigns");
@@ -268,8 +268,8 @@ fn a_snapshot_that_got_lost_is_sent_again() {
     assert!(kinds(&settle(&mut raft)).contains(&PeerKind::Snapshot), "at once when it is known");
 }
 
-/// Regression test for raft-rs bug 557: after a late rejection, the engine sent entries that the follower was known to
-/// have.
+/// Regression test for raft-rs bug 557: after a late rejection, the Raft library resent entries that the follower was
+/// known to have.
 #[test]
 fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     let (mut raft, effects) = leader();
@@ -293,8 +293,8 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     }
 }
 
-/// raft-rs bug 561 applies entries that are not durable. That must never happen here, even if durable entries were
-/// replaced.
+/// Regression test for raft-rs bug 561, in which entries are applied before they are durable. An entry that overwrites
+/// a durable entry must not be applied until it is durable itself.
 #[test]
 fn what_replaced_a_durable_entry_is_applied_when_it_is_durable_itself() {
     let mut raft = follower();
@@ -306,7 +306,7 @@ fn what_replaced_a_durable_entry_is_applied_when_it_is_durable_itself() {
     let third = steps(&mut raft);
     let number = |effects: &[RaftStepEffects]| effects.last().expect("a step").number;
     assert_eq!(raft.commit(), RaftIndex(2));
-    // The disk now has entries of the same terms, which are about to be replaced twice.
+    // Report the first two writes as durable. Later steps overwrite their entries, so nothing may be committed yet.
     for earlier in [&first, &second] {
         raft.persisted(number(earlier));
         let effects = steps(&mut raft);

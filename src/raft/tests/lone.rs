@@ -1,4 +1,4 @@
-//! A group of one replica: no peers to wait for, and no other disk to rely on.
+//! Tests of a Raft group with a single replica, whose commits depend only on its own disk.
 
 use super::*;
 

@@ -100,7 +100,7 @@ pub fn acknowledge(raft: &mut PartitionRaft, from: u32, index: u64) -> Vec<PeerM
     settle(raft)
 }
 
-/// Node 1 as the leader of three in term 1. All have its first entry.
+/// Returns node 1 as the leader of three replicas in term 1. All replicas have the leader's first entry.
 pub fn leader_of_three() -> PartitionRaft {
     let mut raft = start(1, &[1, 2, 3].map(replica), None, RunLengthTerms::default());
     raft.campaign().expect("stands");

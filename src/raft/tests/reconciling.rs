@@ -1,4 +1,4 @@
-//! Turns any group into any other, step by step, and never through one without an active majority.
+//! Tests that `reconcile` gets from any membership to any other, and keeps an active majority at every step.
 
 use super::*;
 use crate::raft::membership::RaftMembership;

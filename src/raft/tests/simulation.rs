@@ -1,5 +1,5 @@
-//! Seeded simulations in which everything that can fail does. `DURAMEN_RAFT_SEEDS` sets the number of seeds (default:
-//! 100). A failure names its seed.
+//! Seeded simulations of a Raft group with crashes, slow disks and network faults. `DURAMEN_RAFT_SEEDS` sets the number
+//! of seeds (default: 100). A failing test prints its seed.
 
 use super::world::{InjectedRaftBug, RaftEventCounts, SimulatedRaftGroup};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,8 +1,8 @@
-//! A replica on a starved node waits one more election timeout for the others, and no longer.
+//! Tests that a replica on a CPU-starved node waits exactly one extra election timeout to hear from its peers.
 
 use super::*;
 
-/// Ticks until the replica no longer has its role.
+/// Ticks the replica until its role changes, and returns the number of ticks.
 fn ticks_until_it_gives_up(raft: &mut PartitionRaft, tick: fn(&mut PartitionRaft)) -> usize {
     let role = raft.role();
     let gives_up = |_: &usize| {

@@ -1,5 +1,5 @@
-//! The connection to the leader breaks. If the leader is dead, another
-//! replica leads at once; if only the connection broke, nobody is disturbed.
+//! Tests of a broken connection to the leader. If the leader is dead, another replica must take over at once. If only
+//! the connection broke, the leader must stay in place.
 
 use super::world::{InjectedRaftBug, SimulatedRaftGroup};
 use super::*;
@@ -38,7 +38,7 @@ fn a_leader_that_is_missed_at_once_is_followed_at_once() {
     assert_eq!(longest(true, 0), 0, "no tick is waited for");
     assert!(longest(true, 3) <= 6, "also where what it sent arrives after it was missed");
     let unnoticed = longest(false, 0);
-    // The timeout of ten ticks, less those since the last heartbeat.
+    // The election timeout is ten ticks, but it counts from the last heartbeat, shortly before the leader died.
     assert!(unnoticed >= 8, "{unnoticed} ticks: an election timeout, where nobody notices");
 }
 

@@ -1,5 +1,5 @@
-//! A simulated group: replicas with slow disks that lose what was not flushed, a network that loses,
-//! duplicates and reorders messages, and a checker that sees everything. One seed determines all of it.
+//! A simulated Raft group. Its disks are slow and lose unflushed writes in a crash, and its network loses, duplicates
+//! and reorders messages. A checker verifies Raft's invariants across all replicas. One seed determines the whole run.
 
 use super::disk::{SimulatedRaftDisk, SimulatedRaftWrite};
 use super::*;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use duramen_model::{Chance, CommitNotice, PeerEntry, PeerPayload};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A bug that is injected on purpose: the checker must notice.
+/// A bug that is injected on purpose, to test that the checker detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InjectedRaftBug {
     None,
@@ -44,14 +44,16 @@ pub struct SimulatedRaftGroup {
     wanted: Vec<ReplicaId>,
     /// The voters that the group begins with.
     founders: Vec<ReplicaId>,
-    /// The checker's observations, in this and the next two fields.
+    /// The leader that the checker has seen in each term.
     leaders: BTreeMap<u64, ReplicaId>,
+    /// The candidate that each replica has voted for in each term.
     votes: BTreeMap<(ReplicaId, u64), ReplicaId>,
+    /// The term and payload of each committed entry, by index.
     committed: BTreeMap<u64, (u64, Vec<u8>)>,
     pub counts: RaftEventCounts,
 }
 
-/// Counts events, so that a test can check that its world was not idle.
+/// Counts events, so that a test can check that its simulation really had elections, commits and faults.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RaftEventCounts {
     pub leaders: u64,
@@ -72,7 +74,8 @@ fn shown(payload: &PeerPayload) -> Vec<u8> {
 }
 
 impl SimulatedRaftGroup {
-    /// A group whose first voters are the first `founders` of `nodes`. Not all nodes start at once.
+    /// Creates a Raft group of `nodes` replicas, of which the first `founders` are the initial voters. Some replicas
+    /// start only later.
     pub fn new(seed: u64, nodes: u32, founders: u32, bug: InjectedRaftBug) -> Self {
         let wanted: Vec<ReplicaId> = (1..=nodes).map(replica).collect();
         let node = || SimulatedRaftReplica {
@@ -390,7 +393,7 @@ impl SimulatedRaftGroup {
         self.carry_out(id);
     }
 
-    /// Has a leader announce its commits, and delivers any notice that was ever made.
+    /// Has a leader announce its commits. Then delivers one random commit notice, which may be old or a duplicate.
     fn announce(&mut self, id: ReplicaId) {
         if let Some(raft) = &mut self.nodes.get_mut(&id).expect("a node").raft {
             raft.announce_commits(|notice| self.notices.push(notice));

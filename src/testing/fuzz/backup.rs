@@ -1,5 +1,5 @@
-//! Fuzzes a backup's manifest and progress notes, and the pages of a store listing. They come from a store that others
-//! can write to.
+//! Fuzzes the decoding of a backup's manifest and progress notes, and of the pages of an object listing. This data is
+//! untrusted, because it comes from an object store that others can write to.
 
 use super::{choice, of_kind};
 use crate::backup::kafka::committed::extract_committed;
@@ -13,8 +13,8 @@ use duramen_metadata::cluster::{
 use duramen_model::{Offset, Record, Timestamp, TopicId};
 use std::path::{Component, Path};
 
-/// Decodes the input as one of these: a raw manifest, a manifest with a valid checksum line, a note, a listing page, or
-/// the properties or records that a backup of Kafka reads.
+/// Decodes the input as the kind of data that its first byte selects: a raw manifest, a manifest with a valid checksum
+/// line, a progress note, a listing page, or the properties or records that are read when backing up a Kafka cluster.
 pub(super) fn run(bytes: &[u8]) {
     match choice(bytes, 6) {
         Some((0, rest)) => manifest(rest),
@@ -37,7 +37,8 @@ fn kafka_properties(bytes: &[u8]) {
     }
 }
 
-/// Corrects the first batch's checksum, so that the fuzzer reaches its records.
+/// Reads the bytes as record batches from a Kafka broker. The first batch's checksum is corrected beforehand, so that
+/// the fuzzer reaches its records.
 fn kafka_records(bytes: &[u8]) {
     let mut bytes = bytes.to_vec();
     if let Some(header) =
@@ -125,7 +126,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A backup of a new cluster, with one file.
+/// Returns the manifest of a sample backup, which has one file and comes from a new cluster.
 pub(crate) fn sample() -> Manifest {
     let node = NodeReport {
         uuid: "u".into(),

@@ -1,4 +1,4 @@
-//! Record batches as clients send them, with all codecs.
+//! Fuzzes the validation and decoding of clients' record batches, with all compression codecs.
 
 use super::MIB;
 use crate::log::batch::{
@@ -85,8 +85,8 @@ fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
     for (_, record) in read {
         match builder.push(record) {
             Ok(()) => {}
-            // The records came from two batches that were each within the limits, or their timestamps are too far apart
-            // for one batch.
+            // Valid records need not fit into one batch. They may come from several batches that exceed the limits
+            // together, or their timestamps may be too far apart.
             Err(BatchError::Full) => return,
             Err(error) => panic!("a record that was accepted cannot be written: {error}"),
         }

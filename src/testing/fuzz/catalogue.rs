@@ -1,4 +1,4 @@
-//! The records of the controller's group, which every node applies to its catalogue.
+//! Fuzzes the records of the controller's log, which every node applies to its catalogue.
 
 use duramen_metadata::cluster::{
     Catalogue, CatalogueRecord, CatalogueReplay, Command, ForwardedCommandResponse, NodeLiveness,
@@ -64,8 +64,8 @@ fn check_invariants(catalogue: &Catalogue) {
     }
 }
 
-/// Plans the placement for a cluster that is derived from the bytes. Every step must be accepted, and planning must
-/// terminate.
+/// Builds a cluster from the input, and plans its replica placement. The catalogue must accept every planned step, and
+/// planning must terminate.
 pub(super) fn placement(bytes: &[u8]) {
     let mut catalogue = founded_catalogue();
     let mut sight = NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
@@ -127,7 +127,7 @@ pub(super) fn placement(bytes: &[u8]) {
     }
 }
 
-/// Makes each group report that it has the desired voters.
+/// Updates the catalogue as if each Raft group had reported that it has the desired voters.
 fn report_desired_voters(catalogue: &mut Catalogue) {
     let reports: Vec<Command> = catalogue
         .partitions()

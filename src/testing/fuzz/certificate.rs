@@ -1,4 +1,4 @@
-//! Certificates and revocation lists, as they arrive in a handshake or a file.
+//! Fuzzes the parsing of certificates and revocation lists, which come from TLS handshakes and from files.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

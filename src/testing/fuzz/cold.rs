@@ -1,4 +1,4 @@
-//! Cold files, of batches and of rows, and their list.
+//! Fuzzes the reading of cold files, in both the batch and the row format, and of the list of cold files.
 
 use crate::log::batch::{self, BatchBuilder, Unpacked};
 use crate::log::cold::{ColdIndex, ColdList, ColdReader};
@@ -33,7 +33,8 @@ fn both(bytes: &[u8]) {
     object(bytes);
 }
 
-/// Treats the bytes as object names in the store, and as an object that is read by ranges.
+/// Parses the bytes as a listing of tiered objects' names. Then reads them as the content of a tiered object, in
+/// byte ranges.
 fn object(bytes: &[u8]) {
     if let Ok(name) = std::str::from_utf8(bytes) {
         let listing = PartitionObjectListing::new(&mut name.lines().map(|name| (name, 1)));
@@ -81,10 +82,11 @@ fn file(bytes: &[u8]) {
     assert!(!is_whole || records == file.records, "{records} records in {file:?}");
 }
 
-/// Checks that a batch that is rebuilt without every second record holds exactly the remaining ones.
+/// Rebuilds a batch with every second record removed, and checks that it holds exactly the remaining records.
 fn rebuild(bytes: Bytes) {
     let Some(Ok((header, batch))) = batch::batches(&bytes).next() else { return };
-    // The target `batch` covers the codecs, under limits on memory that stored batches do not need.
+    // Skip compressed batches, because stored batches are decompressed without a tight memory limit. The `batch` target
+    // covers the codecs.
     if header.compression() != Ok(batch::Compression::None) {
         return;
     }
@@ -109,7 +111,8 @@ fn rebuild(bytes: Bytes) {
     assert_eq!(found, kept);
 }
 
-/// Corrects the checksums of the header and of the table, and that of the batches in a file of one block.
+/// Corrects the checksums of a cold file's header and block table, so that mutations get past those checks. If the file
+/// has a single block, also corrects the checksum of its batches.
 fn with_checksums(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = bytes.len();
     let is_rows = bytes.get(7) != Some(&0);
@@ -129,7 +132,7 @@ fn with_checksums(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// A file with two records from offset 5 on.
+/// Builds a cold file with two records, starting at offset 5.
 fn file_of(kind: u16, record_bytes: u32, count: u32, content: &[u8]) -> Vec<u8> {
     let mut bytes = b"DCLD\0\x01".to_vec();
     bytes.put_u16(kind);

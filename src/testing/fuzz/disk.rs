@@ -1,4 +1,4 @@
-//! A correctly written log on a simulated disk, and the edits that an input makes to its files.
+//! A valid reference log on a simulated disk, and the code that turns a fuzz input into edits of that log's files.
 
 use crate::log::batch::BatchBuilder;
 use crate::log::disk::{Disk, SimDisk};
@@ -82,8 +82,8 @@ pub(super) fn entry(index: u64, term: u64, values: &[(Timestamp, Vec<u8>)]) -> E
     Entry { term: Term(term), index: RaftIndex(index), payload }
 }
 
-/// A log as a killed process leaves it: at least three segments with three
-/// terms, a checkpoint, entries after the checkpoint, and zeros after those.
+/// Returns a valid log in the state in which a killed process would leave it. It has at least three segments, three
+/// terms and a checkpoint. Further entries follow the checkpoint, and zeros follow those entries.
 pub(super) fn reference_log() -> &'static ReferenceLogFixture {
     static WRITTEN: OnceLock<ReferenceLogFixture> = OnceLock::new();
     WRITTEN.get_or_init(|| {
@@ -116,12 +116,13 @@ pub(super) fn reference_log() -> &'static ReferenceLogFixture {
 #[derive(Debug, Default)]
 pub(super) struct EditedLogFiles {
     pub files: FilesByName,
-    /// Checksums were corrected, so reads may return what was never written.
+    /// Whether an edit has corrected checksums. If so, the log cannot detect the damage, and reads may return data that
+    /// was never written.
     pub is_sealed: bool,
 }
 
-/// Applies the edits in `script` to the files that `takes` selects. An edit consists of an operation, a file, a
-/// position, a length and that many bytes, each limited to what is available.
+/// Applies the edits in `script` to those files of the reference log that `takes` selects. Each edit is encoded as an
+/// operation, a file, a position, a length and that many bytes. Out-of-range values are brought into range.
 pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> EditedLogFiles {
     let mut edited = EditedLogFiles { files: reference_log().files.clone(), is_sealed: false };
     for _ in 0..EDITS_MAX {
@@ -150,7 +151,7 @@ pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> Ed
             6 => {
                 given.iter().zip(bytes[place..].iter_mut()).for_each(|(flip, byte)| *byte ^= flip);
             }
-            // Corrects checksums: of a small file as a whole, or of the frame at a position.
+            // The last two operations correct checksums, either of a whole small file or of the frame at `place`.
             7 => {
                 reseal_small(bytes);
                 edited.is_sealed = true;
@@ -183,7 +184,8 @@ fn reseal_small(bytes: &mut Vec<u8>) {
     }
 }
 
-/// Corrects the checksums of the frame at a position, found by the lengths before it.
+/// Corrects the checksums of the frame that contains the byte at `place`. The frame is found by following the length
+/// prefixes from the start of the file.
 fn reseal_frame(bytes: &mut [u8], place: usize) {
     let mut at = 0;
     while let Some(length) = bytes[at..].first_chunk::<8>() {

@@ -35,7 +35,8 @@ fn vote(bytes: &[u8]) {
     assert_eq!(state.encode(), bytes, "there is one way to write a vote");
 }
 
-/// Checks that the container format of small files either round-trips or reports damage or an unknown version.
+/// Reads the bytes as a vote file, whose container format all small files share. The read must either round-trip, or
+/// report damage or an unknown version.
 fn vote_file(bytes: &[u8]) {
     let disk = disk_with("vote", bytes);
     let path = Path::new(DIRECTORY).join("vote");
@@ -49,7 +50,7 @@ fn vote_file(bytes: &[u8]) {
     }
 }
 
-/// Loads the bytes as the producer table that a start reads, with a valid checksum.
+/// Wraps the bytes in a file with a valid checksum, and loads that file as the saved producer table.
 fn checkpoint(bytes: &[u8]) {
     let file = stable::encode(*b"DPRD", 1, bytes);
     let disk = disk_with("producers", &file);
@@ -77,7 +78,7 @@ fn disk_with(name: &str, bytes: &[u8]) -> SimDisk {
     disk
 }
 
-/// JSON that the node writes must read the same when it is written again.
+/// Checks that a value that parses from the bytes is unchanged after it is written as JSON and parsed again.
 fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
     bytes: &[u8],
 ) {
@@ -97,7 +98,7 @@ fn replicas(bytes: &[u8]) {
     }
 }
 
-/// A valid line has only one form: writing its entry again gives the same line.
+/// Checks that a valid audit log line is canonical, meaning that encoding its entry again gives the same line.
 fn audit(bytes: &[u8]) {
     let Ok(line) = std::str::from_utf8(bytes) else { return };
     let Ok(entry) = verify_line(&mut None, line) else { return };

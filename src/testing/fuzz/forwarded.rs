@@ -1,4 +1,5 @@
-//! The headers that the edge reads: a client's `Forwarded` and `X-Forwarded-`, and the origin's `Location`.
+//! Fuzzes the headers that the edge cache parses: a client's `Forwarded` and `X-Forwarded-*`, and the origin's
+//! `Location`.
 
 use ::http::header::{FORWARDED, HOST, HeaderName, HeaderValue};
 use ::http::request::Parts;
@@ -33,8 +34,9 @@ fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
     (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
 }
 
-/// Checks that a host affects the public name wherever it appears in `Forwarded`, and that the client's address does
-/// not. The input is the text before the host, a line feed, and the text after the host.
+/// Checks the public host name that the edge derives from a `Forwarded` header. The name must depend on a host
+/// anywhere in the header, but not on the client's address. The input is the header's text before the host, a line
+/// feed, and the text after the host.
 fn forwarded(bytes: &[u8]) {
     let (before, after) = split(bytes, b'\n');
     let name = |client: &str, host: &str| {
@@ -73,7 +75,7 @@ fn headers(bytes: &[u8]) {
     assert!(public.as_bytes().ends_with(b"/b"), "{public:?}");
 }
 
-/// Checks that a location is either unchanged, or has exactly its server replaced by the public name.
+/// Checks that rewriting a `Location` header either changes nothing, or only replaces the origin with the public name.
 fn location(bytes: &[u8]) {
     let Ok(location) = HeaderValue::from_bytes(bytes) else { return };
     let mut request = request();

@@ -1,4 +1,4 @@
-//! Frames: Raft entries as they are stored on disk.
+//! Fuzzes the decoding of frames, the on-disk form of Raft entries.
 
 use crate::log::batch::{BatchBuilder, PREFIX_BYTES, batches, stamp};
 use crate::log::frame::{FrameFault, FrameHeader, FrameKind, HEADER_BYTES, VERSION, verify};
@@ -42,7 +42,7 @@ fn sealed(bytes: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Corrects the length and the checksums of a possible frame.
+/// Overwrites the length and checksum fields so that they match the bytes. Does nothing if there is no whole header.
 pub(super) fn reseal(frame: &mut [u8]) {
     if frame.len() < HEADER_BYTES {
         return;

@@ -1,4 +1,4 @@
-//! Bodies and queries of the HTTP port.
+//! Fuzzes the parsing of request bodies and query strings on the HTTP port.
 
 use ::http::Uri;
 use duramen_frontends::http::fuzz::{log_v1, queries, queue, record_json, records};
@@ -21,7 +21,7 @@ pub(super) fn run(bytes: &[u8]) {
     }
 }
 
-/// Checks that records are unchanged when their JSON output is appended again.
+/// Parses the bytes as the body of an append request, and checks that the records round-trip through their JSON form.
 fn append(bytes: &[u8]) {
     let taken = records(bytes, ARRIVAL);
     assert_eq!(taken, records(bytes, ARRIVAL), "results differ for the same body");

@@ -1,4 +1,4 @@
-//! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
+//! Fuzzes the file readers of `duramen produce --input`: CSV, JSON Lines and exported records.
 
 use duramen_data_commands::input::{
     Escapes, Format, InputError, InputRecord, Options, Quote, Reader, Sink,
@@ -53,8 +53,8 @@ pub(super) fn run(bytes: &[u8]) {
     assert_eq!(found, read(format, &options, bytes, 3), "however the file is cut");
     for value in &found.values {
         match format {
-            // This dialect can contain nulls and carriage returns, which other CSV files cannot, so it does not
-            // round-trip.
+            // Skip the round-trip check for MySQL's dialect, which can contain nulls and carriage returns that other
+            // CSV files cannot.
             Format::Csv if options.escapes == Some(Escapes::Mysql) => {
                 serde_json::from_slice::<IgnoredAny>(value).expect("JSON");
             }
@@ -80,7 +80,7 @@ fn check_csv_round_trip(value: &[u8]) {
         serde_json::from_slice(json).expect("an object of texts")
     };
     let mut row = object(value);
-    // Keeps the row from being empty, a header or a `sep=` line.
+    // Add a fixed cell, so that the row cannot be mistaken for an empty line, a header or a `sep=` line.
     row.insert(String::from("\rfirst"), "cell".into());
     let cells: Vec<_> =
         row.values().map(|cell| format!("\"{}\"", cell.replace('"', "\"\""))).collect();

@@ -1,4 +1,4 @@
-//! Requests on a connection to the Kafka port, served by a node that has one empty partition.
+//! Fuzzes the requests on a connection to the Kafka port. A stub node with one empty partition serves them.
 
 use crate::ports::port_limits;
 use bytes::Bytes;
@@ -41,7 +41,7 @@ pub(super) fn run(bytes: &[u8]) {
     let control = Arc::new(IdleServices);
     let groups = Arc::new(IdleServices);
     let limits = port_limits::kafka(&Settings::default());
-    // An error closes the connection, which is what most inputs lead to.
+    // Ignore the result. Most inputs end in an error, which only closes the connection.
     let _ = RUNTIME.with(|runtime| {
         runtime.block_on(serve_stream(
             Topics::new(EmptyTopicNode),
@@ -83,9 +83,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let topic = [&one[..], &[0, 3], TOPIC.as_bytes(), &one].concat();
     let produce = [&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 9][..], &topic, &[0; 4], &[0, 0, 0, 2, 7, 7]];
     let fetch = [&[0xff; 4][..], &[0; 12], &[0], &topic, &[0; 16]].concat();
-    // Version 7: opens a session, and forgets no topic.
+    // The body of a version 7 fetch request that opens a fetch session and lists no forgotten topics.
     let session = [&[0xff; 4][..], &[0; 12], &[0], &[0; 8], &topic, &[0; 24], &[0; 4]].concat();
-    // A share group's name and member id, the limits, and one partition with two types of acknowledgement.
+    // The pieces of share group requests: the group's name and member id, one partition with two types of
+    // acknowledgement, and the fetch limits.
     let member = [0, 2, b'g', 2, b'm'];
     let acks = [&[2][..], &[7; 16], &[2], &[0; 4], &[2], &[0; 15], &[1, 3, 1, 2, 0, 0, 0]].concat();
     let limits = [one; 5].concat();
@@ -261,7 +262,7 @@ impl PartitionApi for EmptyTopicNode {
     }
 }
 
-/// A controller that changes nothing, and a coordinator of no group.
+/// A stub for the controller and the group coordinator. It applies no changes and has no consumer groups.
 #[derive(Debug)]
 struct IdleServices;
 

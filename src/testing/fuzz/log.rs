@@ -1,5 +1,5 @@
-//! Fuzzes opening a log after arbitrary changes: to all files, to index files only, or with arbitrary bytes as its only
-//! store file.
+//! Fuzzes the opening of a damaged log. One target edits any of the log's files, one edits only its index files, and
+//! one uses arbitrary bytes as the log's only segment.
 
 use super::disk::{
     CHECKPOINTED, EditedLogFiles, FilesByName, apply_edits, directory, disk_of, entry, files_of,
@@ -12,8 +12,8 @@ use crate::log::{Log, LogError, LogView, ReadMode, ReadOutcome, inspect};
 use duramen_model::{Offset, RaftIndex, Record, Timestamp};
 use std::sync::Arc;
 
-/// Changes or removes index and time files. The log must still open and return
-/// all that was written: these files are never the only copy of anything.
+/// Edits or removes `.index` and `.time` files. The log must still open and return every record, because those files
+/// can be rebuilt from the segments.
 pub(super) fn index(bytes: &[u8]) {
     let EditedLogFiles { files, is_sealed } =
         apply_edits(bytes, |name| name.ends_with(".index") || name.ends_with(".time"));
@@ -61,7 +61,7 @@ pub(super) fn recovery(bytes: &[u8]) {
     });
 }
 
-/// Opens a log whose only file is a store with arbitrary bytes.
+/// Opens a log whose only file is a segment's `.store` file with arbitrary bytes.
 pub(super) fn store(bytes: &[u8]) {
     let name = format!("{:020}.store", 0);
     let sealed = sealed(bytes);
@@ -78,7 +78,7 @@ enum LogFileCompleteness {
     Partly,
 }
 
-/// Checks what must hold for every directory.
+/// Opens a log from `files`, and checks the invariants that must hold whatever the files contain.
 fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
     let disk = disk_of(files);
     run_offline_tools(&disk);
@@ -165,7 +165,7 @@ fn read_all_records(view: &LogView) -> Result<Vec<(Offset, Record)>, LogError> {
         };
         assert!(chunk.base <= from && chunk.next > from && chunk.next <= until, "{chunk:?}");
         for record in records(chunk.batches, BatchLimits::default()) {
-            // The checksum is valid, but the records are not: here a reader gets an error.
+            // Stop at records that are malformed despite a valid checksum. A real reader would get an error here.
             let Ok((offset, record)) = record else { break };
             if offset >= from {
                 found.push((offset, record));
@@ -189,8 +189,8 @@ fn check_records_match_written(view: &LogView) {
     }
 }
 
-/// Returns the last entry that the checkpoint, or a frame that is still in place, proves to be durable. Only unmodified
-/// checkpoints and frames count.
+/// Returns the index of the last entry that the edited files still prove to be durable. The proof must come from an
+/// unmodified checkpoint, or from an unmodified frame at its original position.
 fn last_proven_durable_index(files: &FilesByName) -> RaftIndex {
     let original = &reference_log().files;
     let is_kept = |name: &str| files.get(name) == original.get(name);
@@ -209,7 +209,7 @@ fn last_proven_durable_index(files: &FilesByName) -> RaftIndex {
     proven
 }
 
-/// Makes whole frames of the bytes, with the right checksums.
+/// Turns the bytes into a sequence of frames with valid lengths and checksums.
 fn sealed(bytes: &[u8]) -> Vec<u8> {
     let mut store = bytes.to_vec();
     let mut at = 0;

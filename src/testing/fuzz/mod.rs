@@ -47,7 +47,7 @@ pub struct Target {
     pub run: fn(&[u8]),
     /// Returns the seed inputs, most of which are valid.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// The memory limit of a run with an empty input, in bytes.
+    /// The memory that the target may use on an empty input, in bytes.
     pub memory_bytes: usize,
     /// The additional memory that is allowed per byte of input, in bytes.
     pub memory_per_byte: usize,
@@ -148,7 +148,8 @@ pub const TARGETS: &[Target] = &[
         name: "input",
         run: input::run,
         seeds: input::seeds,
-        // Each record of a CSV file repeats the names of the columns, and the target keeps all records.
+        // The limit per byte is high because each record of a CSV file repeats the column names, and the target keeps
+        // all records.
         memory_bytes: MIB,
         memory_per_byte: 4 * KIB,
     },
@@ -229,7 +230,7 @@ pub const TARGETS: &[Target] = &[
         name: "pattern",
         run: pattern::run,
         seeds: pattern::seeds,
-        // The memory limit allows for a compiled pattern of the maximum size, in each of its forms.
+        // The memory limit allows for all the compiled representations of a regular expression of the maximum size.
         memory_bytes: 4 * MIB,
         memory_per_byte: 4 * KIB,
     },
@@ -251,7 +252,7 @@ pub const TARGETS: &[Target] = &[
         name: "schemas",
         run: schemas::run,
         seeds: schemas::seeds,
-        // An Avro datum may take 128 MiB, and its JSON 32 MiB in a buffer that doubles.
+        // The memory limit allows for an Avro datum of 128 MiB, plus 32 MiB of JSON in a buffer that grows by doubling.
         memory_bytes: 256 * MIB,
         memory_per_byte: 0,
     },

@@ -1,10 +1,10 @@
-//! The patterns with which consumers subscribe to topics.
+//! Fuzzes the regular expressions with which consumers subscribe to topics.
 
 use duramen_services::groups::compile_pattern;
 
 const NAME: &[u8] = b"Shop.orders-eu_1";
 
-/// A pattern matches a whole name or nothing, and a quoted text matches itself.
+/// Checks that a pattern never matches only part of a topic name, and that text quoted as a literal matches itself.
 pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Some(found) = compile_pattern(text).ok().and_then(|regex| regex.find(NAME)) {

@@ -1,5 +1,5 @@
-//! Messages from other nodes: checked before decoding, decoded,
-//! then converted. Also the state in snapshots: producers, and the list of cold files.
+//! Fuzzes the bounds check, decoding and conversion of messages from other nodes. Also fuzzes the state in Raft
+//! snapshots, which consists of the producer table and the list of cold files.
 
 use crate::actors::raft::snapshots;
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
@@ -35,8 +35,8 @@ fn check_message<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     drop(decoded::<M>(bytes, false));
 }
 
-/// Checks that bytes that can be decoded are not rejected as unreadable by the bounds check. Returns the message if it
-/// passes that check.
+/// Checks that the bounds check can parse every message that the decoder can. Returns the decoded message if it is
+/// within the bounds.
 fn decoded<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8], first: bool) -> Option<M> {
     let look = M::check(bytes, first);
     let decoded = M::decode(bytes);
@@ -160,7 +160,7 @@ fn with_transactions() -> Bytes {
     table.encode()
 }
 
-/// A table of one producer, as `log/producers/codec.rs` writes it.
+/// Returns an encoded producer table with one producer, in the format of `log/producers/codec.rs`.
 fn of_one_producer() -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.extend(8u32.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Policies, and models in casbin's format. Whatever they contain, nothing may be permitted without an ACL.
+//! Fuzzes access policies and casbin models. Whatever they contain, nothing may be permitted without an ACL.
 
 use duramen_metadata::access::{
     Action, Effect, Evaluator, Gate, Policies, Policy, PolicyState, is_subject,
@@ -45,8 +45,8 @@ pub(super) fn run(bytes: &[u8]) {
     assert!(gate.check(&Caller::nobody(), Action::Consume, "log").is_err(), "nobody passes");
 }
 
-/// Parses an operator's files, given as the model, a zero byte and the policy. Without a model, the one from proglog is
-/// used, in which an ACL must name everything that it permits.
+/// Parses the input as a casbin model and a policy, separated by a zero byte. If there is no model, proglog's model is
+/// used, which permits only what an ACL names explicitly.
 pub(super) fn model(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (model, policy) = text.split_once('\0').unwrap_or(("", text));

@@ -1,4 +1,4 @@
-//! The record file of the DNS port.
+//! Fuzzes the parser of the file of DNS records.
 
 use duramen_frontends::dns::DnsRecordFile;
 use duramen_model::lines_of;

@@ -1,5 +1,6 @@
-//! A schema and a record. The first byte chooses the format. A zero byte ends the schema; what follows is tried as a
-//! record's body, as JSON, and as another schema. Protobuf's schema is also tried as a descriptor.
+//! Fuzzes the parsing of schemas and of records. The first byte selects the schema format, and the schema runs up to
+//! the next zero byte. The rest is parsed as a record's body, as JSON, and as a second schema. A Protobuf schema is
+//! also parsed as a binary descriptor.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

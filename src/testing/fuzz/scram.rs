@@ -1,5 +1,5 @@
-//! The two messages of a SCRAM client, separated by a line break. Only the messages from the example in RFC 7677 have a
-//! valid proof.
+//! Fuzzes SCRAM authentication. The input is the client's two messages, separated by a line break. Only the messages
+//! from the example in RFC 7677 have a valid proof.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! The configuration of a node: files, environment variables, flags, single values.
+//! Fuzzes the parsing of a node's settings from files, environment variables, flags and single values.
 
 use duramen_ops::settings::fields::FIELDS;
 use duramen_ops::settings::{

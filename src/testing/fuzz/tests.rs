@@ -10,7 +10,8 @@ fn is_noticed(bug: InjectedBug, target: fn(&[u8]), inputs: &[Vec<u8>]) -> bool {
     inputs.iter().any(|input| with_injected(bug, || catch_unwind(|| target(input)).is_err()))
 }
 
-/// Returns the same edit at many positions of the last file whose name has the given suffix.
+/// Returns fuzz inputs that each make the same edit at a different position. They edit the last file of the reference
+/// log whose name ends with `ending`.
 fn everywhere(operation: u8, ending: &str, given: &[u8]) -> Vec<Vec<u8>> {
     let files = &reference_log().files;
     let place = files.keys().rposition(|name| name.ends_with(ending)).expect("there is one");

@@ -1,4 +1,4 @@
-//! Tokens, and the key files that verify them.
+//! Fuzzes the verification of tokens, and the parsing of their key files.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -61,8 +61,8 @@ fn verified(token: &str) -> Result<VerifiedToken, TokenError> {
     verified
 }
 
-/// Checks that tokens cannot be forged without a key. Any accepted token must be for the only subject that was ever
-/// signed.
+/// Checks that tokens cannot be forged without a key. An accepted token must name `SIGNED_FOR`, because no token was
+/// ever signed for another subject.
 fn check_forged_token(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(proven) = verified(text) {
@@ -79,7 +79,8 @@ struct Claims {
     exp: Value,
 }
 
-/// Signs arbitrary claims: name, issuer, audience and expiry must still be checked.
+/// Signs arbitrary claims with a valid key, and checks that the subject, issuer, audience and expiry are still
+/// validated.
 fn check_signed_claims(bytes: &[u8]) {
     let header = r#"{"alg":"HS256","typ":"JWT","kid":"k1"}"#;
     let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);

@@ -1,4 +1,5 @@
-//! The records of transactional ids, of the members that a group's coordinator assigns partitions to, and of share groups.
+//! Fuzzes the decoding of the records in which coordinators store their state. These describe transactional ids,
+//! share groups, and the members of consumer groups with server-side assignment.
 
 use duramen_services::groups::{reencode_member, reencode_share};
 use duramen_services::transactions::reencode;

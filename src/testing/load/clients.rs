@@ -16,11 +16,12 @@ use tokio::sync::watch;
 
 /// The response timeout, after which the outcome counts as unknown.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// The default delay after an error. A delay that the node requests is capped at `PAUSE_MAX`.
+/// The delay before a retry, unless the node's error specifies one.
 const PAUSE: Duration = Duration::from_millis(2);
+/// The longest retry delay, even if the node asks for a longer one.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The state shared by the clients, the test and the thread between them.
+/// The state shared by the test, the load's clients, and the thread that runs those clients.
 pub(super) struct SharedLoadState {
     aim: LoadTarget,
     /// A connection counter, used to rotate through the nodes.
@@ -29,7 +30,7 @@ pub(super) struct SharedLoadState {
     /// Distinguishes this load's records from those of others.
     run: u64,
     pub(super) stop: AtomicBool,
-    /// Whether the load was dropped, so that no ledger is needed.
+    /// Whether the test has dropped the load without calling `finish`, in which case no ledger is needed.
     pub(super) is_abandoned: AtomicBool,
     pub(super) acknowledged: AtomicU64,
     pub(super) consumed: AtomicU64,
@@ -116,7 +117,8 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Led
         let mut misread = Vec::new();
         for (number, consumer) in consumers.into_iter().enumerate() {
             let consumer = consumer.await.expect("a consumer ends by itself");
-            // A consumer that read further has also seen later records from other clients, so its digest differs.
+            // Compare digests only if both reads ended at the same offset. A consumer that read further has also
+            // seen later records from other clients.
             let is_same = consumer.next != all.next || consumer.digest == all.digest;
             if !is_same || consumer.gap.is_some() {
                 misread.push(number);
@@ -237,7 +239,7 @@ async fn consume(
 
 /// Waits until the offset up to which consumers must read is known, and `next` has reached it.
 async fn wait_until_goal_reached(goals: &mut watch::Receiver<Option<u64>>, next: u64) {
-    // An error means that the load was abandoned: stop as well.
+    // The wait fails if the load was abandoned, and the consumer should stop in that case too.
     drop(goals.wait_for(|goal| goal.is_some_and(|goal| next >= goal)).await.map(drop));
 }
 
@@ -289,7 +291,7 @@ async fn read_on(
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
     let mut options = fetch_from(reader.next, false);
-    // This node may lag behind the node that acknowledged the records.
+    // Read linearizably, because this node may lag behind the node that acknowledged the records.
     options.consistency = Consistency::Linearizable;
     let mut chunks = client.fetch(&Target::topic(&shared.aim.topic), options).await?;
     while let Some(chunk) = chunks.next().await? {

@@ -32,7 +32,7 @@ pub enum Violation {
         /// Two of the offsets at which the record appears.
         offsets: (u64, u64),
     },
-    /// A record comes after a later one of its producer.
+    /// A record is stored after a record that its producer sent later.
     OutOfOrder {
         /// The record's producer.
         producer: u32,
@@ -101,7 +101,7 @@ pub struct Ledger {
     pub(super) consumer_errors: BTreeMap<String, u64>,
     /// The records of this load in the log, in order.
     pub(super) found: Vec<(u64, LoadRecordId)>,
-    /// The number of records that others appended meanwhile.
+    /// The number of records that other clients appended while the load was running.
     pub(super) others: u64,
     /// The first offset without a record.
     pub(super) gap: Option<u64>,

@@ -21,11 +21,11 @@ use std::time::Duration;
 pub struct LoadPlan {
     /// The number of producers. Each has its own connection and one outstanding request.
     pub producers: usize,
-    /// The number of consumers. Each has its own connection, and tails the log from where it ended when the load began.
+    /// The number of consumers. Each has its own connection, and reads every record appended since the load began.
     pub consumers: usize,
     /// The number of records per request.
     pub records: u32,
-    /// The size of a record's value in bytes. A value is never shorter than the record's name.
+    /// The size of a record's value in bytes. A value is longer if that is needed to hold the record's unique id.
     pub value_bytes: usize,
 }
 
@@ -92,7 +92,7 @@ impl Load {
         self.shared.errors.load(Ordering::Acquire)
     }
 
-    /// Waits until `more` further records are acknowledged. Blocks.
+    /// Blocks until the number of acknowledged records has grown by `more`.
     ///
     /// # Panics
     /// Panics on timeout.

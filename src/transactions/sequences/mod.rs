@@ -17,18 +17,19 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of entries after which an empty table is saved. This keeps recovery short, while a partition without
-/// idempotent producers rarely writes the table.
+/// The number of applied entries after which the producer table is saved even if it is empty. This bounds the entries
+/// that recovery must scan, and still lets a partition without idempotent producers write the table only rarely.
 const SAVE_EMPTY_AFTER: u64 = 1024;
 
 /// The state of idempotent producers that recovery finds on disk.
 #[derive(Debug, Default)]
 pub struct RecoveredProducerState {
-    /// The index of the last entry that is applied to the table.
+    /// The index of the last entry that is applied to `table`.
     pub upto: RaftIndex,
     /// The producers as of `upto`.
     pub table: ProducerTable,
-    /// The later entries with idempotent batches, in order, each as its index, its base offset and those batches.
+    /// The entries after `upto` that contain idempotent batches, in order. Each item holds the entry's index, its base
+    /// offset and those batches.
     pub behind: Vec<(RaftIndex, Offset, Vec<ProducerBatch>)>,
 }
 
@@ -46,11 +47,12 @@ struct UncommittedEntry {
 pub struct BatchTransactionContext {
     /// The number of the transaction in which the coordinator has enlisted the partition.
     pub number: Option<u32>,
-    /// Whether no earlier batch is missing, so that an unknown producer may resume with this batch.
+    /// Whether the front end knows that none of the producer's earlier batches is missing. If so, the batch is accepted
+    /// at its sequence number even if the partition does not know the producer.
     pub may_resume: bool,
 }
 
-/// The decision about an idempotent batch or a marker.
+/// The leader's decision on whether to store an idempotent batch or a transaction marker.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BatchAdmissionDecision {
     /// The batch must be stored, and counts as in flight from now on.
@@ -59,8 +61,8 @@ pub(crate) enum BatchAdmissionDecision {
     Stored(Offset),
     /// The same batch is already in flight.
     UnderWay,
-    /// A marker whose transaction has already ended in this partition. It is acknowledged but not stored, so that it
-    /// cannot end the next transaction.
+    /// The marker's transaction has already ended in this partition. The marker is acknowledged but not stored, so that
+    /// it cannot end the producer's next transaction.
     Superseded,
     Refused(AppendError),
 }
@@ -73,13 +75,14 @@ pub(crate) struct ProducerSequenceTracker {
     uncommitted: VecDeque<UncommittedEntry>,
     /// The in-flight batches of each producer, oldest first. The limit on pending proposals bounds their number.
     under_way: BTreeMap<i64, VecDeque<ProducerBatch>>,
-    /// On a leader, the entry that must be applied before the table is complete.
+    /// The log's last index when this replica became the leader. The producer table is complete once that entry is
+    /// applied.
     leads_from: RaftIndex,
-    /// The index of the last entry in the table that was most recently handed out for saving.
+    /// The last entry that the producer table covered when it was last handed out for saving.
     saved: RaftIndex,
-    /// Whether the table must be saved again, even if no further entry is applied.
+    /// Whether the producer table must be saved again, even if no further entry is applied.
     is_unsaved: bool,
-    /// Whether the table's transactions have changed since they were last published to readers.
+    /// Whether the open or aborted transactions have changed since they were last published to readers.
     is_unpublished: bool,
 }
 
@@ -112,7 +115,8 @@ fn facts_of(payload: &EntryPayload) -> Vec<ProducerBatch> {
 }
 
 impl ProducerSequenceTracker {
-    /// Builds the state after recovery. Entries after the saved table are applied only once they are committed.
+    /// Builds the state after recovery. Entries that the saved producer table does not cover are applied later, once
+    /// they are known to be committed.
     pub fn recovered(found: RecoveredProducerState) -> Self {
         let RecoveredProducerState { upto, table, behind } = found;
         let uncommitted = behind.into_iter().map(|(index, base, facts)| UncommittedEntry {
@@ -130,7 +134,7 @@ impl ProducerSequenceTracker {
         &self.committed
     }
 
-    /// Resets the state to the leader's table as of entry `index`. Called when the log is reset.
+    /// Replaces the state with the producer table from the leader's snapshot at `index`. Called when the log is reset.
     pub fn reset_to_snapshot(&mut self, index: RaftIndex, table: ProducerTable) {
         *self = Self { committed: table, upto: index, saved: index, ..Self::default() };
     }
@@ -200,7 +204,8 @@ impl ProducerSequenceTracker {
         self.is_unsaved |= self.committed.forget_idle(now) || has_dropped;
     }
 
-    /// Makes [`ProducerSequenceTracker::take_unsaved`] return the table again, because it was not saved.
+    /// Makes [`ProducerSequenceTracker::take_unsaved`] return the producer table again, for example after a failed
+    /// save.
     pub fn mark_unsaved(&mut self) {
         self.is_unsaved = true;
     }
@@ -232,7 +237,8 @@ impl ProducerSequenceTracker {
         self.under_way.clear();
     }
 
-    /// Returns whether the table includes all batches that earlier leaders stored. Until then, no batch can be checked.
+    /// Returns whether the producer table includes all batches that earlier leaders stored. Until it does, a new leader
+    /// cannot check batches for duplicates.
     pub fn is_complete(&self) -> bool {
         self.upto >= self.leads_from
     }
@@ -256,7 +262,7 @@ impl ProducerSequenceTracker {
             {
                 BatchAdmissionDecision::Superseded
             }
-            // A marker is never fenced, because its transaction would stay open.
+            // Accept a marker whatever its epoch, because rejecting it would leave its transaction open.
             BatchKind::Marker { .. } => BatchAdmissionDecision::New,
             BatchKind::Plain | BatchKind::Transactional => {
                 self.decide_records_admission(batch, claim, state)
@@ -283,8 +289,8 @@ impl ProducerSequenceTracker {
             (_, None) => self.committed.check(facts),
         };
         let verdict = match verdict {
-            // The fencing epoch comes from a non-transactional batch, which any client can send, whereas the
-            // coordinator has accepted this batch's epoch.
+            // Do not let a non-transactional batch fence a transactional one. Any client can send a plain batch with a
+            // higher epoch, whereas the coordinator has verified this batch's epoch.
             Verdict::Fenced { .. } if claim.number.is_some() && state.epoch.is_none() => {
                 match facts.first_sequence {
                     0 => Verdict::New,
@@ -312,7 +318,7 @@ impl ProducerSequenceTracker {
         }
     }
 
-    /// Returns the table's verdict on `batch` as if the in-flight batch `newest` were already applied.
+    /// Checks the epoch and sequence number of `batch` against `newest`, the same producer's latest in-flight batch.
     fn check_after_in_flight(&self, newest: &BatchFacts, batch: &BatchFacts) -> Verdict {
         if batch.epoch < newest.epoch {
             return Verdict::Fenced { epoch: newest.epoch };
@@ -328,8 +334,8 @@ impl ProducerSequenceTracker {
         }
     }
 
-    /// Returns the table with the index of its last entry, to be saved before retention removes entries. Returns `None`
-    /// if the saved table is recent enough.
+    /// Returns the producer table and the index of the last entry that it covers, so that the caller can save the table
+    /// before retention removes entries. Returns `None` if the saved table is recent enough.
     pub fn take_unsaved(&mut self) -> Option<(RaftIndex, ProducerTable)> {
         let since = self.upto.0.saturating_sub(self.saved.0);
         let is_empty = self.committed.is_empty() && !self.committed.has_transactions();

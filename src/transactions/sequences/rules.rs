@@ -10,14 +10,16 @@ use std::time::Duration;
 
 /// The maximum number of open transactions in a partition.
 pub(super) const OPEN_MAX: usize = 10_000;
-/// The number of aborted transactions in a partition's log at which no new transaction can open. A compaction run
-/// removes them much earlier, unless an open transaction blocks it. This limit ensures that the table fits into a
-/// snapshot.
+/// The maximum number of aborted transactions in a partition's log, which keeps the producer table small enough for a
+/// Raft snapshot. At this limit, new transactions are rejected. Compaction normally removes aborted transactions much
+/// earlier, but an open transaction can block compaction.
 pub(super) const ABORTED_MAX: usize = 1_000_000;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Checks a batch that is neither fenced nor a duplicate. `number` is the transaction that it was enlisted in, and
-/// `state` includes in-flight batches. The last argument holds the partition's counts of open and aborted transactions.
+/// Checks whether the producer's transaction state allows a batch that is neither fenced nor a duplicate.
+///
+/// `number` identifies the transaction that the batch was enlisted in. `state` takes in-flight batches into account.
+/// The last argument holds the partition's counts of open and aborted transactions.
 pub(super) fn admit(
     batch: &ProducerBatch,
     number: Option<u32>,
@@ -37,7 +39,8 @@ pub(super) fn admit(
         return Ok(());
     }
     match (number, state.open_epoch) {
-        // A late batch would open a transaction that nobody ends, or join a later one.
+        // Reject a batch that arrives after its transaction's marker. It would either open a transaction that nobody
+        // ends, or become part of a later one.
         (Some(number), _)
             if number <= state.last_marker && !is_injected(InjectedBug::StoreLateBatches) =>
         {

@@ -174,7 +174,8 @@ fn at_the_limits_no_transaction_opens_but_open_ones_go_on() {
 
 const PRODUCERS: usize = 3;
 
-/// Producers and their coordinator, a network that repeats and delays their requests, and a partition.
+/// A simulation of one partition with transactional producers and their coordinator. The simulated network duplicates
+/// and delays requests.
 #[derive(Default)]
 struct TransactionRulesSimulation {
     leader: ModelPartitionLeader,
@@ -243,7 +244,7 @@ impl TransactionRulesSimulation {
             ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
     }
 
-    /// Installs a snapshot at `index` whose table is ahead of that index.
+    /// Installs a snapshot at `index` whose producer table already includes later entries.
     fn install(&mut self, index: usize) {
         let table = self.leader.sequences.committed().clone();
         self.saved = (RaftIndex(index as u64), table.clone());

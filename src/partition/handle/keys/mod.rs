@@ -1,4 +1,4 @@
-//! Reads by key: a table's index or a search gives the offsets, and then each record is read.
+//! Reads records by key. A key's offset comes from the table's index, or else from a search through the partition.
 
 mod search;
 mod write;
@@ -14,9 +14,11 @@ use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use duramen_model::{Header, Offset, Payload, Record};
 use std::time::Duration;
 
-/// The maximum time that a request waits for an index, or for a transaction that has written its key.
+/// The maximum time that a request waits for the table's index, or for the end of a transaction that has written the
+/// requested key.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The maximum number of lookups of a key whose record compaction keeps removing before it can be read.
+/// The maximum number of times that a key is looked up. A lookup is repeated if compaction removes the record that it
+/// found before that record is read.
 const ATTEMPTS_MAX: usize = 4;
 /// The maximum size of batches that are decoded inline. Larger or compressed batches are decoded on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 << 10;
@@ -128,7 +130,8 @@ impl PartitionHandle {
         if is_behind || history.is_installing() { Err(log_reset_error()) } else { Ok(()) }
     }
 
-    /// Reads a chunk that advances past `from`, which must be below the end that `isolation` sees.
+    /// Reads a chunk at `from` whose next offset is greater than `from`, so that a read loop always makes progress.
+    /// `from` must be below the end offset that is visible at this `isolation` level.
     pub(crate) async fn read_advancing(
         &self,
         from: Offset,

@@ -1,4 +1,5 @@
-//! Finds keys without an index, by reading the partition from its end in ranges that double.
+//! Finds keys without an index. The search reads the partition backwards from its end, and doubles the range of
+//! offsets with each step.
 
 use super::{KeyError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::log::batch::{self, BatchError, Unpacked};
@@ -51,8 +52,8 @@ impl PartitionHandle {
 }
 
 impl BackwardKeySearch<'_> {
-    /// Searches from the stable offset, which it returns, to `wanted`. It waits for transactions only if one of them
-    /// has written the newest record of a key.
+    /// Searches the records between the last stable offset and `wanted`, and returns that last stable offset. Waits for
+    /// an open transaction to end only if the transaction has written the newest record of a requested key.
     async fn search_unstable(&mut self, wanted: Offset) -> Result<Offset, KeyError> {
         let until = tokio::time::Instant::now() + WAIT_MAX;
         loop {
@@ -86,8 +87,8 @@ impl BackwardKeySearch<'_> {
         Ok(())
     }
 
-    /// Searches the records that became stable during the search. Compaction may have removed a record meanwhile in
-    /// favour of a newer one, which is then stable and in a closed segment.
+    /// Searches the records that became stable while the search was running, so that no key is missed. Compaction may
+    /// have removed a key's record meanwhile. If so, a newer record of that key is stable and in a closed segment.
     async fn search_newly_stable(&mut self, mut from: Offset) -> Result<(), ReadError> {
         loop {
             let published = self.partition.published();

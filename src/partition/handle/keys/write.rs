@@ -1,4 +1,5 @@
-//! Writes by key. The raft actor evaluates a write's condition, and the write waits here while that is not possible.
+//! Writes records by key. The raft actor checks the condition of a conditional write. If the actor cannot check it
+//! yet, the write waits in this module.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::actors::raft::{
@@ -56,7 +57,7 @@ impl PartitionHandle {
         }
     }
 
-    /// Notifies the raft actor, which is waiting for the index to change.
+    /// Tells the raft actor that the table's index has changed, because proposals may be waiting for the index.
     pub(crate) fn index_changed(&self) {
         // If the actor is down, its proposals are gone anyway.
         let _ = self.inner.raft.complete(IndexChanged);
