@@ -1,5 +1,5 @@
-//! Lists the files of the web console, which are compiled into the binary. `runbooks.md` is a symbolic link to the
-//! manual's page, which `cargo package` replaces with a copy.
+//! Lists the files of the web console, so that they can be compiled into the binary. One of them, `runbooks.md`, is a
+//! symbolic link to a page of the manual. `cargo package` replaces the link with a copy of that page.
 
 use std::error::Error;
 use std::path::PathBuf;

@@ -5,7 +5,8 @@ use duramen_frontends::refusal::Refusal;
 use futures_util::future::BoxFuture;
 use std::fmt;
 
-/// A node's side of a backup. Callable from any thread; the port has already checked the client's permissions.
+/// The operations that a node performs for a client that makes a backup. They can be called from any thread. They do
+/// not check the client's permissions, because the gRPC port has already done so.
 pub trait BackupApi: Send + Sync + fmt::Debug {
     /// Prevents the node from removing or compacting records until the returned value is dropped.
     fn hold(&self) -> Box<dyn BackupHoldHandle>;
@@ -13,8 +14,8 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
     /// Returns the age of the state captured by the last backup, or `None` if this node knows of no backup.
     fn age_ms(&self) -> Option<u64>;
 
-    /// Reads the next batches of a partition, from `request.from` up to the end offset that the backup has chosen (its
-    /// cut).
+    /// Reads a partition's next batches for a backup. The read starts at `request.from`, and never goes beyond the end
+    /// offset that the backup has chosen for the partition.
     fn read<'a>(
         &'a self,
         request: &'a pb::ReadCutRequest,
@@ -27,13 +28,14 @@ pub trait BackupHoldHandle: Send {
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
 }
 
-/// Receives the files of partitions that are being restored. Callable from any thread; the port has already checked the
-/// client's permissions.
+/// Receives the files of partitions that are being restored. The methods can be called from any thread. They do not
+/// check the client's permissions, because the gRPC port has already done so.
 pub trait RestoreApi: Send + Sync + fmt::Debug {
-    /// Stores a part of a file.
+    /// Stores one uploaded chunk of a restored partition's file.
     fn upload(&self, request: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// Durably prepares the uploaded files for use by a replica. If any files are missing, only returns their names.
+    /// Completes a partition's upload by making its files durable and ready for use by a replica. If any files are
+    /// still missing, this method returns their names and leaves the upload incomplete.
     fn seal(
         &self,
         request: pb::FillPartitionRequest,

@@ -12,7 +12,7 @@ const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_se
 /// The maximum length of a service name, imposed by DNS.
 const NAME_BYTES_MAX: usize = 63;
 
-/// Checks a request, and registers its address.
+/// Validates a registration request, and adds the service's address to the service directory.
 pub async fn register(
     directory: Option<&dyn DirectoryApi>,
     asked: pb::RegisterServiceRequest,

@@ -126,7 +126,8 @@ fn component_to_pb(shard: Option<u32>, place: PartReport) -> pb::Place {
     }
 }
 
-/// Converts an actor message that a tap captured. `clock` must be the clock that the recorders use.
+/// Converts an actor message that a tap has captured to protobuf. `clock` is used to compute the message's age, so it
+/// must be the clock that recorded when the message was sent.
 pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
     let entry = &seen.entry;
     let age = clock.monotonic().saturating_sub(Duration::from_nanos(entry.sent_ns));

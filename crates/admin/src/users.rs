@@ -15,7 +15,8 @@ const IN_FORCE_MAX: Duration = Duration::from_secs(2);
 /// current.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// Changes a user on a client's behalf within `time`. The audit log gets the name and the mechanisms, but no key.
+/// Changes a user on a client's behalf, with `time` as the timeout. The audit log records the user's name and SCRAM
+/// mechanisms, but never the keys.
 pub(crate) async fn change(
     control: &dyn ControlApi,
     auth: &AuthContext,
@@ -33,7 +34,7 @@ pub(crate) async fn change(
     .await
 }
 
-/// Changes a quota on a client's behalf within `time`.
+/// Changes a quota on a client's behalf, with `time` as the timeout.
 pub(crate) async fn change_quota(
     control: &dyn ControlApi,
     auth: &AuthContext,
@@ -53,7 +54,7 @@ pub(crate) async fn change_quota(
     .await
 }
 
-/// Audits a change, and waits until it takes effect on this node.
+/// Records a change to a user or quota in the audit log, and waits until the change takes effect on this node.
 async fn audit_and_await_change(
     control: &dyn ControlApi,
     auth: &AuthContext,

@@ -1,4 +1,4 @@
-//! The addresses of the other nodes, from the catalogue, or from gossip if a node has moved since.
+//! Looks up the addresses of the other nodes. An address comes from the catalogue, unless gossip reports a newer one.
 //!
 //! A starting node has no catalogue, or an incomplete one, until it hears from a leader, and it needs addresses to
 //! reach that leader. For nodes that are missing from its catalogue, it therefore uses the addresses that it received
@@ -68,8 +68,8 @@ pub enum MemberState {
 pub struct Addresses {
     control: Arc<dyn ControlApi>,
     presence: PresenceBoard,
-    /// The addresses learnt at the join or in the previous run. They are used only for nodes that the catalogue does
-    /// not know.
+    /// The member addresses that this node received when it joined the cluster, or knew before it restarted. They are
+    /// used only for nodes that are missing from the catalogue.
     listed: Mutex<BTreeMap<NodeId, NodeLocation>>,
 }
 
@@ -79,18 +79,18 @@ impl Addresses {
         Self { control, presence, listed: Mutex::default() }
     }
 
-    /// Sets the members that this node learnt when it joined, or knew in
-    /// its last run. Must be called before the replicators are started.
+    /// Sets the fallback addresses, which this node received when it joined the cluster or knew before it restarted.
+    /// This method must be called before the replicators are started.
     pub fn set_listed(&self, members: impl IntoIterator<Item = (NodeId, NodeLocation)>) {
         *self.listed.lock() = members.into_iter().collect();
     }
 
-    /// Records that a member reported this node's removal.
+    /// Records that this node has been removed from the cluster, as reported by another member.
     pub fn told_of_removal(&self) {
         self.control.told_of_removal();
     }
 
-    /// Whether a node is a member.
+    /// Returns whether `node` is a cluster member, has been removed, or is unknown to this node.
     pub fn standing(&self, node: NodeId) -> MemberState {
         match self.control.catalogue().nodes.get(&node) {
             Some(known) if known.state == NodeState::Removed => MemberState::Removed,
@@ -129,7 +129,8 @@ impl Addresses {
         }
         let presence = self.presence.now();
         for (node, place) in &mut members {
-            // Gossip learns a node's new address before the catalogue does, because a catalogue change needs a leader.
+            // Prefer the address from gossip. Gossip learns a node's new address first, because updating the catalogue
+            // needs a controller leader.
             let moved = presence.get(&place.uuid).filter(|seen| {
                 seen.node == Some(*node) && seen.seen == Seen::Alive && !seen.rpc_addr.is_empty()
             });
@@ -165,7 +166,7 @@ pub struct AddressChanges {
 }
 
 impl AddressChanges {
-    /// Waits for the next change. Never resolves once a source of changes has closed.
+    /// Waits for the next change of the catalogue or of gossip. Never resolves once either watch channel has closed.
     pub async fn next(&mut self) {
         let changed = tokio::select! {
             changed = self.catalogue.changed() => changed,

@@ -1,4 +1,5 @@
-//! Appends inside a node: the request, and an error that has a variant for each case that callers handle.
+//! The request and error types that a node uses internally for appends. The error type has a separate variant for each
+//! case that callers must distinguish.
 //!
 //! [`ProduceError`] is part of the stable public API and cannot gain variants. An [`AppendError`] is converted to it
 //! at the library's boundary, where a fixed message prefix identifies the original variant.
@@ -16,7 +17,8 @@ pub enum AppendRequest {
     Records(Vec<Record>),
     /// Whole record batches.
     Batches(Bytes),
-    /// Whole record batches. An unknown idempotent producer may resume at their sequence number.
+    /// Whole record batches whose idempotent producer may continue at their sequence number, even if the partition has
+    /// no state for that producer.
     Resumed(Bytes),
     /// One batch of a transaction.
     Transactional {
@@ -25,7 +27,7 @@ pub enum AppendRequest {
         /// The number of the transaction to which the coordinator has added this partition. With `None`, the batch
         /// joins the producer's open transaction.
         number: Option<u32>,
-        /// Whether an unknown producer may continue at the sequence of this batch.
+        /// Whether the producer may continue at this batch's sequence number if the partition has no state for it.
         may_resume: bool,
     },
 }
@@ -36,7 +38,7 @@ pub enum AppendError {
     /// A record's timestamp is outside the limits of its topic; nothing was stored.
     #[error("{INVALID_TIMESTAMP}{why}")]
     InvalidTimestamp {
-        /// The timestamp and the limit.
+        /// A message that states the timestamp and the limit that it violates.
         why: String,
     },
     /// The batch conflicts with its producer's transaction; nothing was stored.
@@ -72,7 +74,8 @@ impl From<AppendError> for ProduceError {
     }
 }
 
-/// Recovers the specific variant of an error that another node forwarded or that a library user created.
+/// Converts the public error back to the specific variant that its message prefix identifies. This is needed for errors
+/// that another node has forwarded, or that a user of the library has created.
 impl From<ProduceError> for AppendError {
     fn from(error: ProduceError) -> Self {
         let text_after = |prefix: &str| error.to_string().replacen(prefix, "", 1);

@@ -3,8 +3,8 @@
 use parking_lot::Mutex;
 use std::task::{Context, Poll, Waker};
 
-/// The set of partitions that have changed, identified by the slot numbers that their reader assigned. Any thread may
-/// mark a slot, and a single task takes the marks.
+/// The set of partitions that have changed. The reader identifies each of its partitions by a slot number of its
+/// choice. Any thread may mark a slot as changed, but only one task collects the marked slots.
 #[derive(Debug, Default)]
 pub struct ChangeSet(Mutex<ChangeSetState>);
 
@@ -15,8 +15,8 @@ struct ChangeSetState {
 }
 
 impl ChangeSet {
-    /// Marks a slot as changed. Each mark consumes one [`super::readers::Reader::mark_at_change`] registration, which
-    /// bounds the number of marks.
+    /// Marks the partition in `slot` as changed, and wakes the reader. The list of marked slots stays bounded, because
+    /// each call to [`super::readers::Reader::mark_at_change`] causes at most one mark.
     pub(super) fn mark(&self, slot: u32) {
         let waker = {
             let mut marked = self.0.lock();

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub enum CompactionState {
     /// The topic is no longer compacted, but still has cold files.
     Off,
-    /// No record is newer than the last compaction run.
+    /// There is nothing to compact, because no record has been appended since the last compaction run.
     #[default]
     Clean,
     /// The records that are not compacted yet are all in the open segment.
@@ -18,7 +18,7 @@ pub enum CompactionState {
     DirtyRatio,
     /// The uncompacted records are younger than `min.compaction.lag.ms`.
     MinLag,
-    /// The uncompacted records follow the first record of an open transaction.
+    /// Compaction is waiting for an open transaction that began before the uncompacted records.
     Transaction,
     /// A follower still needs to replicate the uncompacted records.
     Follower,
@@ -28,11 +28,12 @@ pub enum CompactionState {
     Running,
     /// The replica is copying its leader's cold files.
     Copying,
-    /// The disk has no room for a compaction run or a copy.
+    /// The disk has no room for a compaction run, or for a copy of the leader's cold files.
     DiskFull,
     /// A file fails its checksum.
     Damaged,
-    /// The last compaction run or copy failed for a reason other than a full disk or a damaged file.
+    /// The last attempt to compact or to copy the leader's cold files failed, for a reason other than a full disk or a
+    /// damaged file.
     Failed,
     /// Tombstones are old enough to expire, but are kept until another replica allows their removal.
     Tombstones,
@@ -59,7 +60,7 @@ impl CompactionState {
         }
     }
 
-    /// Whether an operator must act.
+    /// Returns whether this state is a problem that needs an operator's attention.
     pub const fn is_trouble(self) -> bool {
         matches!(self, Self::DiskFull | Self::Damaged | Self::Failed)
     }
@@ -89,7 +90,7 @@ pub struct CompactionStatus {
     /// The time at which the last compaction run completed.
     pub last_pass: Option<Timestamp>,
     pub last_pass_took: Duration,
-    /// The number of bytes that the current compaction run or copy has processed.
+    /// The number of bytes processed so far by the current compaction run, or by the current copy of cold files.
     pub done_bytes: u64,
     pub total_bytes: u64,
     /// Whether a compaction run that a client requested has yet to complete.

@@ -1,7 +1,8 @@
 //! The condition of each node that is up: whether its disk, its ports and its replicas work.
 //!
-//! Each node measures its own condition and sends it to its peers with Raft's messages. That needs no write, so it
-//! works while a disk hangs. The condition only influences which replica leads; no guarantee of Raft depends on it.
+//! Each node measures its own condition, and sends it to its peers along with the Raft messages. Reporting needs no
+//! disk write, so it works even while a disk hangs. The condition only influences which replica leads. None of Raft's
+//! guarantees depend on it.
 
 use duramen_model::{GroupId, NodeId};
 use parking_lot::RwLock;
@@ -17,10 +18,10 @@ const KAFKA_PORT: &str = "kafka";
 /// report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeCondition {
-    /// A write or sync has been pending for `cluster.disk_stall_after`.
+    /// Whether a disk write or sync has been pending for at least `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
-    /// A write or sync has been pending for half of `cluster.disk_stall_after`, now or recently. The disk may be about
-    /// to stall.
+    /// Whether the disk may be about to stall. This is set if a current or recent write or sync has taken at least half
+    /// of `cluster.disk_stall_after`.
     pub is_disk_delayed: bool,
     /// The alert `slow_disk` is active, and `alerts.hand_over_leadership` is on.
     pub is_disk_slow: bool,
@@ -28,9 +29,9 @@ pub struct NodeCondition {
     pub is_disk_full: bool,
     /// The node has recovered, but has not been healthy for long enough to regain leaderships.
     pub is_on_probation: bool,
-    /// The client ports that are quarantined, by the names of their actors.
+    /// The actor names of the client ports that are quarantined.
     pub ports_out_of_service: BTreeSet<String>,
-    /// The groups whose replica on the node is quarantined, has crashed, or cannot open its log.
+    /// The Raft groups whose replica on the node is quarantined, has crashed, or cannot open its log.
     pub failed_replicas: BTreeSet<GroupId>,
 }
 
@@ -39,7 +40,7 @@ pub struct NodeCondition {
 pub enum Handicap {
     /// The node is healthy.
     None,
-    /// The node keeps its current leaderships, but does not regain any.
+    /// The node has only recently recovered. It keeps the partitions that it leads, but does not take any back yet.
     Probation,
     /// The node's disk is slow; see [`NodeCondition::is_disk_slow`].
     SlowDisk,
@@ -85,8 +86,8 @@ impl NodeCondition {
         self.why_not_successor_of(&Self::default(), group)
     }
 
-    /// Returns why the node should not take over `group` from a leader whose condition is `leader`. A handicap that the
-    /// leader shares does not count.
+    /// Returns the reason why the node should not take over leadership of the Raft group `group`, if there is one.
+    /// `leader` is the condition of the current leader. A handicap that both nodes have is ignored.
     pub fn why_not_successor_of(&self, leader: &Self, group: GroupId) -> Option<&'static str> {
         if self.failed_replicas.contains(&group) {
             return Some("its replica is quarantined or has failed");
@@ -113,7 +114,7 @@ pub struct NodeConditions {
     own: watch::Sender<Arc<NodeCondition>>,
     /// A lock-free copy of this node's `is_disk_stalled`, which replicas read for each message.
     is_own_disk_stalled: AtomicBool,
-    /// Whether a node in `unwell` has a full disk. Leaders read it for each proposal.
+    /// Whether any node in `unwell` has a full disk. The flag is cached here because leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
     /// The conditions of all unhealthy nodes, including this one.
     unwell: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
@@ -152,7 +153,7 @@ impl NodeConditions {
         Arc::clone(self.unwell.read().get(&node).unwrap_or(&self.well))
     }
 
-    /// Records the report of a member.
+    /// Records the condition that a cluster member has reported about itself.
     pub fn learn(&self, node: NodeId, condition: NodeCondition) {
         let mut unwell = self.unwell.write();
         if condition == *self.well {

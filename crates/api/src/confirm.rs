@@ -1,6 +1,6 @@
 //! Leadership confirmation. A leader that is cut off from the cluster does not learn immediately that it was replaced.
-//! A write reveals that, because it fails to commit, but a read does not. A majority must therefore confirm the leader
-//! before it responds from memory, for example with an end offset, a committed offset or "not found".
+//! A replaced leader cannot commit writes, but it could still serve stale reads. A majority must therefore confirm the
+//! leader before it responds from memory, for example with an end offset, a committed offset or "not found".
 
 use super::control::Answering;
 use super::partition::{PartitionApi, ReadError};
@@ -9,7 +9,7 @@ use duramen_model::{Offset, Term};
 use std::pin::pin;
 use std::time::Duration;
 
-/// The interval at which a replica that is waiting for a majority checks whether it has stepped down.
+/// How often a leader checks whether it has stepped down, while it waits for a majority to confirm its leadership.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum time that a request waits for this node to catch up with the catalogue.
@@ -28,7 +28,7 @@ pub enum ConfirmLeadershipError {
 /// everything that was committed by then.
 ///
 /// # Errors
-/// [`ConfirmLeadershipError`].
+/// Returns a [`ConfirmLeadershipError`] if the replica does not lead in `term`, or no majority has responded yet.
 pub async fn confirm_leadership<P: PartitionApi>(
     partition: &P,
     term: Term,
@@ -45,8 +45,9 @@ pub async fn confirm_leadership<P: PartitionApi>(
     }
 }
 
-/// If `offset` is beyond the high watermark, waits until this replica has everything that was committed before the
-/// call. The replica may merely be lagging, and an "out of range" error would make readers reset their offset.
+/// Lets a lagging replica catch up before it serves a read at `offset`. If `offset` is beyond the high watermark, this
+/// function waits until the replica has everything that was committed before the call. Without the wait, a valid offset
+/// could get an "out of range" error, which makes readers reset their offset.
 ///
 /// # Errors
 /// Returns the errors of [`PartitionApi::read_index`].
@@ -61,7 +62,7 @@ pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Resu
 /// topic may just have been created through another node, and clients do not retry after "not found".
 ///
 /// # Errors
-/// [`TopicError::NotKnownYet`].
+/// Returns [`TopicError::NotKnownYet`] if the controller does not confirm in time that the catalogue is up to date.
 pub async fn catch_up_if_unknown(
     topics: &Topics,
     topic: &str,

@@ -1,4 +1,4 @@
-//! The interface to the controller: how a node reads and changes the cluster's catalogue, whichever node leads it.
+//! The interface through which a node reads and changes the cluster's catalogue, whichever node leads the controller.
 
 use super::partition::PartitionStatus;
 use bytes::Bytes;
@@ -25,8 +25,8 @@ pub async fn until_complete(control: &dyn ControlApi) {
     until_catalogue(control, |catalogue| control.is_current() && catalogue.is_founded()).await;
 }
 
-/// Resolves once `condition` holds. It is checked whenever the catalogue changes or becomes current, and must not
-/// read the catalogue from `control`. Never resolves if the node stops first.
+/// Resolves once the catalogue satisfies `condition`, or never if the node stops first. `condition` is called whenever
+/// the catalogue changes or becomes current. It must use its argument, and must not read the catalogue from `control`.
 pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&Catalogue) -> bool) {
     let mut catalogues = control.watch();
     let has_stopped = catalogues.wait_for(|catalogue| condition(catalogue)).await.is_err();
@@ -54,8 +54,8 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         self.watch()
     }
 
-    /// Returns whether the catalogue includes every change that was committed before this node started. If so, anything
-    /// missing from it either does not exist or was only just created.
+    /// Returns whether this node's catalogue includes every change that was committed before the node started. If so,
+    /// anything that is missing from the catalogue either does not exist or was only just created.
     fn is_current(&self) -> bool {
         true
     }
@@ -77,13 +77,13 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// Returns the controller's leader, as far as this node knows.
     fn leader(&self) -> Option<NodeId>;
 
-    /// The status of this node's replica of the controller's group; `None` until it has one.
+    /// Returns the status of this node's replica in the controller's Raft group, or `None` if it has no replica yet.
     fn status(&self) -> Option<PartitionStatus> {
         None
     }
 
-    /// Changes the catalogue on this node's own behalf, at whichever node leads the controller.
-    /// Resolves once this node has applied the command too, or some seconds after it was committed.
+    /// Sends a catalogue change to the controller's leader, on this node's own behalf. Resolves once this node has
+    /// applied the command too. If this node lags behind, the future resolves anyway a few seconds after the commit.
     fn change(&self, command: Command) -> Answering<Outcome> {
         self.change_for(None, command)
     }
@@ -91,25 +91,26 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// Like `change`, but on behalf of a client, whose permission is checked again when the command is applied.
     fn change_for(&self, by: Option<OnBehalf>, command: Command) -> Answering<Outcome>;
 
-    /// The users as this node has applied them. [`ControlApi::watch`] also reports their changes.
+    /// Returns this node's copy of the users. [`ControlApi::watch`] also notifies its receivers when the users change.
     fn users(&self) -> Arc<Users> {
         Arc::default()
     }
 
-    /// Changes a user, as [`ControlApi::change_for`] changes the catalogue.
+    /// Changes a user through the controller's leader. `by` has the same meaning as in [`ControlApi::change_for`].
     fn change_users(&self, _by: Option<OnBehalf>, _change: UserChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no users".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
     }
 
-    /// Changes a quota, as `change_for` changes the catalogue. The result is visible in [`ControlApi::users`].
+    /// Changes a quota through the controller's leader. `by` has the same meaning as in `change_for`. The new quota can
+    /// be read with [`ControlApi::users`].
     fn change_quota(&self, _by: Option<OnBehalf>, _change: QuotaChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no quotas".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
     }
 
-    /// Carries out an encoded command from another node, if this
-    /// node leads the controller. It is never forwarded again.
+    /// Executes an encoded command that another node has forwarded, provided that this node leads the controller. The
+    /// command is never forwarded a second time.
     fn change_here(&self, command: Bytes) -> Answering<Answered<Bytes>>;
 
     /// Lets a new node join the cluster, if this node leads the controller.
@@ -117,7 +118,7 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
 
     /// Marks this node as removed in its own catalogue, after a member reported the removal. The removal record itself
     /// may never arrive, because a removed node receives no more records. Removal is final, so one member's report is
-    /// enough. Does nothing if the node belongs to no group.
+    /// enough. Does nothing if this node's catalogue does not list the node as a member.
     fn told_of_removal(&self) {}
 }
 
@@ -166,7 +167,7 @@ pub enum ControlError {
     /// The catalogue rejected the command; nothing was changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The controller accepts no commands now, for example without a leader; nothing was changed.
+    /// The controller cannot accept commands at the moment, for example because it has no leader. Nothing was changed.
     #[error("{message}")]
     Unavailable {
         /// A message that says what is missing and what to check.

@@ -1,10 +1,10 @@
-//! Resolves a topic's name for responses that must not be stale: that something does not exist, that a value is
-//! current, or that a write's condition holds.
+//! Resolves a topic name for responses that must not be stale. Such a response may say that something does not exist,
+//! that a value is current, or that the condition of a write holds.
 //!
-//! A node's catalogue can be out of date, and a name can belong to a new topic after a deletion. Confirming a
-//! partition's leadership does not reveal that: if the deleted topic had one replica, that replica is still a majority
-//! of its Raft group. Such responses therefore need a [`CurrentTopic`], which can only be obtained after the controller
-//! has confirmed that the catalogue is up to date.
+//! A node's catalogue can be out of date, so the node may not know that a topic was deleted and recreated under the
+//! same name. Confirming a partition's leadership is not enough to detect this. If the deleted topic had one replica,
+//! that replica still forms a majority of its Raft group. Such responses therefore need a [`CurrentTopic`], which can
+//! only be obtained after the controller has confirmed that the catalogue is up to date.
 
 use super::confirm::{catch_up_if_unknown, is_confirmed};
 use super::keys::KeyedTopic;
@@ -16,7 +16,7 @@ use duramen_model::TopicName;
 #[derive(Debug, Clone, Copy)]
 pub struct CurrentTopic(KeyedTopic);
 
-/// The topic of a read by key.
+/// The topic in which a key is to be read. The variant says whether the result may be stale.
 #[derive(Debug, Clone, Copy)]
 pub enum TopicToRead {
     /// The read sees every write that was acknowledged before it.
@@ -31,7 +31,7 @@ pub enum ResolveError {
     /// The name is invalid, or there is no such topic or partition.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// The controller did not confirm this node's catalogue in time.
+    /// The controller did not confirm in time that this node's catalogue is up to date.
     #[error(
         "no majority has confirmed that this node's view of {topic} is current: try again, or use \
          another node (a read by key also works with --stale, and a read of records without \
@@ -41,7 +41,7 @@ pub enum ResolveError {
         /// The requested name.
         topic: String,
     },
-    /// A stale read found nothing, because the node does not know what was committed before its start.
+    /// Even a stale read cannot be served, because the node has not yet learnt what was committed before it started.
     #[error(
         "this node has not reached a majority since it started, so it does not know what is \
          committed in {topic}: read at a node that has kept running, or start more nodes"
@@ -61,11 +61,11 @@ pub enum ResolveError {
 }
 
 impl CurrentTopic {
-    /// Waits until this node has applied every catalogue change that was committed before the call, and then looks
-    /// the name up. Call it after the request has arrived.
+    /// Looks up a topic name after this node has applied every catalogue change that was committed before the call. The
+    /// result is valid only for requests that arrived before the call.
     ///
     /// # Errors
-    /// [`ResolveError`].
+    /// Returns a [`ResolveError`] if the name is invalid or unknown, or the catalogue cannot be confirmed as current.
     pub async fn confirm(topics: &Topics, name: &str) -> Result<Self, ResolveError> {
         TopicName::new(name).map_err(TopicError::from)?;
         if is_injected(InjectedBug::CatalogueNotConfirmed) {
@@ -76,14 +76,15 @@ impl CurrentTopic {
         Ok(Self(look_up_keyed_topic(topics, name)?))
     }
 
-    /// Resolves the name of a request that another node has forwarded. That node has confirmed `id` after the request
-    /// arrived there, so a second confirmation is needed only if this node's catalogue may lack something.
+    /// Resolves the topic name in a request that another node has forwarded. After receiving the request, that node
+    /// confirmed that the name belongs to the topic `id`. This node therefore contacts the controller again only if its
+    /// own catalogue entry for the topic may be stale.
     ///
     /// # Errors
-    /// [`ResolveError`].
+    /// Returns a [`ResolveError`] if `confirm` fails, or if the name now belongs to a topic with another id.
     pub async fn forwarded(topics: &Topics, name: &str, id: u32) -> Result<Self, ResolveError> {
-        // The local entry of a table cannot be stale, because its partition count never changes. Other topics can gain
-        // partitions or become tables.
+        // If the topic is a key-value table, this node's catalogue entry cannot be stale, because a table's partition
+        // count never changes. Other topics can gain partitions or become tables.
         if let Some(table) = topics.keyed(name).filter(|known| known.id == id && known.is_table) {
             return Ok(Self(table));
         }
@@ -104,7 +105,7 @@ impl TopicToRead {
     /// Looks the name up in this node's catalogue, which may be arbitrarily stale.
     ///
     /// # Errors
-    /// The topic does not exist, or this node cannot tell.
+    /// Fails if the topic does not exist, or if this node does not know yet whether it exists.
     pub async fn stale(topics: &Topics, name: &str, partition: u32) -> Result<Self, ResolveError> {
         catch_up_if_unknown(topics, name, partition).await?;
         match look_up_keyed_topic(topics, name) {
@@ -136,10 +137,11 @@ fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicE
     }
 }
 
-/// Finds a partition of the topic with this id. It never returns a replica of an earlier or later topic of that name.
+/// Finds a partition of the topic that has both this name and this id. Never returns a replica of an earlier or later
+/// topic with the same name.
 ///
 /// # Errors
-/// [`ResolveError`].
+/// Returns a [`ResolveError`] if the partition is not found, or if the name belongs to a topic with another id.
 pub fn partition_by_id(
     topics: &Topics,
     name: &str,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// The internal topic that stores the registrations; clients need the permission to produce to it.
+/// The internal topic that stores the registrations. To register a service, a client needs permission to produce to it.
 pub const DIRECTORY_TOPIC: &str = "_services";
 /// The maximum number of addresses that can be registered at once.
 pub const ADDRESSES_MAX: usize = 10_000;
@@ -52,7 +52,7 @@ pub type DirectoryResult = Result<Vec<Registration>, DirectoryError>;
 
 /// Registers and finds services. Callable from any thread.
 pub trait DirectoryApi: fmt::Debug + Send + Sync {
-    /// Resolves once the request's changes are stored.
+    /// Executes a directory request. The future resolves once any changes that the request makes are stored.
     fn ask(
         &self,
         request: DirectoryRequest,
@@ -68,7 +68,7 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
 /// The reason why a directory request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another node accepts registrations. The string is its human-readable name.
+    /// The request must go to another node, which accepts the registrations. The string is that node's display name.
     #[error("{1} accepts registrations: send the request there")]
     Elsewhere(LeaderHint, String),
     /// No node accepts registrations at the moment.

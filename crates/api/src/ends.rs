@@ -1,5 +1,5 @@
-//! Looks up the end offsets of partitions on any leader. Together with a group's committed offsets, they give the
-//! group's lag.
+//! Looks up the end offsets of partitions, whichever nodes lead them. A consumer group's lag is computed from these end
+//! offsets and the group's committed offsets.
 
 use super::groups::TopicPartition;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
@@ -20,7 +20,7 @@ pub type EndOffsetsFuture = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + S
 pub type PartitionExtentsFuture =
     Pin<Box<dyn Future<Output = Vec<Option<PartitionExtent>>> + Send>>;
 
-/// A partition, and the offset of a record whose timestamp is wanted.
+/// A partition whose offset range is requested, and optionally the offset of a record whose timestamp is wanted too.
 pub type ExtentQuery = (TopicPartition, Option<Offset>);
 
 /// The range of offsets that a partition holds.
@@ -28,16 +28,17 @@ pub type ExtentQuery = (TopicPartition, Option<Offset>);
 pub struct PartitionExtent {
     /// The oldest readable offset. Nodes of older releases do not report it.
     pub start: Option<Offset>,
-    /// The stable offset. If a timestamp was requested and no record exists from the requested offset to the end, this
-    /// is the requested offset instead.
+    /// The last stable offset. As an exception, if the query asked for the timestamp at some offset and no record
+    /// exists at or after that offset, this field holds the queried offset.
     pub end: Offset,
     /// The timestamp of the requested record, if it was read.
     pub time: Option<Timestamp>,
     /// Whether the leader reported this extent. If a follower did, the end offset may be stale.
     pub is_led: bool,
-    /// The high watermark, while an open transaction keeps the stable offset below it.
+    /// The high watermark. It is set only while an open transaction keeps the last stable offset below it.
     pub uncommitted_end: Option<Offset>,
-    /// Set while the object store is failing. The records before this offset exist only in the store.
+    /// The offset before which records cannot be read, because they exist only in the object store and that store is
+    /// failing. `None` while the object store works.
     pub unreadable_before: Option<Offset>,
 }
 
@@ -62,13 +63,15 @@ impl PartitionExtent {
 
 /// Looks up the end offsets of partitions. Callable from any thread.
 pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
-    /// One past the newest committed record of each partition that this node leads; `None` for the others.
+    /// Returns the end offset of each partition that this node leads, and `None` for the other partitions. The end
+    /// offset is one past the newest committed record.
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>>;
 
     /// Returns the end offset of each partition from its leader, or `None` where the leader is unreachable.
     fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture;
 
-    /// Like [`EndOffsetsApi::here`], but also returns the start offsets and the timestamps of at most [`TIMES_MAX`] records.
+    /// Like [`EndOffsetsApi::here`], but also returns each partition's start offset and the requested record's
+    /// timestamp. At most [`TIMES_MAX`] timestamps are read.
     fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let partitions: Vec<_> = sought.into_iter().map(|(at, _)| at).collect();
         Box::pin(std::future::ready(extents_from_ends(self.here(&partitions))))

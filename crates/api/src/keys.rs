@@ -28,12 +28,14 @@ impl KeyedTopic {
         Self { cluster: crc32c::crc32c(cluster_id.as_bytes()), id, partitions, is_table }
     }
 
-    /// Returns the version of a record. The version is not valid after a restore, or in a later topic of the same name.
+    /// Returns the version string of the record at `offset`, which clients use in conditional writes. The string
+    /// identifies the cluster and the topic, so it becomes invalid if the topic is restored or recreated.
     pub fn version(&self, partition: u32, offset: Offset) -> String {
         format!("{:08x}-{}-{partition}-{offset}", self.cluster, self.id)
     }
 
-    /// Returns the condition that a key in this partition currently has `version`.
+    /// Converts a client's version string to the precondition that the key's newest record has that version. If the
+    /// string is not a version in this partition, the precondition never holds.
     pub fn if_version(&self, partition: u32, version: &str) -> Condition {
         let offset = version.rsplit('-').next().and_then(|last| last.parse().ok()).map(Offset);
         offset
@@ -56,7 +58,8 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Returns whether the condition holds for a key whose value is at the offset `current`.
+    /// Returns whether the condition holds for a key. `current` is the offset of the key's value, or `None` if the key
+    /// does not exist.
     pub fn holds(self, current: Option<Offset>) -> bool {
         match self {
             Self::Absent => current.is_none(),
@@ -74,7 +77,7 @@ pub struct KeyWrite {
     pub record: Record,
     /// The precondition, or `None` for an unconditional write.
     pub condition: Option<Condition>,
-    /// The producer id and the sequence number. Neither is negative.
+    /// The producer id and sequence number that make the write idempotent. Neither may be negative.
     pub number: Option<(i64, i32)>,
 }
 
@@ -96,16 +99,17 @@ pub enum KeyError {
     /// The write was not acknowledged.
     #[error(transparent)]
     Produce(#[from] ProduceError),
-    /// A read timed out waiting for the transaction that wrote its key. Every other replica would have to wait as well.
+    /// A read timed out waiting for the transaction that wrote the key. Trying another replica does not help, because
+    /// that replica would have to wait too.
     #[error("{IN_TRANSACTION}: try again")]
     InTransaction {
         /// The delay before the caller should retry.
         retry_after: Duration,
     },
-    /// Conditions cannot be evaluated until an operator intervenes; nothing was stored.
+    /// Conditional writes are unavailable until an operator intervenes. Nothing was stored.
     #[error("{0}")]
     NoConditions(String),
-    /// See [`ANSWER_BYTES_MAX`].
+    /// The records in the response would exceed [`ANSWER_BYTES_MAX`].
     #[error("the records of these keys have more than {} MiB together: request fewer keys at once", ANSWER_BYTES_MAX >> 20)]
     TooLarge,
 }

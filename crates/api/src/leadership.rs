@@ -21,25 +21,26 @@ pub use KnownLeader as Known;
 /// would slow each other down until all of them time out and restart.
 const STANDING_MAX: usize = 32;
 
-/// The time after the start of an election during which a response waits for the winner, in order to name the new
-/// leader.
+/// How long a response may be delayed so that it can name a newly elected leader. The time is counted from the start of
+/// the election.
 pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The table of known leaders. It is shared, and callable from any thread.
+/// This node's table of the known leader of each Raft group. It is shared, and can be used from any thread.
 #[derive(Debug)]
 pub struct Leadership {
     known: Mutex<BTreeMap<GroupId, KnownLeader>>,
-    /// The groups whose replicas have no contact with a leader, with the monotonic time at which they lost it. Lock
-    /// order: after `known`.
+    /// The Raft groups that have no contact with a leader, each with the monotonic time at which contact was lost. Code
+    /// that needs both locks must lock `known` first.
     leaderless: Mutex<BTreeMap<GroupId, Duration>>,
-    /// The groups whose term has increased without a leader, with the time of the increase. Locked after `known`.
+    /// The Raft groups whose new term has no leader yet, each with the time at which the term increased. Code that
+    /// needs both locks must lock `known` first.
     elections: Mutex<BTreeMap<GroupId, Duration>>,
     clock: Arc<dyn Clock>,
     /// A counter that increases at each change of the table, to wake subscribers.
     changes: watch::Sender<u64>,
     standing: Arc<AtomicUsize>,
-    /// The monotonic time in milliseconds until which the node counts as starved of CPU, because one of its timers
-    /// fired late.
+    /// The monotonic time, in milliseconds, until which this node is considered starved of CPU. It is extended whenever
+    /// one of the node's timers fires late.
     starved_until_ms: AtomicU64,
     names: Names,
     conditions: NodeConditions,
@@ -55,14 +56,14 @@ impl Drop for ElectionPermit {
     }
 }
 
-/// The known leadership state of one group.
+/// What this node knows about the leader of one Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownLeader {
     /// The highest known term.
     pub term: Term,
     /// The leader in that term, if known.
     pub leader: Option<ReplicaId>,
-    /// Set if the leader is a replica of this node: the group's members as that replica has applied them.
+    /// The Raft group's membership, as applied by the leader. It is set only if the leader is on this node.
     pub led_here: Option<Arc<Membership>>,
 }
 
@@ -91,19 +92,19 @@ impl Leadership {
         }
     }
 
-    /// The conditions of the nodes, which decide where leaders should be.
+    /// Returns the health that each node has reported, which determines the nodes that should lead.
     #[doc(hidden)]
     pub fn conditions(&self) -> &NodeConditions {
         &self.conditions
     }
 
-    /// The names of the nodes that lead and follow.
+    /// Returns the lookup that maps node ids to node names.
     #[doc(hidden)]
     pub fn names(&self) -> &Names {
         &self.names
     }
 
-    /// Records whether a group has a leader and, if not, the time since which it has had none.
+    /// Records whether a Raft group has a leader. If the group has just lost its leader, also records the current time.
     fn set_has_leader(&self, group: GroupId, is_led: bool) {
         let mut leaderless = self.leaderless.lock();
         if is_led {
@@ -113,14 +114,14 @@ impl Leadership {
         }
     }
 
-    /// Returns the monotonic time since which a group has had no known leader, or `None` if it has a leader or is
-    /// unknown.
+    /// Returns the monotonic time since which a Raft group has had no known leader. Returns `None` if the group has a
+    /// leader, or if this node knows nothing about the group.
     pub fn leaderless_since(&self, group: GroupId) -> Option<Duration> {
         self.leaderless.lock().get(&group).copied()
     }
 
-    /// Waits for the group's next leader, if its election began less than [`ELECTION_WAIT_MAX`] ago. A group without a
-    /// majority holds no election, because the term only increases after a successful pre-vote.
+    /// Waits until a Raft group's ongoing election has a winner, but for at most [`ELECTION_WAIT_MAX`] after the
+    /// election began. A group that lacks a majority causes no wait, because its pre-votes fail and no election begins.
     pub async fn until_elected(&self, group: GroupId) {
         let Some(since) = self.elections.lock().get(&group).copied() else { return };
         let left = (since + ELECTION_WAIT_MAX).saturating_sub(self.clock.monotonic());
@@ -131,8 +132,8 @@ impl Leadership {
         }
     }
 
-    /// Records that a timer of this node fired late. For the duration `time`, the node may also be late in handling
-    /// other nodes' messages.
+    /// Marks this node as starved of CPU for the duration `time`, because one of its timers has fired late. A starved
+    /// node may also be late in handling the messages of other nodes.
     pub fn note_starved(&self, time: Duration) {
         let until = self.clock.monotonic() + time;
         self.starved_until_ms.fetch_max(until.as_millis() as u64, Ordering::Relaxed);
@@ -155,18 +156,18 @@ impl Leadership {
         (before < STANDING_MAX || group == GroupId::CONTROLLER).then_some(standing)
     }
 
-    /// Records the leader of a group. Ignores reports from older terms, and reports without a leader if the leader of
-    /// that term is already known.
+    /// Records a report about the leader of a Raft group. A report from an older term is ignored. A report without a
+    /// leader does not replace a leader that is already known for the same term.
     pub fn learn(&self, group: GroupId, term: Term, leader: Option<ReplicaId>) {
         self.put(group, KnownLeader { term, leader, led_here: None });
-        // A replica that has lost contact with its leader counts as leaderless, although requests are still sent to
-        // that leader.
+        // Mark the group as leaderless if the replica has lost contact with its leader. The table still lists that
+        // leader, so requests continue to go there.
         if self.of(group).is_none_or(|known| known.term <= term) {
             self.set_has_leader(group, leader.is_some());
         }
     }
 
-    /// Records that a replica of this node leads the group, with these members.
+    /// Records that the local replica `me` leads the Raft group, whose current membership is `members`.
     pub fn leads_here(&self, group: GroupId, term: Term, me: ReplicaId, members: Arc<Membership>) {
         self.put(group, KnownLeader { term, leader: Some(me), led_here: Some(members) });
         self.set_has_leader(group, true);
@@ -190,7 +191,8 @@ impl Leadership {
         }
     }
 
-    /// Records that the replica of this node stepped down or stopped. If it was the known leader, there is none now.
+    /// Records that the local replica `me` has stepped down or stopped. If the table lists `me` as the Raft group's
+    /// leader, the leader is cleared.
     pub fn leads_no_more(&self, group: GroupId, me: ReplicaId) {
         let mut known = self.lock_leaders();
         let led = |known: &&mut KnownLeader| known.leader == Some(me);
@@ -204,9 +206,11 @@ impl Leadership {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Records that the local replica is starting from the term on its disk. If the table has a higher term without a
-    /// leader, the replica entered that term but failed to persist it, so no other replica has heard of it. That term
-    /// is discarded, because reports of the real leader would otherwise be ignored as outdated.
+    /// Records that the local replica is starting with `term`, which it has read from disk.
+    ///
+    /// If the table has a higher term without a leader, it is lowered to `term`. The replica must have entered that
+    /// higher term without persisting it, so no other replica has heard of it. If the table kept the higher term, it
+    /// would ignore reports about the real leader as outdated.
     pub fn starts_at(&self, group: GroupId, term: Term) {
         if let Some(known) =
             self.lock_leaders().get_mut(&group).filter(|known| known.leader.is_none())
@@ -215,26 +219,26 @@ impl Leadership {
         }
     }
 
-    /// Removes a group that no longer exists from the table.
+    /// Discards the leadership state of a Raft group that no longer exists.
     pub fn forget(&self, group: GroupId) {
         self.lock_leaders().remove(&group);
         self.elections.lock().remove(&group);
         self.set_has_leader(group, true);
     }
 
-    /// Returns the known leadership state of a group.
+    /// Returns what this node knows about the leader of a Raft group.
     pub fn of(&self, group: GroupId) -> Option<KnownLeader> {
         self.lock_leaders().get(&group).cloned()
     }
 
-    /// All groups that replicas of this node lead, in ascending order.
+    /// Returns all Raft groups that this node leads, in ascending order of group id.
     pub fn led_here(&self) -> Vec<(GroupId, KnownLeader)> {
         let known = self.lock_leaders();
         let here = known.iter().filter(|(_, known)| known.led_here.is_some());
         here.map(|(group, known)| (*group, known.clone())).collect()
     }
 
-    /// Subscribes to a counter that increases with each change.
+    /// Subscribes to leadership changes. The watched value is a counter that increases with each change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

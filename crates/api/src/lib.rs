@@ -45,6 +45,6 @@ pub mod tiering;
 pub mod topics;
 pub mod transactions;
 
-// This alias keeps `coordinator`, the module's name in earlier releases, working.
+// Earlier releases called this module `coordinator`. The alias keeps that path working.
 #[doc(hidden)]
 pub use transactions as coordinator;

@@ -10,7 +10,8 @@ use tokio::sync::watch;
 pub struct Names(Arc<OnceLock<watch::Receiver<Arc<Catalogue>>>>);
 
 impl Names {
-    /// Connects the lookup to the catalogue. No name is known until the first call, and later calls have no effect.
+    /// Sets the catalogue subscription from which node names are read. No names are known until this method has been
+    /// called. Only the first call has an effect.
     pub fn follow(&self, catalogue: watch::Receiver<Arc<Catalogue>>) {
         self.0.get_or_init(|| catalogue);
     }

@@ -83,7 +83,7 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
 /// The disk use and the throughput of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// The disk's size and free space. `None` before the first measurement, and for a file system without a limit.
+    /// The disk's size and free space. `None` before the first measurement, or if the file system has no size limit.
     pub disk: Option<DiskUsage>,
     /// The cumulative number of records appended to user partitions while this node led them.
     pub appended_records: u64,
@@ -103,9 +103,9 @@ pub struct DiskUsage {
 pub enum Action {
     /// Restarts the component and the components that depend on it.
     Restart,
-    /// Takes the component's fault domain, the actors that restart together with it, out of service.
+    /// Takes the component out of service, along with the actors that restart together with it (its fault domain).
     Quarantine,
-    /// Brings the component's fault domain back into service.
+    /// Lifts the quarantine of the component and of the actors that restart together with it.
     Release,
 }
 
@@ -120,7 +120,7 @@ impl Action {
     }
 }
 
-/// A pending action.
+/// A future for the result of an operator's action on a component.
 pub type Acting = Pin<Box<dyn Future<Output = Result<Acted, ObserveError>> + Send>>;
 
 /// The result of an action.
@@ -128,7 +128,8 @@ pub type Acting = Pin<Box<dyn Future<Output = Result<Acted, ObserveError>> + Sen
 pub struct Acted {
     /// The full path of the component.
     pub path: String,
-    /// The component, and those that restart together with it and are not running, each with its current state.
+    /// The affected components, each with its current state. The list has the target of the action, and every component
+    /// in the same fault domain that is not running.
     pub affected: Vec<(String, &'static str)>,
     /// A description of what happens next.
     pub next: String,
@@ -146,9 +147,9 @@ pub struct OpenTap {
 /// The log levels of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLevels {
-    /// The current specification.
+    /// The current log level specification.
     pub spec: String,
-    /// The specification before the change. It equals `spec` if nothing was changed.
+    /// The log level specification before this request. It equals `spec` if the request changed nothing.
     pub before: String,
     /// The number of log lines dropped since the node started.
     pub dropped: u64,
@@ -248,13 +249,13 @@ impl ObserveError {
 pub enum Subject {
     /// The node as a whole.
     Node,
-    /// A partition, as `log/0`.
+    /// A partition, written as `TOPIC/INDEX`, for example `log/0`.
     Partition(String),
     /// An actor, a supervisor or a worker, by its path.
     Actor(String),
 }
 
-/// The explanation of a subject.
+/// Explains what a node, partition or actor is waiting for, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// The path of the subject.

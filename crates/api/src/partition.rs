@@ -22,11 +22,12 @@ use tokio::sync::{oneshot, watch};
 
 /// The interface through which front ends use a partition. Cheap to clone, and callable from any thread.
 ///
-/// The default methods suit only a test double without transactions, replicas or tiering. They remain because removing
-/// them would break the public API. A real implementation denies `clippy::missing_trait_methods`, so that it cannot
-/// inherit one by accident.
+/// The default method bodies are only suitable for a test double without transactions, replicas or tiering. They remain
+/// because removing them would break the public API. A real implementation should turn on the lint
+/// `clippy::missing_trait_methods` as an error, so that it cannot inherit a default by accident.
 pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
-    /// Validates, admits and queues records without waiting. The result arrives through [`PendingAck`].
+    /// Validates records and queues them for appending, without waiting. The returned [`PendingAck`] resolves to the
+    /// result of the append.
     ///
     /// # Errors
     /// Fails if the request is invalid or the partition currently accepts no writes. Nothing is stored in that case.
@@ -39,9 +40,9 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Returns the same errors as `propose_records`.
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
 
-    /// Like [`PartitionApi::propose_batches`], but an idempotent producer that the partition does not know resumes at
-    /// the sequence number of this batch. The caller must ensure that none of the producer's earlier batches is
-    /// missing. If the partition has forgotten the producer, a retried batch is stored twice.
+    /// Like [`PartitionApi::propose_batches`], but lets an idempotent producer continue at this batch's sequence number
+    /// even if the partition has no state for that producer. The caller must ensure that all the producer's earlier
+    /// batches were stored. Without producer state the partition cannot detect a retry, and stores the batch twice.
     ///
     /// # Errors
     /// Returns the same errors as `propose_records`.
@@ -64,8 +65,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Err(unsupported())
     }
 
-    /// Appends like the other `propose_` methods for records, but returns an error that distinguishes more cases. Front
-    /// ends use this method.
+    /// Proposes any kind of append. It behaves like the `propose_` method that corresponds to `request`, but its error
+    /// type distinguishes more cases. Front ends use this method.
     ///
     /// # Errors
     /// Fails in the same cases as `propose_records`.
@@ -83,8 +84,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Proposes the marker that commits or aborts a transaction. The acknowledgement arrives once the marker is
-    /// committed and synced. A marker whose number is not greater than that of the producer's last marker is
-    /// acknowledged with zero records and is not stored.
+    /// committed and synced to disk. A marker is stored only if its transaction number is greater than that of the
+    /// producer's last marker. Otherwise it is a duplicate or outdated, and is acknowledged with zero records.
     ///
     /// # Errors
     /// Returns the same errors as `propose_records`. It is safe to propose a marker again after any error.
@@ -98,7 +99,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
-    /// Returns the open transactions, oldest first. The first determines the stable offset.
+    /// Returns the open transactions, oldest first. The oldest transaction determines the last stable offset.
     fn open_transactions(&self) -> Vec<OpenTransaction> {
         Vec::new()
     }
@@ -108,8 +109,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// Checks that the log can be read. While it cannot, its bounds are unknown, and the methods that return offsets
-    /// report an empty log.
+    /// Checks that the log can be read. While the log is unreadable, its start and end offsets are unknown, so the
+    /// methods that return offsets report an empty log.
     ///
     /// # Errors
     /// [`ReadError::Unavailable`], with the reason and when to retry.
@@ -118,10 +119,10 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Returns the oldest readable offset. While [`PartitionApi::known_start`] fails, the result is only a lower bound.
     fn start_offset(&self) -> Offset;
 
-    /// The oldest offset that can be read, for a reader that wants to begin there.
+    /// Returns the exact oldest readable offset, for a reader that wants to start at the beginning of the partition.
     ///
     /// # Errors
-    /// [`ReadError::Unavailable`] while a tiered partition does not know what its object store has.
+    /// Returns [`ReadError::Unavailable`] until a tiered partition knows which records are in the object store.
     fn known_start(&self) -> Result<Offset, ReadError> {
         Ok(self.start_offset())
     }
@@ -147,7 +148,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Returns the offset after the newest record written on this replica. Records between the high watermark and this
-    /// offset may still be committed, because a new leader does not know immediately what its predecessor acknowledged.
+    /// offset may turn out to be committed, because a new leader does not know immediately what its predecessor
+    /// acknowledged.
     fn written_end(&self) -> Offset {
         self.high_watermark()
     }
@@ -157,9 +159,9 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     fn watch(&self) -> watch::Receiver<Offset>;
 
     /// Reads whole stored batches with [`Isolation::Committed`], starting with the batch that contains `from`. Returns
-    /// at most `max_bytes`, but at least one batch. The result is empty between the stable offset and the high
-    /// watermark, and may be empty at an offset gap; see [`Chunk`]. Waits for the disk if the data is not in the page
-    /// cache.
+    /// at most `max_bytes`, unless the first batch alone is larger. The result is empty if `from` lies between the
+    /// stable offset and the high watermark, and may be empty if `from` lies in an offset gap (see [`Chunk`]). The call
+    /// waits for the disk if the data is not in the page cache.
     fn read_batches(
         &self,
         from: Offset,
@@ -187,8 +189,9 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         async move { self.read_isolated(from, max_bytes, isolation).await.map(Some) }
     }
 
-    /// Reads decoded, committed records at or after `from`: at most `max_records` and about `max_bytes`,
-    /// but at least one record. Empty only if none lies before the stable offset.
+    /// Reads and decodes committed records, starting at `from`. Returns at most `max_records` records and roughly
+    /// `max_bytes` bytes. The result has at least one record, unless there is none between `from` and the last stable
+    /// offset.
     fn read_records(
         &self,
         from: Offset,
@@ -224,7 +227,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         std::future::ready(Err(KeyError::unsupported()))
     }
 
-    /// Appends one record, if its condition holds.
+    /// Appends one keyed record, provided that the write's precondition holds.
     #[doc(hidden)]
     fn write_key(
         &self,
@@ -234,7 +237,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         std::future::ready(Err(KeyError::unsupported()))
     }
 
-    /// The first offset whose record is at or after `at`; the high watermark if there is none.
+    /// Returns the offset of the first record whose timestamp is at or after `at`, or the high watermark if there is no
+    /// such record.
     fn find_time(&self, at: Timestamp) -> impl Future<Output = Result<Offset, ReadError>> + Send;
 
     /// Returns the offset for a linearizable read: a reader that reads up to it sees everything acknowledged before
@@ -249,12 +253,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
-    /// Whether records get the time of their append, in place of their producer's.
+    /// Returns whether the partition replaces the producers' timestamps with the time of the append (`LogAppendTime`).
     fn sets_timestamps(&self) -> bool {
         false
     }
 
-    /// Returns the invalid records in batches whose proposal was rejected. This parses the batches again.
+    /// Finds the invalid records that caused these batches to be rejected. To do so, it parses the batches again.
     fn faults_in(&self, _raw: &Bytes) -> Vec<RecordFault> {
         Vec::new()
     }
@@ -270,8 +274,9 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// not read or store that state. `None` reports that the service has recovered.
     fn service_failed(&self, _reason: Option<&str>) {}
 
-    /// Registers a reader of the partition until the returned value is dropped. Returns `None` if the implementation
-    /// does not track readers, in which case no change wakes a waiting Kafka fetch.
+    /// Registers a reader of the partition. The registration lasts until the returned value is dropped. Returns `None`
+    /// if the implementation does not track readers. A waiting Kafka fetch is then not woken when the partition
+    /// changes.
     fn reader(&self, _peer: Option<SocketAddr>, _next: Offset) -> Option<Reader> {
         None
     }
@@ -319,7 +324,7 @@ impl AckSender {
     }
 }
 
-/// A pending acknowledgement: a future without a task, a timer or a lock of its own.
+/// A future for the acknowledgement of an append. It is cheap, because it needs no task, timer or lock of its own.
 #[derive(Debug)]
 pub struct PendingAck(oneshot::Receiver<AppendOutcome>);
 
@@ -385,7 +390,7 @@ pub struct Chunk {
 pub enum PartitionState {
     /// The partition accepts writes and reads.
     Serving,
-    /// The partition is reading its files after a start.
+    /// The partition has just started, and is recovering its state from its files.
     Recovering,
     /// The partition's actors are restarting after a failure.
     Restarting,
@@ -450,7 +455,7 @@ impl PartitionStatus {
     }
 }
 
-/// The role of a replica in its group.
+/// The role of a replica in its Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplicaRole {
     /// The replica has no role yet, because it is recovering.

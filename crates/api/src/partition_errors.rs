@@ -5,7 +5,7 @@ use duramen_model::released_texts::{INVALID_TIMESTAMP, has_released_text};
 use duramen_model::{DetailedReason, Disposition, Offset};
 use std::time::Duration;
 
-/// The retry delay while a group may be electing its leader.
+/// The retry delay after a `NotLeader` error, which gives the Raft group time to elect a leader.
 const NOT_LEADER_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The reason why an append was not acknowledged.
@@ -48,10 +48,10 @@ pub enum ProduceError {
     /// The disk has no room; nothing was stored.
     #[error("{message}")]
     DiskFull {
-        /// A message that says what is needed.
+        /// A message that says what is needed before the partition can accept writes again.
         message: String,
     },
-    /// Another replica leads, or none does at present; nothing was stored.
+    /// This replica is not the leader, and the partition may currently have no leader. Nothing was stored.
     #[error("{message}")]
     NotLeader {
         /// A message that names the leader, if it is known.
@@ -99,9 +99,9 @@ pub enum ProduceError {
 /// The reason why an idempotent producer's batch is out of sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SequenceFault {
-    /// An earlier batch is missing, or this batch is too old to be remembered.
+    /// An earlier batch is missing, or this batch is so old that the partition can no longer recognise it as a retry.
     Gap,
-    /// The producer has a later epoch.
+    /// The batch's epoch is older than the latest epoch that the partition knows for this producer.
     Fenced,
     /// The partition has never seen the producer, or has forgotten it.
     Forgotten,

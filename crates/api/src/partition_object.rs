@@ -1,4 +1,4 @@
-//! [`Partition`]: any [`PartitionApi`] behind one concrete type.
+//! [`Partition`], a type-erased wrapper around any implementation of [`PartitionApi`].
 
 use super::append::{AppendError, AppendRequest};
 use super::current_topic::{CurrentTopic, TopicToRead};
@@ -19,13 +19,13 @@ use tokio::sync::watch;
 
 /// A partition, as front ends and services hold it. Cheap to clone.
 ///
-/// Each method of [`PartitionApi`] costs one dynamic call, and each read also one boxed future. Both are per request
-/// or per batch, never per record.
+/// Each method of [`PartitionApi`] costs one dynamic call, and each read also allocates a boxed future. These costs
+/// arise once per request or batch, never per record.
 #[derive(Clone)]
 pub struct Partition(Arc<dyn DynPartition>);
 
 impl Partition {
-    /// Wraps an implementation. This allocates, so a caller on the hot path keeps the result and clones it.
+    /// Wraps an implementation of `PartitionApi`. This allocates, so on a hot path, wrap once and clone the result.
     pub fn new(partition: impl PartitionApi) -> Self {
         Self(Arc::new(partition))
     }
@@ -40,8 +40,9 @@ impl std::fmt::Debug for Partition {
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type KeysResult = Result<Vec<Option<(Offset, Record)>>, KeyError>;
 
-/// Declares `DynPartition` with these methods of [`PartitionApi`], and forwards each from [`Partition`] through it to
-/// the wrapped implementation. `read_keys` is written out, because its future also borrows an argument.
+/// Generates the trait `DynPartition` from the listed methods of [`PartitionApi`], and the methods of [`Partition`]
+/// that delegate to the wrapped implementation through that trait. `read_keys` is written by hand instead of being
+/// listed, because its future also borrows an argument.
 macro_rules! forward_methods {
     (
         immediate { $(fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?;)* }

@@ -83,7 +83,7 @@ pub struct PartReport {
     pub handled: u64,
     /// Messages handled in the last full second.
     pub per_second: u64,
-    /// The slowest message of the last minute or two.
+    /// The name and handling time of the slowest message in the last one to two minutes.
     pub slowest: Option<(&'static str, Duration)>,
     /// The message that is being handled.
     pub handling: Option<CurrentMessage>,
@@ -97,13 +97,13 @@ pub struct PartReport {
 #[derive(Debug, Clone, PartialEq, Default)]
 #[non_exhaustive]
 pub struct ShardsReport {
-    /// Each shard, by number.
+    /// The report on each shard thread, indexed by shard number.
     pub each: Vec<ShardReport>,
-    /// The number of the shard that each actor runs on, by path.
+    /// Maps each actor's path to the number of the shard thread that runs the actor.
     pub actors: HashMap<String, u32>,
 }
 
-/// The load of one shard.
+/// The load on one shard thread.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 #[non_exhaustive]
 pub struct ShardReport {
@@ -114,6 +114,6 @@ pub struct ShardReport {
     pub connections: usize,
     /// The number of partition replicas on the shard.
     pub partitions: usize,
-    /// The time for which the shard has been unresponsive, if a new connection has detected that.
+    /// How long the shard thread has been unresponsive. It is set only once a new connection has revealed the problem.
     pub silent_for: Option<Duration>,
 }

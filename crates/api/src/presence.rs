@@ -22,8 +22,8 @@ pub enum Seen {
     Left,
 }
 
-/// The version of a node's gossip report about itself. Versions are ordered first by the node's start, and then by the
-/// changes since that start.
+/// The version of the report that a node gossips about itself. Versions are compared first by `generation` and then by
+/// `version`, so a report made after a restart supersedes all reports made before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ReportVersion {
     /// A number that increases at each start of the node.
@@ -33,13 +33,14 @@ pub struct ReportVersion {
 }
 
 impl ReportVersion {
-    /// Returns whether `incoming` replaces this version, which is the case if it is newer or equal.
+    /// Returns whether a report with the version `incoming` replaces one with this version. It does if `incoming` is
+    /// the same or newer.
     pub fn yields_to(self, incoming: Self) -> bool {
         incoming >= self
     }
 }
 
-/// A node's report about itself, and how gossip sees the node.
+/// A node's gossip report about itself, together with the node's liveness according to gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Present {
     /// The UUID of the node's data directory.
@@ -93,7 +94,7 @@ pub trait Connections: Send + Sync + fmt::Debug {
     fn misses(&self, node: NodeId) -> bool;
 }
 
-/// A node that runs twice: one process has a copy of the other's data directory.
+/// Two running processes that claim to be the same node, because one uses a copy of the other's data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Duplicate {
     /// The node's name.
@@ -151,12 +152,12 @@ impl PresenceBoard {
         self.0.subscribe()
     }
 
-    /// Publishes the nodes that are running twice, once on a copy of the data directory.
+    /// Publishes the duplicated nodes, for which a second process runs on a copy of the node's data directory.
     pub fn set_duplicates(&self, duplicates: Vec<Duplicate>) {
         self.1.send_replace(duplicates);
     }
 
-    /// Returns the nodes that are running twice, once on a copy of the data directory.
+    /// Returns the duplicated nodes, for which a second process runs on a copy of the node's data directory.
     pub fn duplicates(&self) -> Vec<Duplicate> {
         self.1.borrow().clone()
     }

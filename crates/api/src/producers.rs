@@ -13,7 +13,7 @@ pub struct ProducerState {
     pub last_sequence: i32,
     /// The timestamp of the producer's last batch or marker.
     pub last_timestamp: Timestamp,
-    /// The transaction number in the producer's last marker, or 0 if there is none.
+    /// The transaction number in the producer's last commit or abort marker, or 0 if it has no marker yet.
     pub last_marker: u32,
     /// The first offset of the producer's open transaction, if it has one.
     pub open_from: Option<Offset>,
@@ -22,12 +22,12 @@ pub struct ProducerState {
 /// The reason why a batch conflicts with its producer's transaction. Nothing was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionFault {
-    /// The batch has no transaction number, and no transaction is open. The caller may enlist the partition and propose
-    /// the batch again.
+    /// The batch has no transaction number, and its producer has no open transaction here. The caller may have the
+    /// coordinator add this partition to the transaction, and then propose the batch again.
     NotEnlisted,
     /// The batch arrived after its transaction had ended.
     Ended,
-    /// A transaction of another epoch is open, or the batch is outside the transactions of its producer.
+    /// The producer has an open transaction in another epoch, or the batch belongs to none of its transactions.
     Conflict,
 }
 

@@ -1,5 +1,5 @@
-//! Tracks the current readers of a partition, with the next offset of each and what it is waiting for. The limit on
-//! open calls bounds the number of readers.
+//! Tracks the current readers of a partition, with each reader's next offset and the event that it is waiting for. The
+//! list needs no size limit of its own, because the number of open client calls is already limited.
 
 use super::changes::ChangeSet;
 use duramen_model::{Clock, Offset};
@@ -34,7 +34,7 @@ pub enum Gone {
 /// The state of a reader at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReaderStatus {
-    /// Distinguishes the readers of one partition.
+    /// An id that is unique among the readers of one partition.
     pub number: u64,
     /// The client's address; `None` if the reader is in this process.
     pub peer: Option<SocketAddr>,
@@ -51,14 +51,15 @@ pub struct ReaderStatus {
 pub struct Readers {
     numbers: AtomicU64,
     open: Mutex<BTreeMap<u64, ReaderStatus>>,
-    /// The change set and slot to mark at the next change, by reader number.
+    /// The readers to wake at the partition's next change. Maps each reader's number to its change set, and to the slot
+    /// that represents this partition in that set.
     watching: Mutex<BTreeMap<u64, (Arc<ChangeSet>, u32)>>,
     gone: OnceLock<Gone>,
     is_left_behind: AtomicBool,
 }
 
 impl Readers {
-    /// Terminates all current and future readers. Only the first reason is kept.
+    /// Terminates all current and future readers with the reason `gone`. Later calls do not change the reason.
     pub fn end(&self, gone: Gone) {
         self.gone.get_or_init(|| gone);
         self.changed();
@@ -69,7 +70,7 @@ impl Readers {
         self.gone.get().copied()
     }
 
-    /// Sets [`Reader::is_left_behind`], and returns its earlier value.
+    /// Sets the flag that [`Reader::is_left_behind`] reports to all readers, and returns the flag's previous value.
     #[doc(hidden)]
     pub fn set_left_behind(&self, is_left_behind: bool) -> bool {
         self.is_left_behind.swap(is_left_behind, Ordering::AcqRel)
@@ -79,7 +80,7 @@ impl Readers {
     /// reader could see: a change of the partition's offsets, role or state, or a completed load from the object store.
     pub fn changed(&self) {
         let mut watching = self.watching.lock();
-        // Pop the entries one by one, because `clear` would free the map's memory.
+        // Pop the entries one by one, so that the map's allocation can be reused. `clear` would free it.
         while let Some((_, (changes, slot))) = watching.pop_first() {
             changes.mark(slot);
         }
@@ -99,7 +100,7 @@ impl Readers {
         Reader { number, readers: Arc::clone(self), clock: Arc::clone(clock) }
     }
 
-    /// All readers, those that have waited longest first.
+    /// Returns the status of all readers, starting with the one that has waited longest.
     pub fn list(&self) -> Vec<ReaderStatus> {
         let mut list: Vec<_> = self.lock().values().cloned().collect();
         list.sort_by_key(|reader| reader.since);
@@ -116,7 +117,7 @@ impl Readers {
     }
 }
 
-/// A reader's entry in the list. Dropping it removes the entry.
+/// A reader's registration with a partition. Dropping this value unregisters the reader.
 pub struct Reader {
     number: u64,
     readers: Arc<Readers>,
@@ -129,14 +130,16 @@ impl Reader {
         self.readers.gone()
     }
 
-    /// Whether new records reach only other replicas for now, because this node's disk has stalled.
+    /// Returns whether this replica is missing new records because its node's disk has stalled. The other replicas
+    /// still receive those records.
     #[doc(hidden)]
     pub fn is_left_behind(&self) -> bool {
         self.readers.is_left_behind.load(Ordering::Acquire)
     }
 
-    /// Arranges for `slot` to be marked at the partition's next change. The registration fires only once, so a reader
-    /// that never returns adds no cost to appends. Must be called before reading the partition's state.
+    /// Requests that `slot` be marked in `changes` when the partition next changes. Call this method before reading the
+    /// partition's state, so that no change is missed. The notification fires only once, so an inactive reader adds no
+    /// cost to later appends.
     pub fn mark_at_change(&self, changes: &Arc<ChangeSet>, slot: u32) {
         self.readers.watching.lock().insert(self.number, (Arc::clone(changes), slot));
     }

@@ -1,4 +1,4 @@
-//! The isolation levels of partition reads, and the results of reads at offset gaps.
+//! The isolation levels of partition reads, and `Page`, a read result that tells the reader where to continue.
 
 use super::partition::PartitionApi;
 use duramen_model::{Offset, Record};
@@ -25,10 +25,11 @@ pub struct Page {
     pub next: Offset,
 }
 
-/// Waits until `is_reached` holds for the stable offset. `moves` is from [`PartitionApi::watch`].
+/// Waits until the partition's last stable offset satisfies `is_reached`. `moves` must be a receiver that
+/// [`PartitionApi::watch`] returned for this partition.
 ///
 /// # Errors
-/// The partition was removed.
+/// Fails if the partition is removed during the wait.
 pub async fn until_stable<P: PartitionApi>(
     partition: &P,
     moves: &mut watch::Receiver<Offset>,

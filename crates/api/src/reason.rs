@@ -3,13 +3,13 @@
 /// The reason why a component is in its current state, ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// A node runs twice, once on a copy of its data directory.
+    /// Two processes claim to be the same node, because one runs on a copy of the other's data directory.
     DuplicateNode,
     /// The component is out of service until an operator releases it.
     Quarantined,
     /// The actor has been handling one message for too long.
     Hung,
-    /// Too few of the group's replicas are reachable.
+    /// The Raft group cannot reach a majority of its replicas.
     NoMajority,
     /// The component crashed or was stopped, and will start again.
     Restarting,
@@ -20,23 +20,23 @@ pub enum Reason {
     Removed,
     /// The disk has no room for writes.
     DiskFull,
-    /// The group has had no leader for longer than an election takes.
+    /// The Raft group has had no leader for longer than an election normally takes.
     NoLeader,
-    /// The group's replicas are electing a leader.
+    /// The Raft group is electing a leader.
     Electing,
-    /// The disk is slow to store what was written.
+    /// Flushes to this node's disk are slow.
     SlowFlush,
-    /// The other replicas are slow to store what was written.
+    /// The other replicas are slow to store new entries.
     SlowReplica,
     /// A plugin of the partition's topic is not responding.
     PluginUnavailable,
-    /// The service on the partition, such as a queue, keeps failing to read or store its state.
+    /// The service that keeps its state in the partition, such as a work queue, repeatedly fails to read or store it.
     ServiceFailing,
     /// Requests are rejected until some of the requests in progress complete.
     Overloaded,
     /// The partition is restarting, but must wait for a thread from before the restart that is still using the disk.
     Fenced,
-    /// The partition is reading its files after a start.
+    /// The partition has just started, and is recovering its state from its files.
     Recovering,
     /// The component has not started yet.
     Starting,
@@ -52,7 +52,7 @@ pub enum Reason {
     Leaving,
     /// A new replica is catching up.
     CatchingUp,
-    /// One of the group's replicas is unreachable, but the others continue.
+    /// One replica of the Raft group is unreachable, but the others continue without it.
     ReplicaMissing,
     /// A consumer does not read the records that it requested.
     ConsumerStuck,

@@ -1,6 +1,7 @@
 //! Identifies the invalid records of a rejected request, so that the producer can resend the others.
 
-/// The maximum number of invalid records reported for a request. By default, no client puts more records into a batch.
+/// The maximum number of invalid records that are reported for one request. This is enough for a whole batch, because
+/// no client with default settings puts more records into one.
 pub const RECORD_FAULTS_MAX: usize = 10_000;
 
 /// A record that caused its request to be rejected.
@@ -21,7 +22,7 @@ pub enum FaultKind {
     TooLarge,
     /// The record has no key, but its topic is compacted.
     NoKey,
-    /// The topic has fixed-length values, but the record has a different length, a key or headers.
+    /// The topic stores only values of a fixed length, but the record has a value of another length, a key or headers.
     NotFixedLength,
     /// The record's timestamp is outside the limits of its topic.
     Timestamp,

@@ -15,11 +15,12 @@ pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     /// Delivers a message to the replica that it is addressed to. Never waits.
     ///
     /// # Errors
-    /// Returns the reason why the message was not delivered. The message is then lost, as any message between peers may
-    /// be.
+    /// Returns the reason why the message was not delivered. The message is then dropped, which is safe because Raft
+    /// tolerates lost messages.
     fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered>;
 
-    /// Delivers a commit notice. If it is lost, the next heartbeat carries the same information.
+    /// Delivers a leader's notice of a new commit index. Failures are ignored, because the next heartbeat carries the
+    /// same information.
     fn deliver_commit(&self, notice: CommitNotice) {
         let _ = self.deliver(notice.to_heartbeat());
     }
@@ -28,18 +29,18 @@ pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
 /// The reason why a peer's message was not delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undelivered {
-    /// There is no replica of the group on this node.
+    /// This node has no replica of the Raft group.
     NoReplica,
-    /// This node has a replica of the group, but not the one addressed.
+    /// This node has a replica of the Raft group, but the message is addressed to a replica with another id.
     OtherReplica(ReplicaId),
-    /// The replica accepts no messages now: it is restarting, out of service or overloaded.
+    /// The replica cannot accept messages at the moment, because it is restarting, quarantined or overloaded.
     Refused,
 }
 
-/// Requests to the groups that have a replica on this node. None of the methods waits. If a request is refused, the
-/// caller retries it or reports the failure.
+/// Controls the Raft groups that have a replica on this node. None of the methods waits. If a request is refused, the
+/// caller must retry it or report the failure.
 pub trait ReplicaControl: Send + Sync + fmt::Debug {
-    /// Sets the replicas that the group should have; the first is the preferred leader.
+    /// Sets the replicas that the Raft group should have. The first replica in the list is the preferred leader.
     ///
     /// # Errors
     /// Returns the reason why the request was refused.

@@ -2,17 +2,17 @@
 
 use duramen_model::Offset;
 
-/// The state of a replica's access to its partition's objects.
+/// Says whether a replica can use the object store that holds its partition's tiered records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TieringState {
     /// The replica has no problem with the object store.
     Working,
-    /// The replica has not listed the objects yet.
+    /// The replica has not yet listed its partition's objects in the object store.
     Listing,
-    /// This node has no `store.url`.
+    /// No object store is configured on this node (the setting `store.url`).
     NoStore,
-    /// The last request to the store, or the read of local records for it, failed.
+    /// The last request to the object store failed, or the local records for an upload could not be read.
     Failing,
     /// An object is missing, or fails its checksum.
     Damaged,
@@ -30,7 +30,7 @@ impl TieringState {
         }
     }
 
-    /// Whether an operator must act.
+    /// Returns whether this state is a problem that needs an operator's attention.
     pub const fn is_trouble(self) -> bool {
         matches!(self, Self::NoStore | Self::Failing | Self::Damaged)
     }
@@ -47,11 +47,13 @@ pub struct TieringStatus {
     pub is_start_known: bool,
     /// The first offset on this replica's disk.
     pub local_start: Offset,
-    /// The end offset of the contiguous objects from the partition's start, according to the last listing.
+    /// The offset up to which the object store has all of the partition's records, without gaps. It is based on the
+    /// replica's last listing of the objects.
     pub stored_end: Offset,
-    /// The size of the objects.
+    /// The total size of the partition's objects in the object store, in bytes.
     pub stored_bytes: u64,
-    /// The number of local bytes that the last listing does not cover, including the open segment.
+    /// The number of bytes on the local disk that have not been uploaded yet, including the open segment. It is based
+    /// on the replica's last listing of the objects.
     pub pending_bytes: u64,
     /// The number of bytes that the replica has uploaded since it started.
     pub uploaded_bytes: u64,

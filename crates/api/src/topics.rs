@@ -1,5 +1,5 @@
-//! The interface between front ends and all partitions of a node. It
-//! finds the partition that a request names, or the nodes that have it.
+//! The interface through which front ends look up partitions. A lookup returns this node's replica of the requested
+//! partition or, if there is none, the nodes that have a replica.
 
 use super::compaction::CompactionStatus;
 use super::conditions::NodeCondition;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The maximum number of list items that an error message names.
 const NAMED_MAX: usize = 5;
 
-/// The topics of a node, as front ends hold them. Cheap to clone.
+/// The handle through which front ends access a node's topics. It is cheap to clone.
 ///
 /// The type is not generic, so that the front ends are compiled once, in their own crates.
 #[derive(Clone)]
@@ -42,12 +42,12 @@ impl std::fmt::Debug for Topics {
 
 /// The interface through which front ends look up topics. Callable from any thread.
 ///
-/// A method has a default only if its result follows from other methods.
+/// A method has a default implementation only if its result can be derived from the other methods.
 pub trait TopicsApi: Send + Sync + 'static {
     /// Finds a partition. Called for every request.
     ///
     /// # Errors
-    /// An invalid topic name, an unknown topic or an unknown partition, checked in this order.
+    /// Fails if the topic name is invalid, the topic is unknown, or the partition is unknown, checked in this order.
     fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError>;
 
     /// The partitions of a topic on this node, with their status. Includes those that could not be started.
@@ -56,8 +56,8 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Returns the same errors as [`TopicsApi::partition`].
     fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError>;
 
-    /// Returns the compaction status of a partition's local replica, or `None` if the replica neither has nor creates
-    /// cold files.
+    /// Returns the compaction status of a partition's local replica. Returns `None` if the replica has no cold files
+    /// (the output of compaction), and is not configured to create any.
     fn compaction(&self, topic: &str, partition: u32) -> Option<CompactionStatus>;
 
     /// The leader of a partition, as far as this node knows.
@@ -103,8 +103,9 @@ pub trait TopicsApi: Send + Sync + 'static {
         is_minority(&self.nodes())
     }
 
-    /// Returns the nodes to advertise to clients, which are the reachable nodes. A node that is cut off cannot tell
-    /// which nodes are up and advertises all of them, because clients forget nodes that are not advertised.
+    /// Returns the nodes to advertise to clients. These are normally the reachable nodes. If this node is cut off from
+    /// the majority, it cannot tell which nodes are up. It then returns all of them, because clients forget any node
+    /// that is not advertised.
     fn nodes_for_clients(&self) -> Vec<NodeAt> {
         let mut nodes = self.nodes();
         if !is_minority(&nodes) {
@@ -113,10 +114,10 @@ pub trait TopicsApi: Send + Sync + 'static {
         nodes
     }
 
-    /// Returns how long gossip has seen an unreachable node in its current state, or `None` if that is unknown.
+    /// Returns the time since an unreachable node's gossip state last changed, or `None` if that is unknown.
     fn absent_for(&self, node: NodeId) -> Option<Duration>;
 
-    /// Returns the condition that a node has reported.
+    /// Returns the health of a node's disk, ports and replicas, as that node last reported it.
     #[doc(hidden)]
     fn condition_of(&self, node: NodeId) -> Arc<NodeCondition>;
 
@@ -125,14 +126,15 @@ pub trait TopicsApi: Send + Sync + 'static {
         self.cluster().topics.into_iter().find(|topic| topic.name == name)
     }
 
-    /// Returns the properties of a topic that requests by key need.
+    /// Returns the topic properties that are needed to read or write by key.
     #[doc(hidden)]
     fn keyed(&self, name: &str) -> Option<KeyedTopic>;
 
     /// Returns whether the cluster view includes every change that was committed before this node started.
     fn is_current(&self) -> bool;
 
-    /// Returns whether this node's catalogue lacks the partition and may be stale. Called for every request.
+    /// Returns whether the partition might exist although this node's catalogue, which may be stale, does not list it.
+    /// This method is called for every request.
     fn may_lack(&self, topic: &str, partition: u32) -> bool;
 
     /// Waits until this node's catalogue is up to date, like
@@ -166,7 +168,7 @@ pub struct Elsewhere {
 }
 
 impl Elsewhere {
-    /// The error message for a client that wants to read.
+    /// Returns the error message that tells a reading client which nodes have a replica of the partition.
     pub fn sentence(&self) -> String {
         let (topic, partition) = &self.place;
         let named = self.nodes.iter().take(NAMED_MAX).map(NodeAt::to_string);
@@ -260,7 +262,7 @@ pub enum TopicError {
     UnknownTopic {
         /// The requested name, which is a valid topic name.
         topic: String,
-        /// Some of the existing topics; none while access control is on.
+        /// A few of the existing topics, to list in the error message. Empty while access control is on.
         known: Vec<String>,
     },
     /// This node does not know all topics yet.

@@ -15,11 +15,11 @@ pub const ID_BYTES_MAX: usize = 1024;
 pub const IDS_MAX: usize = 200_000;
 /// The maximum number of partitions in one transaction.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// The maximum number of groups in one transaction.
+/// The maximum number of consumer groups for which one transaction may commit offsets.
 pub const GROUPS_MAX: usize = 100;
 /// The maximum transaction timeout. For comparison, Flink's default is one hour.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The retention time of a transactional id that has no transaction.
+/// How long the coordinator keeps an idle transactional id before the id expires.
 pub const IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A pending response from a coordinator.
@@ -31,11 +31,11 @@ pub type WriteMarkersFuture = Pin<Box<dyn Future<Output = Vec<Option<String>>> +
 
 /// The interface through which front ends use transactions. Callable from any thread.
 pub trait TransactionsApi: Send + Sync + fmt::Debug {
-    /// The node that coordinates an id, whether the id exists or not.
+    /// Returns the node that coordinates a transactional id. The id does not have to exist yet.
     fn coordinator(&self, id: &str) -> TransactionFuture<NodeId>;
 
-    /// Sends a request to the coordinator of an id, which must be this node. If the request ends a transaction, the
-    /// response arrives once all its markers are committed.
+    /// Sends a request to the coordinator of a transactional id, which must be on this node. If the request ends a
+    /// transaction, the response arrives once all the transaction's markers are committed.
     fn ask(
         &self,
         id: &str,
@@ -43,7 +43,8 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         by: TransactionCaller,
     ) -> TransactionFuture<TransactionGrant>;
 
-    /// Adds partitions or groups to a transaction, whichever node coordinates it. Returns the transaction's number.
+    /// Adds partitions or consumer groups to a transaction, whichever node coordinates it. Returns the transaction's
+    /// number.
     fn enlist(
         &self,
         id: &str,
@@ -61,8 +62,8 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         scope: CoordinatorScope,
     ) -> TransactionFuture<Vec<TransactionDescription>>;
 
-    /// Aborts the open transaction of an id on behalf of an operator. If `number` is given, only that transaction is
-    /// aborted.
+    /// Aborts the open transaction of a transactional id on behalf of an operator. If `number` is given, the
+    /// transaction is aborted only if it has that number.
     fn abort(
         &self,
         id: &str,
@@ -116,12 +117,13 @@ pub enum TransactionRequest {
     Init {
         /// The time after which a transaction is aborted.
         timeout: Duration,
-        /// The client's current producer, if the client only wants a new epoch.
+        /// The client's current producer id and epoch. It is set if the client only wants to bump its epoch.
         current: Option<ProducerIdAndEpoch>,
     },
     Enlist(EnlistParticipants),
     End(EndTransaction),
-    /// Aborts the open transaction, as its timeout would. If a number is given, only that transaction is aborted.
+    /// Aborts the open transaction as if it had timed out. If a number is given, the transaction is aborted only if it
+    /// has that number.
     Abort(Option<u32>),
 }
 
@@ -130,8 +132,8 @@ pub enum TransactionRequest {
 pub struct EnlistParticipants {
     pub producer: ProducerIdAndEpoch,
     pub participants: Vec<Participant>,
-    /// Whether to add the participants, opening a transaction if none is open. If `false`, they must already have been
-    /// added.
+    /// If `true`, the participants are added, and a transaction is opened if necessary. If `false`, the request only
+    /// verifies that they have already been added.
     pub adds: bool,
 }
 
@@ -148,12 +150,12 @@ pub struct EndTransaction {
 pub enum EndTransactionGuard {
     /// The producer gets a new epoch each time a transaction ends.
     NewEpoch,
-    /// The request ends only the transaction with this number, which is the last transaction that its connection was
-    /// used in.
+    /// The request may end only the transaction with this number. That is the latest transaction for which the client
+    /// has used the request's connection.
     Number(u32),
     /// Like [`EndTransactionGuard::Number`], but the request may also end a transaction that was already open at the
-    /// given monotonic time. The client is known to have been using the connection then, so the request is not a
-    /// leftover on an abandoned connection.
+    /// given monotonic time. The client was still using the connection at that time, so the request cannot be a
+    /// leftover from a connection that the client abandoned before the transaction began.
     NumberOrTime(u32, Duration),
     /// There is no protection. The request ends whichever transaction is open.
     Off,
@@ -182,7 +184,7 @@ pub enum TransactionPhase {
 }
 
 impl TransactionPhase {
-    /// All phases, in the order of their stored numbers.
+    /// All phases, ordered by the numeric code under which each is stored.
     pub const ALL: [Self; 6] =
         [Self::Empty, Self::Open, Self::Committing, Self::Aborting, Self::Committed, Self::Aborted];
     /// The phases in which a transaction can block `read_committed` readers.
@@ -205,7 +207,7 @@ impl TransactionPhase {
     }
 }
 
-/// Selects transactional ids. An empty field selects all.
+/// A filter for listing transactional ids. A field that is empty or `None` does not restrict the result.
 #[derive(Debug, Clone, Default)]
 pub struct TransactionFilter {
     pub id: Option<String>,
@@ -227,7 +229,7 @@ pub struct TransactionDescription {
     /// The number of transactions that the producer id has begun, which is 0 before the first.
     pub number: u32,
     pub timeout: Duration,
-    /// The transaction's start time and age. `None` unless the transaction is unfinished.
+    /// The transaction's start time and age. It is set only while the transaction is open, committing or aborting.
     pub began: Option<(Timestamp, Duration)>,
     /// The participants of an unfinished transaction.
     pub participants: Vec<Participant>,
@@ -244,18 +246,18 @@ pub enum TxnOffsetsRequest {
     /// Stores offsets that take effect when the transaction commits.
     Commit {
         producer_id: i64,
-        /// The transaction that the group is enlisted in.
+        /// The number of the transaction to which the consumer group has been added.
         number: u32,
         commit: CommitOffsets,
     },
-    /// Ends a transaction.
+    /// Delivers a transaction's commit or abort marker, which applies or discards the transaction's pending offsets.
     Mark(Marker),
     /// Lists the partitions that have a pending offset from an unfinished transaction.
     Pending,
 }
 
 impl TxnOffsetsRequest {
-    /// Returns the response of groups that do not support transactions.
+    /// Returns the response to this request from a `GroupsApi` implementation that does not support transactions.
     pub(super) fn without_transactions(&self) -> Result<Vec<TopicPartition>, GroupError> {
         let why = "these groups do not support transactions";
         matches!(self, Self::Pending).then(Vec::new).ok_or(GroupError::NoGroups { why })
@@ -284,7 +286,8 @@ pub enum TransactionError {
     NotOpen,
     #[error("the markers of the id's last transaction are not all stored yet: try again")]
     Ending,
-    /// The request may be a delayed request for an earlier transaction. Contains the number of the open transaction.
+    /// The request was rejected because it might be a delayed request that was meant for an earlier transaction. The
+    /// value is the number of the transaction that is open now.
     #[error("this connection was not used in the open transaction: try again")]
     Unconfirmed(u32),
     #[error("a transaction has at most {PARTITIONS_MAX} partitions and {GROUPS_MAX} groups")]

@@ -34,17 +34,18 @@ impl Client {
     /// Returns whether the node is ready, according to the standard gRPC health service.
     ///
     /// # Errors
-    /// The node cannot be reached.
+    /// Fails if the node cannot be reached.
     pub async fn is_ready(&self) -> Result<bool, ClientError> {
         let mut grpc = HealthClient::new(self.channel.clone());
         let checked = grpc.check(self.request(HealthCheckRequest::default())).await;
         Ok(self.unwrap_response(checked)?.status() == ServingStatus::Serving)
     }
 
-    /// Lists the cluster's servers with `GetServers`, a call from the API of proglog (*Distributed Services with Go*).
+    /// Lists the cluster's servers with the `GetServers` RPC. That RPC belongs to the API of proglog, the log service
+    /// from the book *Distributed Services with Go*.
     ///
     /// # Errors
-    /// The node cannot be reached.
+    /// Fails if the node cannot be reached.
     pub async fn servers(&self) -> Result<Vec<book::Server>, ClientError> {
         let mut grpc = LogClient::new(self.channel.clone());
         let answered = grpc.get_servers(self.request(book::GetServersRequest {})).await;
@@ -78,9 +79,10 @@ calls! {
     remove_node(RemoveNodeRequest) -> NodeActionResponse;
     /// Transfers the leadership of a partition.
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
-    /// Returns the known damage in replicas' files. Can also start a check, but does not wait for it.
+    /// Returns the damage found so far in the replicas' files. The request can also start a new integrity check, but
+    /// the response does not wait for that check.
     check_replicas(CheckReplicasRequest) -> ReplicaChecks;
-    /// Starts replacing a replica with a copy from the other replicas.
+    /// Starts repairing a replica by replacing it with a new one, which copies its data from the other replicas.
     repair_replica(RepairReplicaRequest) -> RepairReplicaResponse;
     /// Raises the cluster's protocol version to the newest one that all nodes support.
     finish_upgrade(FinishUpgradeRequest) -> FinishUpgradeResponse;
@@ -96,7 +98,7 @@ calls! {
     delete_user(DeleteUserRequest) -> DeleteUserResponse;
     /// Lists the users.
     list_users(ListUsersRequest) -> ListUsersResponse;
-    /// Limits the bytes that a user writes and reads.
+    /// Sets a quota, which limits the bytes per second that a user may write and read.
     set_quota(SetQuotaRequest) -> UserQuota;
     /// Deletes a quota.
     delete_quota(DeleteQuotaRequest) -> DeleteQuotaResponse;
@@ -115,7 +117,8 @@ impl Admin {
     /// description shows the leaders known by then.
     ///
     /// # Errors
-    /// Fails like [`Admin::create_topic`]: the topic was not created, or the outcome is unknown.
+    /// Returns the errors of [`Admin::create_topic`]. After an error, either the topic was not created or the outcome
+    /// is unknown.
     pub async fn create_led_topic(
         &mut self,
         request: pb::CreateTopicRequest,

@@ -19,10 +19,10 @@ pub struct Hold {
 }
 
 impl Admin {
-    /// Makes the node retain all its records while the call stays open.
+    /// Makes the node retain all its records until the returned `Hold` is dropped or its call ends.
     ///
     /// # Errors
-    /// The node refused the request, or cannot be reached.
+    /// Fails if the node refused the request, or cannot be reached.
     #[doc(hidden)]
     pub async fn hold(&mut self) -> Result<Hold, ClientError> {
         let (steps, sent) = mpsc::channel(1);
@@ -32,11 +32,11 @@ impl Admin {
         Ok(Hold { address, steps, answers, unanswered: 0 })
     }
 
-    /// Reads a partition up to a backup's cut, the end offset that the backup recorded for it. The first batch has no
-    /// record before the requested offset.
+    /// Reads a partition up to the backup's cut, which is the end offset that the backup has recorded for the
+    /// partition. The first returned batch contains no records from before the requested offset.
     ///
     /// # Errors
-    /// The node refused the request, or cannot be reached.
+    /// Fails if the node refused the request, or cannot be reached.
     #[doc(hidden)]
     pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
         let from = Offset(request.from);
@@ -50,13 +50,13 @@ impl Admin {
 }
 
 impl Hold {
-    /// Sends a request on the open call and returns its response. If the future is dropped, the next call of this
-    /// method skips the abandoned response.
+    /// Sends one backup step on the open `Hold` stream, and returns the node's response. If the future is dropped
+    /// before the response arrives, the next call to `step` discards that response.
     ///
     /// # Errors
-    /// The `Hold` call was closed, so the node may be deleting records again.
+    /// Fails if the `Hold` call was closed, so the node may be deleting records again.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
-        // If the call has ended, the response stream reports the reason.
+        // Ignore a failed send. It means that the call has ended, and the response stream will report why.
         let _ = self.steps.send(step).await;
         self.unanswered += 1;
         loop {

@@ -27,7 +27,8 @@ impl Bearer {
         Self::of_header(&format!("Bearer {}", token.trim()))
     }
 
-    /// Signs in as a user; `None` if the name has a colon. Without TLS, others on the network can read the password.
+    /// Creates credentials from a user name and password. Returns `None` if the name contains a colon. Without TLS,
+    /// others on the network can read the password.
     pub fn password(name: &str, password: &str) -> Option<Self> {
         if name.contains(':') {
             return None;

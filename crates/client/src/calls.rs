@@ -33,7 +33,7 @@ macro_rules! calls {
             $(#[$doc])*
             ///
             /// # Errors
-            /// The node refused the request, or cannot be reached.
+            /// Fails if the node refused the request, or cannot be reached.
             pub async fn $name(
                 &mut self,
                 request: pb::$request,

@@ -87,7 +87,7 @@ pub struct LeaderHint {
 }
 
 impl LeaderHint {
-    /// Reads the leader in a response; `None` if none is known.
+    /// Converts the leader field of a response. Returns `None` if the response lacks the leader's id or address.
     pub(super) fn read(leader: Option<pb::Leader>) -> Option<Self> {
         let pb::Leader { node, rpc_addr, term } = leader?;
         (node != 0 && !rpc_addr.is_empty()).then_some(Self { node, address: rpc_addr, term })
@@ -95,11 +95,13 @@ impl LeaderHint {
 }
 
 impl Refusal {
-    /// The text in a node's error message that indicates that records cannot be read from the object store now.
+    /// A phrase that appears in a node's error message when the requested records are in the object store and cannot be
+    /// read at the moment.
     #[doc(hidden)]
     pub const IN_STORE: &str = released_texts::IN_OBJECT_STORE;
 
-    /// Returns whether the node gave this reason, either as a code or, for an older node, in its message.
+    /// Returns whether the node refused the request for this reason. This works both for nodes that send a reason code,
+    /// and for older nodes, which state the reason only in the error message.
     #[doc(hidden)]
     pub fn has_reason(&self, reason: DetailedReason) -> bool {
         released_texts::indicates(&self.message, reason)
@@ -131,8 +133,8 @@ impl fmt::Display for Refusal {
 }
 
 impl ClientError {
-    /// Converts a call's status, which was either sent by the node or created by the transport when the connection
-    /// broke.
+    /// Converts the gRPC status of a failed call to a `ClientError`. The status was either sent by the node, or created
+    /// locally by the transport when the connection broke.
     pub(crate) fn of(status: Status, address: &str) -> Self {
         if let Some(source) = status.source() {
             if let Some(turned_away) = TlsRejection::found_in(source) {

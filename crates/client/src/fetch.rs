@@ -18,7 +18,7 @@ pub enum Position {
     End,
     /// The record at the given offset.
     Offset(Offset),
-    /// This many records before the end, or the start if there are fewer.
+    /// The position this many records before the end of the log, or the start of the log if it has fewer records.
     BeforeEnd(u64),
     /// The first record at or after this time.
     Time(Timestamp),
@@ -62,7 +62,7 @@ pub enum Consistency {
     Linearizable,
 }
 
-/// Whole record batches as stored: all committed records from `base` to before `next`.
+/// Whole record batches in their stored form. They hold all committed records in the offset range `base..next`.
 ///
 /// Compaction and transactions leave offsets without a record, so take each record's offset from
 /// [`crate::batch::records`]. A chunk that covers only such offsets has no batches.
@@ -72,7 +72,8 @@ pub struct Chunk {
     pub base: Offset,
     /// The offset at which the next chunk begins.
     pub next: Offset,
-    /// One past the newest committed record, or where the oldest open transaction begins.
+    /// The end of the readable records. This is the first offset of the oldest open transaction or, if none is open,
+    /// the offset after the newest committed record.
     pub high_watermark: Offset,
     /// The batches, one after another. The caller must verify their checksums.
     pub batches: Bytes,
@@ -124,8 +125,8 @@ fn request(client: &Client, message: pb::FetchRequest) -> Request<pb::FetchReque
     request
 }
 
-/// Opens a read. If it resumes an earlier read, `topic_id` is that read's topic, which prevents reading a recreated
-/// topic of the same name. Otherwise `topic_id` is 0.
+/// Opens a streaming read. To resume an earlier read, pass that read's `topic_id`, so that the read fails if the topic
+/// has been recreated since. For a new read, pass 0.
 pub(super) async fn open(
     client: &mut Client,
     target: &Target,
@@ -179,8 +180,9 @@ pub(super) async fn locate(
 }
 
 impl Chunk {
-    /// Removes the records before `from`, which must lie inside the chunk. Replicas compact at different times, so
-    /// `from` may also lie inside a batch. The rest of that batch is then re-encoded.
+    /// Removes the records before the offset `from`, which must lie inside the chunk. If `from` is in the middle of a
+    /// batch, the rest of that batch is re-encoded. This can happen after a failover, because replicas compact at
+    /// different times and can have different batch boundaries.
     pub(super) fn starting_at(self, from: Offset) -> Result<Self, ClientError> {
         let broken = |error: BatchError| ClientError::Protocol { what: error.to_string() };
         let mut rebuilt = Vec::new();
@@ -240,7 +242,7 @@ impl Chunks {
     /// Returns the next chunk, or `None` at the end of a read that does not follow the log.
     ///
     /// # Errors
-    /// The read was refused or interrupted, or the chunks are not contiguous.
+    /// Fails if the read was refused or interrupted, or the chunks are not contiguous.
     pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
             let received = self.responses.message().await;

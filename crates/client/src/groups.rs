@@ -1,5 +1,5 @@
-//! Consumer groups: the client of `duramen.v1.Groups` at one node. [`ClusterClient`](super::ClusterClient) finds
-//! the node that coordinates a group.
+//! The client of `duramen.v1.Groups`, which manages the consumer groups that one node coordinates. Use
+//! [`ClusterClient`](super::ClusterClient) to find a group's coordinator.
 
 use super::bearer::AuthChannel;
 use super::{Client, ClientError};
@@ -17,7 +17,7 @@ pub struct Groups {
 }
 
 impl Client {
-    /// Returns a client for the groups that the node coordinates, which shares this connection.
+    /// Returns a client for the consumer groups that the node coordinates. The new client shares this connection.
     pub fn groups(&self) -> Groups {
         let grpc = GroupsClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
@@ -29,7 +29,7 @@ impl Groups {
     /// Lists the groups that the node coordinates.
     ///
     /// # Errors
-    /// The node cannot be reached.
+    /// Fails if the node cannot be reached.
     pub async fn list(&mut self) -> Result<Vec<pb::GroupSummary>, ClientError> {
         let answered = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
         let mut lists = self.client.unwrap_response(answered)?;
@@ -46,7 +46,7 @@ impl Groups {
     /// Describes a group with its members and committed offsets.
     ///
     /// # Errors
-    /// There is no such group, another node coordinates it, or the node cannot be reached.
+    /// Fails if there is no such group, another node coordinates it, or the node cannot be reached.
     pub async fn describe(&mut self, group: &str) -> Result<pb::GroupDescription, ClientError> {
         let request = pb::DescribeGroupRequest { group: group.into() };
         let answered = self.grpc.describe_group(self.client.request(request)).await;
@@ -56,7 +56,7 @@ impl Groups {
     /// Sets the committed offsets of a group that has no members.
     ///
     /// # Errors
-    /// The group has members, another node coordinates it, or the node cannot be reached.
+    /// Fails if the group has members, another node coordinates it, or the node cannot be reached.
     pub async fn commit(
         &mut self,
         group: &str,

@@ -1,4 +1,5 @@
-//! The client of `duramen.v1.Keys`, on one connection. [`crate::TopicKeys`] also finds leaders and retries.
+//! The low-level client of `duramen.v1.Keys`, which talks to a single node. [`crate::TopicKeys`] builds on it, and adds
+//! leader discovery and retries.
 
 use super::bearer::AuthChannel;
 use super::calls::calls;
@@ -17,7 +18,7 @@ pub struct Keys {
 }
 
 impl Client {
-    /// Returns a client for reads and writes by key, which shares this connection.
+    /// Returns a client for reads and writes by key. The new client shares this connection.
     pub fn keys(&self) -> Keys {
         let grpc =
             KeysClient::new(self.channel.clone()).max_decoding_message_size(self.message_bytes_max);

@@ -1,7 +1,8 @@
-//! The client of duramen's gRPC interface. Begin with [`ClusterClient`], which finds leaders, retries and resumes;
-//! [`Client`] is one connection to one node. `examples/append_and_read.rs` is a whole program.
+//! The client of duramen's gRPC interface. Begin with [`ClusterClient`], which finds leaders, retries failed requests
+//! and resumes interrupted reads. [`Client`] is a single connection to one node. See `examples/append_and_read.rs` for
+//! a complete program.
 //!
-//! It sends and returns whole encoded record batches (Kafka's layout, magic 2).
+//! The client sends and returns whole encoded record batches (Kafka's layout, magic 2).
 //! Callers encode and decode them with [`batch`], so that bytes are copied as rarely as possible.
 
 #![warn(missing_docs)]
@@ -147,10 +148,10 @@ pub fn with_large_windows(endpoint: Endpoint) -> Endpoint {
 }
 
 impl Client {
-    /// Connects to `address`, `host:port`.
+    /// Connects to the node at `address`, which has the form `host:port`.
     ///
     /// # Errors
-    /// [`ClientError::Address`], or [`ClientError::Unavailable`] if the connection fails.
+    /// Returns [`ClientError::Address`] if the address is invalid, or [`ClientError::Unavailable`] if connecting fails.
     pub async fn connect(address: &str, options: ClientOptions) -> Result<Self, ClientError> {
         Self::connect_watched(address, options, SILENCE_MAX).await
     }
@@ -184,8 +185,8 @@ impl Client {
         })
     }
 
-    /// Makes further requests part of a trace (W3C Trace Context,
-    /// `traceparent`). Text that is not a valid header value is ignored.
+    /// Sends the W3C Trace Context header `traceparent` with all further requests, which makes them part of that trace.
+    /// A string that is not a valid header value is ignored.
     #[must_use]
     pub fn traced(mut self, traceparent: &str) -> Self {
         self.traceparent = traceparent.parse().ok();
@@ -206,11 +207,11 @@ impl Client {
         &self.address
     }
 
-    /// Opens a stream of appends with at most `outstanding_max` requests in flight. Both halves must be driven: if the
-    /// responses are not read, the sink blocks forever.
+    /// Opens a stream of appends with at most `outstanding_max` requests in flight. The caller must keep reading
+    /// responses from the returned `Acks`. Otherwise the `ProducerSink` blocks forever once it reaches that limit.
     ///
     /// # Errors
-    /// The stream could not be opened.
+    /// Fails if the stream could not be opened.
     pub async fn produce_stream(
         &mut self,
         target: Target,
@@ -222,8 +223,9 @@ impl Client {
     /// Appends whole encoded batches in one call.
     ///
     /// # Errors
-    /// [`ClientError::Refused`]: nothing was stored, or it is unknown how much
-    /// (see [`Refusal::definite`]). [`ClientError::Lost`]: the outcome is unknown.
+    /// Returns [`ClientError::Refused`] if the node refused the request. [`Refusal::definite`] then says whether it is
+    /// certain that nothing was stored. Returns [`ClientError::Lost`] if the connection broke, in which case the
+    /// outcome is unknown.
     pub async fn produce_once(
         &mut self,
         target: &Target,
@@ -247,10 +249,10 @@ impl Client {
         }
     }
 
-    /// Reads whole batches.
+    /// Starts a streaming read of whole record batches from a partition.
     ///
     /// # Errors
-    /// The read was refused, for example because the offset does not exist, or the node cannot be reached.
+    /// Fails if the read was refused, for example because the offset does not exist, or the node cannot be reached.
     pub async fn fetch(
         &mut self,
         target: &Target,
@@ -259,8 +261,8 @@ impl Client {
         fetch::open(self, target, options, 0, &Selection::default()).await
     }
 
-    /// Resolves a position to its current offset. The log end, a timestamp and a distance from the end may resolve to a
-    /// different offset later, so resolve them first if the read must be resumable.
+    /// Resolves a position to its current offset. Use it before a read that must be resumable, because a relative
+    /// position, such as the log end or a timestamp, may resolve to a different offset later.
     ///
     /// # Errors
     /// Fails like [`Client::fetch`].
@@ -276,7 +278,7 @@ impl Client {
     /// Fetches the metadata of topics and their leaders. An empty list requests all topics.
     ///
     /// # Errors
-    /// The node cannot serve the request now, or cannot be reached.
+    /// Fails if the node cannot serve the request now, or cannot be reached.
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics, probe: false });
         let answered = self.grpc.metadata(request).await;
@@ -293,7 +295,7 @@ impl Client {
     /// Returns the state of a topic's partitions.
     ///
     /// # Errors
-    /// The topic does not exist, or the node cannot be reached.
+    /// Fails if the topic does not exist, or the node cannot be reached.
     pub async fn describe(&mut self, topic: &str) -> Result<DescribeResponse, ClientError> {
         let request = self.request(DescribeRequest { topic: topic.into() });
         let answered = self.grpc.describe(request).await;

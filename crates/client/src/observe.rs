@@ -21,7 +21,7 @@ pub struct Tapped {
 }
 
 impl Client {
-    /// Returns a client for inspecting the node, which shares this connection.
+    /// Returns a client for inspecting the node. The new client shares this connection.
     pub fn observer(&self) -> Observer {
         let grpc = ObserveClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
@@ -35,10 +35,11 @@ impl Observer {
         self.client.address()
     }
 
-    /// Returns the node's components (supervisors, actors and workers) that match a pattern, or all if it is empty.
+    /// Returns the node's components (supervisors, actors and workers) that match `pattern`. An empty pattern matches
+    /// all components.
     ///
     /// # Errors
-    /// Nothing matches the pattern, or the node cannot be reached.
+    /// Fails if nothing matches the pattern, or the node cannot be reached.
     pub async fn tree(&mut self, pattern: &str) -> Result<pb::TreeResponse, ClientError> {
         let request = pb::TreeRequest { pattern: pattern.into() };
         let answered = self.grpc.tree(self.client.request(request)).await;
@@ -48,7 +49,7 @@ impl Observer {
     /// Opens a tap, a live stream of the messages that the matching actors exchange.
     ///
     /// # Errors
-    /// Nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
+    /// Fails if nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
     pub async fn tap(&mut self, request: pb::TapRequest) -> Result<Tapped, ClientError> {
         let answered = self.grpc.tap(self.client.request(request)).await;
         Ok(Tapped {
@@ -60,7 +61,7 @@ impl Observer {
     /// Asks the node to explain what `subject` is currently waiting for.
     ///
     /// # Errors
-    /// The subject does not exist, or the node cannot be reached.
+    /// Fails if the subject does not exist, or the node cannot be reached.
     pub async fn explain(
         &mut self,
         subject: pb::explain_request::Subject,
@@ -75,7 +76,7 @@ impl Observer {
     /// Performs an action on the actor or supervisor at `path`.
     ///
     /// # Errors
-    /// The path does not exist, the action is not possible now, or the node cannot be reached.
+    /// Fails if the path does not exist, the action is not possible now, or the node cannot be reached.
     pub async fn act(
         &mut self,
         action: pb::Action,
@@ -92,7 +93,7 @@ impl Observer {
     /// Returns the current log levels.
     ///
     /// # Errors
-    /// The node does not control its logger, or cannot be reached.
+    /// Fails if the node does not control its logger, or cannot be reached.
     pub async fn log_levels(&mut self) -> Result<pb::LogLevels, ClientError> {
         let answered =
             self.grpc.get_log_levels(self.client.request(pb::GetLogLevelsRequest {})).await;
@@ -102,7 +103,7 @@ impl Observer {
     /// Changes the log levels.
     ///
     /// # Errors
-    /// The specification is invalid, the node does not control its logger, or it cannot be reached.
+    /// Fails if the specification is invalid, the node does not control its logger, or it cannot be reached.
     pub async fn set_log_levels(&mut self, spec: &str) -> Result<pb::LogLevels, ClientError> {
         let answered = self
             .grpc
@@ -114,7 +115,7 @@ impl Observer {
     /// Lists the fault injection rules of the node's DNS port.
     ///
     /// # Errors
-    /// The node has no such port, or cannot be reached.
+    /// Fails if the node has no DNS port, or cannot be reached.
     pub async fn dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
         let answered =
             self.grpc.list_dns_faults(self.client.request(pb::ListDnsFaultsRequest {})).await;
@@ -124,7 +125,7 @@ impl Observer {
     /// Adds a DNS fault injection rule.
     ///
     /// # Errors
-    /// The rule is invalid, the node has no DNS port, or it cannot be reached.
+    /// Fails if the rule is invalid, the node has no DNS port, or it cannot be reached.
     pub async fn add_dns_fault(
         &mut self,
         fault: pb::DnsFault,
@@ -136,27 +137,27 @@ impl Observer {
     /// Deletes all DNS fault injection rules.
     ///
     /// # Errors
-    /// The node has no DNS port, or cannot be reached.
+    /// Fails if the node has no DNS port, or cannot be reached.
     pub async fn clear_dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
         let answered =
             self.grpc.clear_dns_faults(self.client.request(pb::ClearDnsFaultsRequest {})).await;
         self.client.unwrap_response(answered)
     }
 
-    /// Lists the faults that are injected into Kafka requests, including exhausted ones.
+    /// Lists the fault injection rules for Kafka requests, including rules that have already fired as often as allowed.
     ///
     /// # Errors
-    /// The node accepts no faults, or cannot be reached.
+    /// Fails if the node does not allow fault injection, or cannot be reached.
     pub async fn kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
         let request = self.client.request(pb::ListKafkaFaultsRequest {});
         let answered = self.grpc.list_kafka_faults(request).await;
         self.client.unwrap_response(answered)
     }
 
-    /// Adds a Kafka fault, and returns all faults.
+    /// Adds a fault injection rule for Kafka requests, and returns all such rules.
     ///
     /// # Errors
-    /// The fault is invalid, the node accepts none, or it cannot be reached.
+    /// Fails if the rule is invalid, or if the node does not allow fault injection or cannot be reached.
     pub async fn add_kafka_fault(
         &mut self,
         fault: pb::KafkaFault,
@@ -165,10 +166,10 @@ impl Observer {
         self.client.unwrap_response(answered)
     }
 
-    /// Removes all Kafka faults.
+    /// Removes all fault injection rules for Kafka requests.
     ///
     /// # Errors
-    /// The node accepts no faults, or cannot be reached.
+    /// Fails if the node does not allow fault injection, or cannot be reached.
     pub async fn clear_kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
         let request = self.client.request(pb::ClearKafkaFaultsRequest {});
         let answered = self.grpc.clear_kafka_faults(request).await;
@@ -178,7 +179,7 @@ impl Observer {
     /// Returns the node's alerts.
     ///
     /// # Errors
-    /// The node cannot be reached.
+    /// Fails if the node cannot be reached.
     pub async fn alerts(&mut self) -> Result<pb::AlertsResponse, ClientError> {
         let answered = self.grpc.alerts(self.client.request(pb::AlertsRequest {})).await;
         self.client.unwrap_response(answered)
@@ -187,7 +188,7 @@ impl Observer {
     /// Lists the node's plugins.
     ///
     /// # Errors
-    /// The node cannot be reached.
+    /// Fails if the node cannot be reached.
     pub async fn plugins(&mut self) -> Result<pb::ListPluginsResponse, ClientError> {
         let answered = self.grpc.list_plugins(self.client.request(pb::ListPluginsRequest {})).await;
         self.client.unwrap_response(answered)
@@ -196,7 +197,7 @@ impl Observer {
     /// Calls a plugin.
     ///
     /// # Errors
-    /// The node has no such plugin, the plugin fails, or the node cannot be reached.
+    /// Fails if the node has no such plugin, the plugin fails, or the node cannot be reached.
     pub async fn call_plugin(
         &mut self,
         name: String,
@@ -224,7 +225,7 @@ impl Tapped {
     /// Returns the next message, or `None` when the node closes the tap.
     ///
     /// # Errors
-    /// The tap was interrupted.
+    /// Fails if the tap was interrupted.
     pub async fn next(&mut self) -> Result<Option<pb::TapResponse>, ClientError> {
         let response = self.responses.message().await;
         response.map_err(|status| ClientError::of(status, &self.address))

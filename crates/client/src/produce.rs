@@ -35,7 +35,7 @@ pub enum Answer {
     Refused {
         /// The request's correlation id.
         correlation_id: u64,
-        /// The reason, and whether the outcome is certain.
+        /// The reason for the refusal, and whether it is certain that nothing was stored.
         refusal: Refusal,
     },
 }
@@ -114,17 +114,18 @@ pub(super) async fn open(
 }
 
 impl ProducerSink {
-    /// If true, a node that does not lead refuses requests instead of forwarding them.
+    /// Sets whether a node that is not the partition's leader must refuse requests instead of forwarding them.
     #[must_use]
     pub fn no_forward(self, no_forward: bool) -> Self {
         Self { no_forward, ..self }
     }
 
-    /// Sends whole encoded batches as one request, waiting for the in-flight limit if necessary. Returns the request's
-    /// correlation id, which counts up from 0. If the future is dropped before it completes, nothing is sent.
+    /// Sends whole encoded batches as one request. If the in-flight limit has been reached, first waits for an earlier
+    /// request to complete. Returns the request's correlation id, which counts up from 0. If the future is dropped
+    /// before it completes, nothing is sent.
     ///
     /// # Errors
-    /// [`ClientError::Lost`]: the stream has ended; [`Acks::next`] reports the reason.
+    /// Returns [`ClientError::Lost`] if the stream has ended. [`Acks::next`] then reports the reason.
     pub async fn send(&mut self, batches: Bytes) -> Result<u64, ClientError> {
         let permit = self.room.acquire().await.map_err(|_| self.stream_ended_error())?;
         let request = pb::ProduceRequest {
@@ -154,7 +155,7 @@ impl Acks {
     /// Returns the next response, or `None` once the sink is dropped and every request has its response.
     ///
     /// # Errors
-    /// The stream has ended. The outcome of in-flight requests is unknown.
+    /// Fails if the stream has ended. The outcome of in-flight requests is unknown.
     pub async fn next(&mut self) -> Result<Option<Answer>, ClientError> {
         let answer = self.read().await;
         match &answer {

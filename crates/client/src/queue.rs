@@ -10,8 +10,8 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// The maximum number of queued flow-control messages, each of which allows the node to deliver more messages on a
-/// dequeue stream.
+/// The maximum number of credit grants that may wait to be sent on a dequeue stream. Each grant allows the node to
+/// deliver more messages.
 const GRANTS_MAX: usize = 64;
 
 /// A client for the work queue on one node. It shares the connection of the `Client` that created it.
@@ -22,7 +22,7 @@ pub struct Queue {
 }
 
 impl Client {
-    /// Returns a client for the work queue, which shares this connection.
+    /// Returns a client for the work queue. The new client shares this connection.
     pub fn queue(&self) -> Queue {
         let grpc = QueueClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max)
@@ -36,7 +36,8 @@ calls! {
     Queue:
     /// Creates a namespace, or returns the existing one with this name.
     create_namespace(CreateNamespaceRequest) -> Namespace;
-    /// Adds shards to a namespace, or drains its last ones.
+    /// Changes a namespace's number of shards. To shrink the namespace, the shards with the highest indexes are
+    /// drained.
     resize_namespace(ResizeNamespaceRequest) -> Namespace;
     /// Deletes a namespace with all its messages.
     delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse;
@@ -46,17 +47,17 @@ calls! {
     enqueue(EnqueueRequest) -> EnqueueResponse;
     /// Leases messages.
     dequeue(DequeueRequest) -> DequeueResponse;
-    /// Completes or returns leased messages, or extends their leases.
+    /// Completes leased messages, puts them back into their queue, or extends their leases.
     settle(SettleRequest) -> SettleResponse;
     /// Describes the queues of a namespace.
     describe_queues(DescribeQueuesRequest) -> DescribeQueuesResponse;
-    /// Shows the next messages of a queue, without a lease.
+    /// Returns the next messages of a queue without leasing them.
     peek_queue(PeekQueueRequest) -> DequeueResponse;
     /// Removes the waiting messages of a queue.
     purge_queue(SweepQueueRequest) -> SweepQueueResponse;
     /// Moves the messages of a dead-letter queue back to their original queue.
     redrive_queue(SweepQueueRequest) -> SweepQueueResponse;
-    /// Shows one message, without a lease.
+    /// Returns one message without leasing it.
     get_message(MessageRequest) -> DeliveredMessage;
     /// Moves one dead letter back to its original queue.
     redrive_message(MessageRequest) -> SweepQueueResponse;
@@ -67,10 +68,11 @@ calls! {
 }
 
 impl Queue {
-    /// Opens a stream of leased messages, with the initial credit given in the request.
+    /// Opens a stream of leased messages. The request's `credit` is the number of messages that the node may deliver
+    /// before the client grants more.
     ///
     /// # Errors
-    /// The call was refused, or the node cannot be reached.
+    /// Fails if the call was refused, or the node cannot be reached.
     pub async fn dequeue_stream(
         &mut self,
         request: pb::DequeueStreamRequest,
@@ -86,8 +88,8 @@ impl Queue {
     }
 }
 
-/// A stream of messages that are leased as they become ready; see [`Queue::dequeue_stream`]. Dropping it closes the
-/// stream, but releases no lease.
+/// A stream of messages that are leased as they become ready; see [`Queue::dequeue_stream`]. Dropping this value closes
+/// the stream, but the messages that were already delivered stay leased.
 #[derive(Debug)]
 pub struct DequeueStream {
     grants: mpsc::Sender<pb::DequeueStreamRequest>,
@@ -98,14 +100,14 @@ pub struct DequeueStream {
 impl DequeueStream {
     /// Allows the node to deliver `credit` more messages.
     pub async fn grant(&mut self, credit: u32) {
-        // If the stream has ended, `next` reports the reason.
+        // Ignore a failed send. It means that the stream has ended, and `next` will report why.
         let _ = self.grants.send(pb::DequeueStreamRequest { credit, ..Default::default() }).await;
     }
 
     /// Returns the next messages. Waits while no message is ready or no credit is left.
     ///
     /// # Errors
-    /// The stream has ended.
+    /// Fails if the stream has ended.
     pub async fn next(&mut self) -> Result<Vec<pb::DeliveredMessage>, ClientError> {
         let answer = self.answers.next().await;
         let answer = answer.unwrap_or_else(|| Err(Status::unavailable("the stream has ended")));

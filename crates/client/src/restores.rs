@@ -14,7 +14,7 @@ pub struct Restores {
 }
 
 impl Client {
-    /// Returns a client for the steps of a restore, which shares this connection.
+    /// Returns a client for restoring topics from a backup. The new client shares this connection.
     #[doc(hidden)]
     pub fn restores(&self) -> Restores {
         Restores { client: self.clone(), grpc: RestoresClient::new(self.channel.clone()) }
@@ -22,13 +22,13 @@ impl Client {
 }
 
 calls! { Restores:
-    /// Lists the nodes, and reports the progress of the topics.
+    /// Returns the cluster's nodes, and the progress of the topics that are being restored.
     describe_restore(DescribeRestoreRequest) -> RestoreState;
     /// Creates the topic to restore into, which stays hidden from clients until the restore is finished.
     begin_restore(BeginRestoreRequest) -> RestoreStepDone;
-    /// Starts a partition on this node, or reports which files it still lacks.
+    /// Starts a restored partition on the node from its uploaded files, or reports which files are still missing.
     fill_partition(FillPartitionRequest) -> FillPartitionResponse;
-    /// Uploads a part of a file.
+    /// Uploads one chunk of a restored partition's file.
     upload_part(UploadPartRequest) -> RestoreStepDone;
     /// Stores a group's committed offsets for a topic that is being restored.
     restore_positions(RestorePositionsRequest) -> RestoreStepDone;

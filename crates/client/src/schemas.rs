@@ -5,11 +5,11 @@ use crate::wire::pb::duramen::v1 as pb;
 use pb::schemas_client::SchemasClient;
 
 impl Client {
-    /// Sends a request to the schema registry's HTTP API, over gRPC. The registry's own errors are returned as
-    /// responses.
+    /// Sends a request to the schema registry's HTTP API, tunnelled over gRPC. An error from the registry itself is
+    /// returned as an `Ok` response that carries the HTTP error.
     ///
     /// # Errors
-    /// The client lacks the permission, the registry has no leader, or the node cannot be reached.
+    /// Fails if the client lacks the permission, the registry has no leader, or the node cannot be reached.
     pub async fn schemas(
         &self,
         request: pb::SchemaRequest,

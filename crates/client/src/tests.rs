@@ -14,8 +14,9 @@ struct ScriptedLogServer;
 
 type TestResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Returns the scripted response to a request. `ok` is stored, `no` is refused, `later` is refused with a retry delay,
-/// `swap` gets the id of another request, and `cut` ends the stream with an error.
+/// Returns the scripted response that the request's payload selects. The payload `ok` is acknowledged, `no` is refused,
+/// and `later` is refused with a retry delay. `swap` gets a response with the wrong correlation id, and `cut` ends the
+/// stream with an error.
 fn answer(request: &pb::ProduceRequest) -> Result<pb::ProduceResponse, Status> {
     let id = request.correlation_id;
     let stored = pb::ProduceResponse {

@@ -14,7 +14,7 @@ pub struct Transactions {
 }
 
 impl Client {
-    /// Returns a client for the transactions of the whole cluster, which shares this connection.
+    /// Returns a client for the transactions of the whole cluster. The new client shares this connection.
     pub fn transactions(&self) -> Transactions {
         let grpc = TransactionsClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);

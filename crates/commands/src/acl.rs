@@ -16,8 +16,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The maximum time that `acl on` waits for a node to enforce the policy. It polls the node every `CONFIRM_PAUSE`.
+/// The maximum time that `acl on` waits for a node to enforce the policy.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
+/// The interval at which `acl on` polls a node that does not enforce the policy yet.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
 /// Arguments of `duramen acl`.
@@ -137,7 +138,7 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
         _ if failure.has_reason(DetailedReason::UnknownAcl) => {
             failure.advice("`duramen acl list` shows the current policy")
         }
-        // The error for a rejected policy already says what to do.
+        // Drop the generic advice, because the error message for a rejected policy already says what to do.
         FailureClass::BadInput | FailureClass::Runtime => Failure { advice: None, ..failure },
         _ => failure,
     })?;
@@ -156,8 +157,8 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns a note for each node that does not confirm within `CONFIRM_MAX` that it enforces the policy. The policy's
-/// generation, which counts its changes, shows whether a node has received the latest change.
+/// Waits up to `CONFIRM_MAX` for every node to confirm that it enforces the policy, and returns a warning for each node
+/// that does not. `generation` is the policy's change counter, which shows whether a node has the latest change.
 async fn unconfirmed_node_notes(
     about: &ClusterCommonArgs,
     generation: u64,

@@ -29,7 +29,7 @@ struct ClusterAlerts {
     /// The node that the command connected to, if it could be identified among the members.
     node: Option<NodeName>,
     other_nodes: Vec<NodeAlerts>,
-    /// The members whose alerts are missing.
+    /// The cluster members whose alerts could not be fetched.
     unreachable: Vec<UnreachableNode>,
     /// The error that prevented listing the other members.
     members_error: Option<String>,
@@ -68,8 +68,8 @@ pub fn run(
     shape.print(&cluster, ClusterAlerts::as_text)
 }
 
-/// Tries the given addresses in order, and collects the cluster's alerts through the first node that returns its own
-/// alerts. If all nodes fail, returns the first failure.
+/// Collects the cluster's alerts through the first usable node among the given addresses. A node is usable if its own
+/// alerts can be fetched. If no node is usable, returns the first node's failure.
 async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
     let options = node.options()?;
     let first_failure = match gather_at(node, &options).await {
@@ -106,7 +106,8 @@ async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<Cluste
 }
 
 impl ClusterAlerts {
-    /// Adds the replies of all members. `entry` is the member whose alerts are already in `self.alerts`.
+    /// Adds the alerts that the cluster members have returned. `entry` is the id of the node that the command connected
+    /// to. That node's reply is skipped, because its alerts are already in `self.alerts`.
     fn add(&mut self, entry: Option<u32>, replies: Vec<(Member, MemberReply<AlertsResponse>)>) {
         for (Member { id, name, rpc_addr }, reply) in replies {
             let node = NodeName { id, name, rpc_addr };
@@ -132,8 +133,8 @@ impl ClusterAlerts {
         }
     }
 
-    /// Lists the active alerts of severity `page`, then the other active alerts, the resolved ones, and the nodes whose
-    /// alerts are unknown.
+    /// Formats the alerts as text. Active alerts of severity `page` come first, followed by the other active alerts,
+    /// the resolved alerts, and finally the nodes whose alerts could not be fetched.
     fn as_text(&self) -> String {
         let own = self.alerts.iter().map(|alert| (alert, self.node.as_ref()));
         let of_others = self
@@ -170,7 +171,7 @@ impl NodeName {
     }
 }
 
-/// Returns the fields that stay the same for as long as an alert lasts.
+/// Returns the fields that identify an alert, which do not change while the alert is active.
 fn identity(alert: &Alert) -> (&str, &str, i64) {
     (&alert.kind, &alert.subject, alert.since_ms)
 }
@@ -202,8 +203,8 @@ mod tests {
         Alert { kind: kind.into(), severity: severity.into(), ..Alert::default() }
     }
 
-    /// Builds a cluster in which node 1 is the entry node and has a warning, node 2 has an alert that pages, and node 3
-    /// is down.
+    /// Builds the alerts of a three-node cluster. Node 1, to which the command is connected, has a warning. Node 2 has
+    /// an alert of severity `page`, and node 3 is down.
     fn cluster(entry: Option<u32>) -> ClusterAlerts {
         let member = |id| Member { id, name: format!("m{id}"), rpc_addr: format!("h:{id}") };
         let response = |alerts| MemberReply::Response(AlertsResponse { alerts });

@@ -10,7 +10,8 @@ use std::sync::LazyLock;
 /// The name and the content of each file; `build.rs` lists them.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
-/// The descriptors of the gRPC API without comments, which are most of their size and of no use to the page.
+/// The encoded Protobuf descriptors of the gRPC API, as served to the console. Source comments are stripped, because
+/// they make up most of the size and the console does not use them.
 static API: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
     let mut set = prost_types::FileDescriptorSet::decode(DESCRIPTORS).ok()?;
     for file in &mut set.file {
@@ -19,8 +20,8 @@ static API: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
     Some(set.encode_to_vec())
 });
 
-/// The content security policy: the page runs only its own files, connects only to its own node, and cannot turn text
-/// into markup.
+/// The console's content security policy. The page may run only its own scripts, may connect only to the node that
+/// served it, and may not insert strings into the document as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -55,7 +56,8 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
     Some((headers, content).into_response())
 }
 
-/// Returns whether the headers come from a browser that navigates to a page. Programs accept `*/*` or JSON instead.
+/// Returns whether the request comes from a browser that is opening a page. Such a request accepts `text/html`, whereas
+/// API clients accept `*/*` or JSON.
 fn is_browser_navigation(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|kind| {

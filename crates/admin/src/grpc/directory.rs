@@ -10,8 +10,8 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-/// Runs a service directory request if the client is authorized. Other nodes also forward their HTTP clients' requests
-/// here.
+/// Runs a service directory request if the client is authorized. The request comes either from a gRPC client, or from
+/// another node that forwards it for an HTTP client.
 pub async fn run_if_authorized<T>(
     auth: &AuthContext,
     metadata: &MetadataMap,

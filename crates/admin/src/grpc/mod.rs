@@ -29,7 +29,7 @@ use transactions::TransactionsService;
 pub struct GrpcServices {
     /// Administers the cluster.
     pub admin: AdminService,
-    /// The consumer groups, whose committed offsets are restored with their topics.
+    /// Access to the consumer groups, which is needed to restore their committed offsets along with a topic.
     pub groups: Arc<dyn GroupsApi>,
     /// The faults that tests have injected into the DNS port, or `None` if the node has no DNS port.
     pub dns_faults: Option<DnsFaults>,

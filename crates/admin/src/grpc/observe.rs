@@ -1,7 +1,7 @@
 //! `duramen.v1.Observe`: exposes a node's internal state to operators.
 //!
 //! A *tap* streams copies of actor messages to a client, through a bounded queue that drops messages when it is full. A
-//! client that does not read blocks nothing: its stream is simply not polled.
+//! client that stops reading therefore never blocks the node. The client's stream is simply no longer polled.
 
 use crate::observe as convert;
 use duramen_api::observe::{Action, ObserveApi};
@@ -81,8 +81,9 @@ pub(super) fn check_text_length(text: String, what: &str) -> Result<String, Refu
     Ok(text)
 }
 
-/// Without access control, an unauthenticated client may act on the node only from the node's own machine.
-/// With access control, the policy has already decided. A call without a connection comes from this process.
+/// Rejects an unauthenticated client on another machine while access control is off. While access control is on, this
+/// check passes, because the policy has already authorized the call. A call without a connection also passes, because
+/// it comes from this process.
 pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal> {
     match extensions.get::<ConnectedClient>() {
         _ if AuthContext::of(extensions).is_judged() => Ok(()),

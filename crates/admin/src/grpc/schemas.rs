@@ -1,4 +1,5 @@
-//! `duramen.v1.Schemas`: the schema registry, for clients that know only the gRPC port, and for other nodes.
+//! `duramen.v1.Schemas`: serves the schema registry over gRPC. It is used by other nodes, and by clients that know only
+//! the address of the gRPC port.
 
 use super::AdminService;
 use crate::schemas::{self, SchemaRegistry};

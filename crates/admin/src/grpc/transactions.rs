@@ -23,7 +23,7 @@ const LISTED_MAX: usize = 10_000;
 pub struct TransactionsService {
     transactions: Arc<dyn TransactionsApi>,
     control: Arc<dyn ControlApi>,
-    /// Whether clients on other machines may abort without authentication (the setting `insecure_listen`).
+    /// Whether unauthenticated clients on other machines may abort transactions (the setting `insecure_listen`).
     anyone_may_act: bool,
     /// The maximum time that a call waits for its result.
     wait_max: Duration,
@@ -38,8 +38,8 @@ impl TransactionsService {
     }
 }
 
-/// Authorizes the caller and returns the request's scope. The caller is either a node, which has already authorized its
-/// client, or a client, which needs permission for `action`.
+/// Authorizes the caller, and returns which transaction coordinators the request applies to. A client needs permission
+/// for `action`. A node that forwards a request does not, because it has already authorized its own client.
 fn scope(
     auth: &AuthContext,
     is_from_node: bool,
@@ -81,7 +81,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
             return Err(Refusal::from(TransactionError::UnknownId).into());
         }
         let more = found.len() > LISTED_MAX;
-        // A calling node gets one extra entry, so that it can tell that the list is truncated.
+        // If the caller is another node, send one entry more than the limit, so that it can detect the truncation.
         found.truncate(LISTED_MAX + usize::from(scope == CoordinatorScope::Here));
         let catalogue = self.control.catalogue();
         let transactions =

@@ -27,7 +27,7 @@ pub struct HttpRoutes {
     pub directory: Option<Arc<dyn DirectoryApi>>,
     /// The schema registry, if the node has one.
     pub schemas: Option<Arc<SchemaRegistry>>,
-    /// Reports on settings, crashes and registered services. `None` if the port does not expose them.
+    /// Generates the reports on settings, crashes and registered services. `None` if the port does not serve them.
     pub reports: Option<Arc<dyn NodeReportSource>>,
 }
 

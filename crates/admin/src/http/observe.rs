@@ -1,5 +1,5 @@
 //! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the node's internal state as read-only JSON. The control
-//! thread serves this port, so it responds even while a shard hangs.
+//! thread serves the HTTP port, so these routes respond even while a shard thread hangs.
 
 use super::AdminHttpState;
 use crate::observe as convert;
@@ -21,7 +21,8 @@ pub struct TreeQuery {
     pattern: Option<String>,
 }
 
-/// The query of `/observe/explain`. It names a partition or an actor, or neither to explain the whole node.
+/// The query parameters of `/observe/explain`, which name the partition or actor to explain. If both are absent, the
+/// whole node is explained.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainQuery {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// A report that a client can request.
 #[derive(Debug)]
 pub enum NodeReportKind {
-    /// All settings with their origin, without secrets.
+    /// All settings of the node, each with the source of its value. Secret values are not shown.
     Settings,
     /// The list of crash reports.
     Crashes,
@@ -26,7 +26,7 @@ pub trait NodeReportSource: Send + Sync {
     /// Returns a report as JSON. May block.
     ///
     /// # Errors
-    /// There is no such report (`NotFound`), or it cannot be read.
+    /// Fails if the report does not exist (`NotFound`) or cannot be read.
     fn json(&self, report: NodeReportKind) -> io::Result<String>;
 }
 

@@ -24,7 +24,8 @@ use std::time::Duration;
 
 /// The filter value that matches any resource type, pattern type, operation or permission type.
 const ANY: i8 = 1;
-/// The filter pattern type that matches every pattern that applies to the name.
+/// The pattern type with which a filter selects all ACLs that apply to a resource name, whether their patterns are
+/// literal, prefixed or the wildcard.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
@@ -32,7 +33,8 @@ const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 const CLUSTER_NAME: &str = "kafka-cluster";
 const USER: &str = "User:";
-/// The maximum number of attempts at a deletion while other clients delete the same ACLs.
+/// The maximum number of attempts to delete ACLs. A deletion is retried if another client has concurrently deleted some
+/// of the same ACLs.
 const TRIES_MAX: usize = 3;
 /// The maximum time that a response waits for its change to take effect on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
@@ -147,7 +149,8 @@ fn matches(filter: &Filter, binding: &Binding) -> bool {
         && text(&filter.host_filter, &binding.host)
 }
 
-/// Returns the ACLs that any valid filter matches, and their bindings grouped by the first filter that matches them.
+/// Returns the ACLs of `policy` that match at least one valid filter. Also returns, for each filter, the matching ACLs
+/// as Kafka bindings. An ACL that matches several filters is listed only under the first.
 fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
     let mut selected = Policy::default();
     let mut found = vec![Vec::new(); filters.len()];

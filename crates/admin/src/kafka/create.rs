@@ -37,7 +37,7 @@ struct RequestedTopicLayout {
     nodes: Option<Vec<Vec<NodeId>>>,
 }
 
-/// A topic that was created, or that would be created without `validate_only`.
+/// Describes a newly created topic. For a `validate_only` request, describes the topic that would have been created.
 struct NewTopicSummary {
     partitions: u32,
     /// The replication factor, capped at the number of active nodes.
@@ -103,8 +103,8 @@ impl RequestedTopicLayout {
     }
 }
 
-/// Returns the explicit replica assignment, or `None` if the cluster has only one node. Commands with an assignment
-/// require a finished upgrade, and a single node does not need them.
+/// Returns the client's explicit replica assignment, or `None` if the cluster has only one node. On a single node an
+/// assignment makes no difference, and omitting it lets the command succeed even during an unfinished upgrade.
 fn assignment_if_multi_node(
     nodes: Option<Vec<Vec<NodeId>>>,
     catalogue: &Catalogue,
@@ -274,7 +274,8 @@ async fn until_all_usable(
     let _ = tokio::time::timeout(deadline.time_remaining() / 2, usable).await;
 }
 
-/// Returns the first entry for each topic, and whether it is the only one. Clients expect one result for each name.
+/// Deduplicates a request's entries by topic name, because clients expect one result for each name. Returns the first
+/// entry for each topic, with a flag that is true if the request names that topic only once.
 fn distinct<E>(entries: &[E], name: fn(&E) -> &KafkaTopicName) -> Vec<(&E, bool)> {
     let mut counts = BTreeMap::<&KafkaTopicName, usize>::new();
     entries.iter().for_each(|entry| *counts.entry(name(entry)).or_default() += 1);

@@ -1,4 +1,4 @@
-//! `DeleteRecords`: deletes the first records of partitions. Only a partition's leader accepts it.
+//! `DeleteRecords`: deletes the records before a given offset. Only the partition's leader accepts this request.
 
 use super::topics::check_may_change;
 use duramen_api::partition::{Partition, PartitionApi};
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// The offset that stands for the end of the partition, so that all its records are deleted.
 const HIGH_WATERMARK: i64 = -1;
 
-/// Deletes records, one topic after the other.
+/// Serves a `DeleteRecords` request, processing its topics sequentially.
 pub async fn handle_delete_records(
     session: &mut KafkaSession,
     asked: DeleteRecordsRequest,

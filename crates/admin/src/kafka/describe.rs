@@ -28,16 +28,16 @@ use std::collections::BTreeSet;
 const TOPIC: i8 = 2;
 const NODE: i8 = 4;
 const GROUP: i8 = 32;
-/// The resource types that have no settings here: broker loggers and client metrics.
+/// Kafka's codes for the resource types that have no settings in duramen: broker loggers and client metrics.
 const WITHOUT_SETTINGS: [i8; 2] = [8, 16];
-/// The config source code of a value that is set on a group.
+/// Kafka's `ConfigSource` code for a value that is set on a consumer or share group.
 const SOURCE_GROUP: i8 = 8;
 /// Kafka's codes for the operations of `IncrementalAlterConfigs`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
-/// The endpoint type of nodes that serve clients.
+/// The endpoint type with which a `DescribeCluster` request selects the brokers rather than the controllers.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
@@ -150,7 +150,8 @@ pub async fn describe_configs(
     }
     let results = asked.resources.into_iter().zip(all).map(|(resource, found)| {
         let found = found.map_err(|refusal| match (refusal.0, &current) {
-            // A stale catalogue must not report an unknown topic: management tools would conclude that it was deleted.
+            // Do not report a topic as unknown while this node's catalogue may be stale. Management tools would
+            // conclude that the topic was deleted.
             (Code::UnknownTopicOrPartition, Err((_, why))) => {
                 (Code::NotLeaderOrFollower, why.clone())
             }
@@ -198,8 +199,8 @@ fn config_to_result(
         .with_value(Some(config.value.into()))
 }
 
-/// Lists the topics, the nodes, and the groups that have settings. Version 0 requests client metrics subscriptions, of
-/// which there are none.
+/// Lists the config resources: the topics, the nodes, and those groups that have settings. Version 0 of the request
+/// lists only client metrics subscriptions, which duramen does not have.
 pub async fn list_config_resources(
     session: &mut KafkaSession,
     asked: ListConfigResourcesRequest,

@@ -1,5 +1,5 @@
-//! Group settings as a resource of Kafka's config requests. Any node accepts the requests; the coordinator stores the
-//! settings.
+//! Serves Kafka's config requests for the resource type `GROUP`. Any node accepts these requests, and relays them to
+//! the group coordinator, which stores the settings.
 
 use crate::kafka::configs::{ConfigEdit, ConfigEdits, ConfigType, KafkaConfigEntry};
 use duramen_api::groups::share::{
@@ -11,7 +11,7 @@ use duramen_frontends::kafka::admin::{
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
 
-/// The limit on the number of changes in one request, and on the bytes in each name and value.
+/// The maximum number of setting changes in one request. It is also the maximum length of a name or value, in bytes.
 const EDITS_MAX: usize = 256;
 
 fn to_kafka_error(error: RelayError) -> KafkaError {

@@ -18,8 +18,8 @@ use duramen_frontends::kafka::admin::{
 };
 use kafka_protocol::messages::ApiKey;
 
-/// Serves an administrative request. Its handler is called only once the node knows all topics and the policy, because
-/// these responses have no error code for "not known yet" after which clients retry.
+/// Dispatches an administrative request to its handler. The handler is called only once the node knows all topics and
+/// the access policy, because these responses have no retriable error code that means "not known yet".
 pub fn serve<'s>(
     session: &'s mut KafkaSession,
     request: Request,

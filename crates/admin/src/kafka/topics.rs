@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub const NAMED_TWICE: &str = "the request names the topic more than once";
-/// The maximum number of concurrent changes for one request. On a node that does not lead the controller, each change
-/// uses a separate connection to the leader.
+/// The maximum number of catalogue changes that one request runs concurrently. The limit matters on a node that does
+/// not lead the controller, where each change uses a separate connection to the leader.
 const TOGETHER_MAX: usize = 8;
 
 /// The time by which a request must get its response.
@@ -46,8 +46,8 @@ pub fn topic_error_to_kafka(error: &ControlError) -> KafkaError {
     (control_error_code(error), error.to_string())
 }
 
-/// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
-/// node's settings say otherwise.
+/// Checks that the client may change a topic. While access control is off, unauthenticated clients on other machines
+/// are rejected, unless the node's settings allow them.
 pub fn check_may_change(
     session: &KafkaSession,
     action: Action,
@@ -68,8 +68,8 @@ pub fn check_may_change(
     TopicName::new(topic).map_err(|error| (Code::InvalidTopicException, error.to_string()))
 }
 
-/// Waits briefly for the catalogue of a node that has just started to catch up. Until then, it may be arbitrarily
-/// stale.
+/// Waits briefly for this node's catalogue to catch up, and fails if it does not. Right after the node starts, its
+/// catalogue may be arbitrarily stale.
 pub async fn until_current(session: &KafkaSession) -> Result<(), KafkaError> {
     if wait_for_catalogue(&*session.app.control).await {
         return Ok(());
@@ -78,7 +78,8 @@ pub async fn until_current(session: &KafkaSession) -> Result<(), KafkaError> {
     Err((Code::NotController, message.into()))
 }
 
-/// Returns the deadline of a request with this `timeout_ms`. Clients that do not want to wait for leaders send 0.
+/// Converts a request's `timeout_ms` to a deadline, capped at the node's request timeout. A value of 0, which clients
+/// send if they do not want to wait for leaders, selects the node's timeout.
 pub fn deadline_of(session: &KafkaSession, timeout_ms: i32) -> Deadline {
     let longest = session.app.limits.request_deadline;
     let asked = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);

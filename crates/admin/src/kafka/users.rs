@@ -1,4 +1,5 @@
-//! `DescribeUserScramCredentials` and `AlterUserScramCredentials`: the users of `duramen user`. Both need `admin`.
+//! `DescribeUserScramCredentials` and `AlterUserScramCredentials`, which manage the same users as the command
+//! `duramen user`. Both requests need the `admin` permission.
 
 use crate::users;
 use duramen_api::control::ControlError;
@@ -45,8 +46,8 @@ fn user_error_to_kafka(error: ControlError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// Checks that the client may manage users. Without access control, only clients on this machine may, unless the node's
-/// settings say otherwise.
+/// Checks that the client may manage users. While access control is off, unauthenticated clients on other machines are
+/// rejected, unless the node's settings allow them.
 fn check_may_manage_users(session: &KafkaSession) -> Result<(), KafkaError> {
     let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
     if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {

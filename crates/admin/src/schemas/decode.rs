@@ -1,4 +1,5 @@
-//! `POST /v1/schemas/decode`: converts keys and values to JSON, for clients without Avro and Protobuf, such as the console.
+//! `POST /v1/schemas/decode`: converts record keys and values to JSON. It serves clients that cannot decode Avro or
+//! Protobuf themselves, such as the console.
 
 use super::ANSWER_BYTES_MAX;
 use super::error::RegistryApiError;
@@ -9,8 +10,8 @@ use duramen_schemas::{DecodedPayload, Decoder, Error, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 const VALUES_MAX: usize = 5_000;
-/// The number of failures after which the remaining values are skipped, because a few bytes can keep the decoder busy
-/// up to its limits.
+/// The number of decoding failures after which the remaining values of a request are skipped. Failures can be costly,
+/// because even a value of a few bytes can keep the decoder busy until it reaches its limits.
 const FAILURES_MAX: usize = 20;
 
 impl RegistryRequestContext<'_> {

@@ -1,5 +1,5 @@
-//! Stores a schema under the id that another registry gave it. Records name that id, so the schema is stored even if
-//! it cannot be parsed.
+//! Imports a schema under the id that another registry assigned to it. The schema is stored even if it cannot be
+//! parsed, because existing records refer to that id.
 
 use super::error::RegistryApiError;
 use super::indexes::{AMBIGUITY_CONFLICT, would_lose_ambiguity};
@@ -14,7 +14,8 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Computes a digest for a schema without parsing it as a schema. White space in JSON does not affect the digest.
+/// Prepares a schema for storage without validating it. The digest is computed from the schema's text rather than its
+/// normal form. If the text is JSON, its whitespace does not affect the digest.
 pub fn stored_verbatim(definition: Definition) -> StoredSchema {
     let text = match serde_json::from_str::<Value>(&definition.text) {
         Ok(json) if definition.format != Format::Protobuf => json.to_string(),

@@ -3,15 +3,16 @@
 //! A Protobuf record identifies its message type by indexes into its schema. A `map<K, V>` field adds an implicit entry
 //! message, so a nested message declared after it has one index in the `.proto` text, and another in a descriptor.
 //! Earlier releases gave both forms of the schema the same id, so the records of such an id can use either numbering.
-//! When such a schema gets a new id, its digest gets a suffix. The suffix distinguishes the id from an old one, and
-//! prevents a leader of an earlier release from assigning it to the other form.
+//! When this release assigns an id to such a schema, it appends a suffix to the schema's digest. The suffix marks the
+//! id as unambiguous. It also keeps a leader of an earlier release from reusing the id for the schema's other form.
 
 use super::work::{RegistryRequestContext, RegistryResult};
 use duramen_api::schemas::StoredSchema;
 use duramen_schemas::{Schema, SchemaWorkBudget};
 use std::sync::Arc;
 
-/// The digest suffix of an unambiguous id. Base64 has no colon, so no digest of an earlier release ends with it.
+/// The digest suffix that marks a schema id as having unambiguous message indexes. No digest from an earlier release
+/// can end with this suffix, because those digests are Base64, which has no colon.
 const SUFFIX: &str = ":text-indexes";
 
 /// Returns the digest to store for a new id, given the hash of the schema's normal form.
@@ -19,7 +20,8 @@ pub fn marked_digest(hash: Arc<str>, schema: &Schema) -> Arc<str> {
     if schema.has_message_after_map() { format!("{hash}{SUFFIX}").into() } else { hash }
 }
 
-/// Appends the suffix to the new digest of `copy` if the digest of `original` has it.
+/// Returns `copy` with `SUFFIX` appended to its digest, if the digest of `original` ends with `SUFFIX`. This keeps a
+/// schema marked as unambiguous when its digest is recomputed.
 pub fn with_mark_of(original: &StoredSchema, mut copy: StoredSchema) -> StoredSchema {
     if original.digest.ends_with(SUFFIX) {
         copy.digest = format!("{}{SUFFIX}", copy.digest).into();
@@ -27,12 +29,13 @@ pub fn with_mark_of(original: &StoredSchema, mut copy: StoredSchema) -> StoredSc
     copy
 }
 
-/// Returns the hash of the normal form, which is the whole digest in earlier releases.
+/// Returns a schema's digest without `SUFFIX`. This is the hash of the schema's normal form, which earlier releases use
+/// as the whole digest.
 pub fn hash_of(stored: &StoredSchema) -> &str {
     stored.digest.strip_suffix(SUFFIX).unwrap_or(&stored.digest)
 }
 
-/// Returns all digests that schemas with the same normal form can have.
+/// Returns the two digests that a schema with the same normal form as `stored` can have: without and with `SUFFIX`.
 pub fn digests_like(stored: &StoredSchema) -> [Arc<str>; 2] {
     let hash = hash_of(stored);
     [hash.into(), format!("{hash}{SUFFIX}").into()]
@@ -43,8 +46,9 @@ pub fn is_ambiguous(stored: &StoredSchema, schema: &Schema) -> bool {
     !stored.digest.ends_with(SUFFIX) && schema.has_message_after_map()
 }
 
-/// Returns whether `copy`, from a backup or another registry, has ambiguous indexes while the same schema here does
-/// not. Its records would then silently be decoded with one of the two numberings.
+/// Returns whether `copy`, a schema from a backup or another registry, has ambiguous message indexes although `here`,
+/// the same schema in this registry, does not. If the two were merged, the records of `copy` could silently be decoded
+/// with the wrong message numbering.
 pub fn would_lose_ambiguity(copy: &StoredSchema, here: &StoredSchema) -> bool {
     here.digest.ends_with(SUFFIX) && !copy.digest.ends_with(SUFFIX)
 }
@@ -53,14 +57,15 @@ pub fn would_lose_ambiguity(copy: &StoredSchema, here: &StoredSchema) -> bool {
 pub const AMBIGUITY_CONFLICT: &str = "an earlier release gave it to two spellings of a map, so its records \
     may count nested messages differently than those of the same schema here";
 
-/// Returns whether `requested` needs its own id although it is equivalent to `stored`, whose parsed form is `known`.
-/// This lets users replace an id with ambiguous message indexes, by declaring the nested messages before the maps.
+/// Returns whether `requested` must get its own id although it is equivalent to `stored`. `known` is the parsed form of
+/// `stored`. This exception lets users replace an id that has ambiguous message indexes. They register the schema
+/// again, with its nested messages declared before its map fields.
 pub fn avoids_ambiguous_id(requested: &Schema, stored: &StoredSchema, known: &Schema) -> bool {
     is_ambiguous(stored, known) && !requested.has_message_after_map()
 }
 
 impl RegistryRequestContext<'_> {
-    /// Parses the schema of an id for use with that id's records.
+    /// Parses a stored schema so that it can decode the records that were written with its id.
     pub fn parse_for_records(
         &self,
         stored: &StoredSchema,

@@ -1,5 +1,5 @@
-//! Finds the version of a subject that has a request's schema. Equivalent texts of one schema are called spellings, and
-//! any of them matches.
+//! Searches a subject for the version that holds the schema sent in a request. One schema can be written as several
+//! equivalent texts, called spellings, and the search matches any of them.
 //!
 //! Stored digests never change, and every release computes the same ones. They serve as an index. Whether two
 //! spellings are the same schema is decided by [`Schema::lookup_form`], which is not stored.
@@ -70,8 +70,8 @@ impl RegistryRequestContext<'_> {
         if indexes::hash_of(stored) != indexes::hash_of(&candidate.stored) {
             return false;
         }
-        // Equal digests prove equivalence, except in Protobuf. Its digest does not cover the order of nested messages,
-        // by which records identify their message type.
+        // Equal digests prove that two schemas are equivalent, except for Protobuf. A Protobuf digest ignores the order
+        // of nested messages, but records rely on that order to identify their message type.
         if stored.definition.format != Format::Protobuf {
             return true;
         }
@@ -94,8 +94,8 @@ impl RegistryRequestContext<'_> {
         ids
     }
 
-    /// Applies the stricter validation for new schemas, unless the request's schema already has an id, as after an
-    /// import.
+    /// Applies the stricter validation that new schemas must pass. A schema that already has an id, for example because
+    /// it was imported, is exempt.
     pub fn check_if_new(&self, subject: &str, candidate: &CandidateSchema) -> RegistryResult<()> {
         let Some(Err(error)) = candidate.parsed().map(Schema::check_new) else { return Ok(()) };
         let is_known = !self.ids_of(candidate).is_empty()
@@ -103,8 +103,9 @@ impl RegistryRequestContext<'_> {
         if is_known { Ok(()) } else { Err(error.into()) }
     }
 
-    /// Finds the latest version with the digest of the request's schema, or else the latest version with an equivalent
-    /// text. With this order, equivalent texts that an earlier release registered as separate versions keep their ids.
+    /// Searches `subject` for the request's schema. The latest version with the same digest is preferred. If there is
+    /// none, the latest version with an equivalent text is returned. Digests take priority so that equivalent texts
+    /// that an earlier release registered as separate versions each keep their own id.
     pub fn search(
         &self,
         subject: &str,
@@ -116,7 +117,8 @@ impl RegistryRequestContext<'_> {
             versions.filter(|(_, version)| with_deleted || !version.deleted)
         };
         let ids = self.ids_of(candidate);
-        // An imported or restored schema may have a digest of its text instead of its normal form.
+        // Also compare the texts, because the digest of an imported or restored schema may have been computed from its
+        // text instead of its normal form.
         let has_same_text = |id| {
             self.registry.schema(id).is_some_and(|it| it.definition == candidate.stored.definition)
         };
@@ -152,9 +154,9 @@ impl RegistryRequestContext<'_> {
         SearchResult::Absent
     }
 
-    /// Finds the latest version with the same normal form whose id has ambiguous Protobuf message indexes, because an
-    /// earlier release assigned it. Lookups fall back to this version, because producers that may not register schemas
-    /// have been using its id.
+    /// Finds the latest version that has the same normal form as the request's schema, but whose id was assigned by an
+    /// earlier release and has ambiguous Protobuf message indexes. Lookups fall back to this version, because producers
+    /// that are not allowed to register schemas still depend on its id.
     pub fn search_ambiguous(
         &self,
         subject: &str,
@@ -179,7 +181,7 @@ fn may_be_respelled(stored: &Definition, requested: &Definition) -> bool {
     let has_same_references =
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
     match (stored.format, requested.format) {
-        // Java's serializer sends no references: it inlines the referenced types.
+        // Accept a request without references, because Java's Avro serializer inlines the referenced types.
         (Format::Avro, Format::Avro) => has_same_references || requested.references.is_empty(),
         (Format::Protobuf, Format::Protobuf) => has_same_references,
         // Equivalent JSON Schemas always have the same digest, so there is nothing more to compare.

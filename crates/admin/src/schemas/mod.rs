@@ -35,8 +35,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 use work::{RegistryOutcome, RegistryRequestContext};
 
-/// The maximum time that a request waits for a leader. Attempts are `RETRY_AFTER` apart.
+/// The maximum time that a request waits for the registry to have a leader.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The delay between attempts to reach the leader of the registry.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The maximum number of threads for each class of request: parsing schemas, decoding records, and everything else.
 const WORKERS_MAX: usize = 2;
@@ -60,12 +61,12 @@ pub struct SchemaRegistry {
     parsers: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
     readers: Arc<Semaphore>,
-    /// Serializes requests that change the registry, so that a request that is retried after a conflict meets no
-    /// further concurrent change.
+    /// Makes the requests that change the registry run one at a time. A request that is retried after a conflict then
+    /// cannot conflict with yet another change.
     writer: Mutex<()>,
 }
 
-/// The reason why an attempt produced no response.
+/// The reason why one attempt to serve a registry request failed.
 enum RegistryAttemptError {
     Store(SchemasError),
     Refused(Refusal),
@@ -97,7 +98,7 @@ pub(crate) async fn serve(
     let answered =
         timeout_at(deadline, registry.serve_with_retries(client, &request, &asked, deadline));
     let mut answer = answered.await.unwrap_or_else(|_| Err(Refusal::registry_silent()))?;
-    // The node with the client's connection writes the audit entry, because it knows the client's address.
+    // Only the node that the client is connected to writes the audit entry, because it knows the client's address.
     if !answer.change.is_empty() && !client.auth.is_relayed() {
         client.auth.changed(std::mem::take(&mut answer.change), "done".into());
     }
@@ -119,7 +120,7 @@ impl SchemaRegistry {
         deadline: Instant,
     ) -> Result<pb::SchemaResponse, Refusal> {
         let give_up_at = Instant::now() + LEADER_WAIT_MAX;
-        // Deletions are not idempotent: a retry would fail, or would delete another version.
+        // Deletions must not be repeated, because a second attempt would fail or would delete another version.
         let is_repeatable = asked.method != "DELETE";
         loop {
             let attempt = match self.serve_locally(client, request).await {
@@ -206,10 +207,10 @@ impl SchemaRegistry {
                 is_abandoned,
             };
             let outcome = work.run();
-            // The client may have stopped waiting for the response.
+            // Ignore a failed send, which only means that the client has stopped waiting for the response.
             let _ = done.send(outcome);
         };
-        // The runtime's threads have too small a stack for the parsers.
+        // Parse schemas on a dedicated thread, because the parsers need a larger stack than the runtime's threads have.
         if parses {
             let thread = std::thread::Builder::new().name("schemas".into()).stack_size(STACK_BYTES);
             thread.spawn(work).map_err(|error| {

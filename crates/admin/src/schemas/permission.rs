@@ -20,8 +20,9 @@ fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
     auth.permits(&[Action::Admin], ANYONE)
 }
 
-/// Checks that the client has the required permission for at least one subject. This runs on the node that receives the
-/// request, which may have its own access settings. `operation` is `None` for an invalid request.
+/// Checks that the client has the permission that `operation` needs on at least one subject. This preliminary check
+/// runs on the node that receives the request, whose access settings may differ from the leader's. `operation` is
+/// `None` for an invalid request.
 pub fn admit(auth: &AuthContext, operation: Option<&RegistryOperation>) -> Result<(), Denied> {
     use RegistryOperation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
     let actions: &[Action] = match operation {

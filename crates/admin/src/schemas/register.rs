@@ -19,13 +19,14 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The number of ids that a restored registry skips, because producers may still use ids that were assigned after the
-/// backup.
+/// The number of schema ids that the registry skips after it is restored from a backup. Ids that were assigned after
+/// the backup must not be assigned again, because producers may still be using them.
 const RESTORE_GAP: u64 = 1_000_000;
 const ID_MAX: u64 = i32::MAX as u64;
 const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 
-/// The body of a request. Clients send additional fields, and null or -1 for unset ones.
+/// The JSON body of a request that carries a schema. Clients may send additional fields, and may send null or -1 for a
+/// field that is not set.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SchemaRequestBody {
@@ -48,7 +49,8 @@ struct SchemaRequestBody {
 
 /// The schema that a request carries, before it is registered.
 pub struct CandidateSchema {
-    /// The parsed schema. This is an error only for a schema that is being imported, or that an import has stored.
+    /// The result of parsing the schema. A parse error is tolerated only if the schema is being imported, or was stored
+    /// by an earlier import.
     pub schema: RegistryResult<Schema>,
     pub stored: StoredSchema,
     pub id: Option<u32>,
@@ -116,8 +118,9 @@ impl RegistryRequestContext<'_> {
         let mut definition =
             Definition { format, text, references: references.collect::<RegistryResult<_>>()? };
         let mut schema = self.parse(&definition, budget);
-        // With `normalize.schemas`, Java's serializer writes out map entry messages, but skips them in message indexes.
-        // The subject's setting is ignored here, because it says nothing about how the client numbers messages.
+        // Remove explicit map entry messages if the client requests normalization. With `normalize.schemas`, Java's
+        // serializer includes them in the schema text, but does not count them in message indexes. The subject's own
+        // `normalize` setting is ignored here, because it says nothing about how the client numbers messages.
         if self.request.query.normalize
             && id.is_none()
             && let Some(text) = schema.as_ref().ok().and_then(Schema::text_without_map_entries)
@@ -152,7 +155,7 @@ impl RegistryRequestContext<'_> {
         })
     }
 
-    /// Checks a reference, and replaces the version -1 by the latest.
+    /// Validates a reference to another schema, and replaces the version -1 with the subject's latest version number.
     fn resolve(&self, reference: Reference, is_imported: bool) -> RegistryResult<Reference> {
         let Reference { name, subject, version } = reference;
         let subject = named_subject(&subject)?;
@@ -207,7 +210,7 @@ impl RegistryRequestContext<'_> {
                 ]
             }
             Some(VersionSelector::Latest) => self.live(subject).next_back().into_iter().collect(),
-            // Registering the schema would return its existing id, so there is nothing to check.
+            // The schema is already registered in this subject, so it needs no compatibility check.
             None if self.search(subject, &candidate, false).version().is_some() => Vec::new(),
             None => self.versions_to_check(subject),
         };
@@ -278,10 +281,11 @@ impl RegistryRequestContext<'_> {
             candidate.id.is_none_or(|id| id == version.id)
                 && candidate.version.is_none_or(|it| it == *number)
         };
-        // Look for an existing version before requiring write permission, because serializers register the schemas that
-        // they import even if they may only read them.
+        // Look for an existing version before requiring write permission. Serializers also register every schema that
+        // their own schema references, even if they have only read permission for it.
         let existing = self.search(subject, &candidate, false).version();
-        // If the existing id lacks the imported schema's ambiguous indexes, continue to the import, which rejects it.
+        // Do not reuse the existing id if the imported schema has ambiguous message indexes and the stored one does
+        // not. In that case, fall through to the import, which rejects the request.
         let loses_ambiguity = candidate
             .id
             .and_then(|id| self.registry.schema(id))

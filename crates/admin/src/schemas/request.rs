@@ -8,8 +8,8 @@ use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// The maximum size of a request body. It allows for a schema's growth when escaped as a JSON string, but a node must
-/// still be able to forward the request.
+/// The maximum size of a request body. It is large enough for a schema that has been escaped as a JSON string, and
+/// small enough for a node to forward the request to the leader.
 const BODY_BYTES_MAX: usize = 3 << 20;
 const TARGET_BYTES_MAX: usize = 8 << 10;
 const SUBJECT_BYTES_MAX: usize = 255;
@@ -72,7 +72,7 @@ pub struct Query {
     pub latest_only: bool,
     pub default_to_global: bool,
     pub fetch_max_id: bool,
-    /// Karapace's extension: a schema that is fetched by id includes its subjects.
+    /// An extension from the Karapace registry: whether the response to a lookup by id lists the schema's subjects.
     pub include_subjects: bool,
     /// An extension to Confluent's API: reports whether a Protobuf schema's id has ambiguous message indexes.
     pub check_indexes: bool,
@@ -191,7 +191,8 @@ fn subject(part: &str) -> Result<SubjectName, RegistryApiError> {
     named_subject(&percent_decode_str(part).decode_utf8().unwrap_or_default())
 }
 
-/// Parses a subject name. The default context maps to the global settings.
+/// Parses a subject name from the request path. The name of Confluent's default context (`:.:`) selects the global
+/// settings instead of a subject.
 fn subject_or_global(part: &str) -> Result<SubjectName, RegistryApiError> {
     if percent_decode_str(part).eq(DEFAULT_CONTEXT.bytes()) {
         return Ok(GLOBAL.into());
@@ -199,7 +200,8 @@ fn subject_or_global(part: &str) -> Result<SubjectName, RegistryApiError> {
     subject(part)
 }
 
-/// Removes the default context from the start of a name, and rejects any other context.
+/// Strips the prefix of Confluent's default schema context (`:.:`) from a subject name. Fails if the name has any other
+/// context, because contexts are not supported.
 fn without_context(name: &str) -> Result<&str, RegistryApiError> {
     let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
     if name.starts_with(":.") {
@@ -263,22 +265,23 @@ impl Query {
                 }
                 "offset" => query.offset = count()?.unwrap_or(0),
                 "limit" => query.limit = count()?,
-                // This parameter selects the context in which an id is looked up. Other contexts would have other ids,
-                // so they are rejected.
+                // This parameter selects the schema context in which an id is looked up. Only the default context is
+                // accepted, because the same id would mean a different schema in another context.
                 "subject" => _ = without_context(&value)?,
-                // Confluent's parameters that would change the result, and that are not supported.
+                // Reject these unsupported parameters of Confluent's API, because ignoring them would change the
+                // result.
                 "format" | "findTags" | "ruleType" | "recursive" if flag() != Ok(false) => {
                     return Err(wrong());
                 }
-                // Clients send parameters of other registries and of later versions. Confluent's registry ignores them
-                // too.
+                // Ignore unknown parameters, as Confluent's registry does. Clients send parameters that are meant for
+                // other registries or for later versions.
                 _ => {}
             }
         }
         Ok(query)
     }
 
-    /// Returns whether this query lists a version or subject that is, or is not, soft-deleted.
+    /// Returns whether a version or subject belongs in this query's results, given whether it is soft-deleted.
     pub fn shows(&self, is_deleted: bool) -> bool {
         if self.deleted_only { is_deleted } else { self.deleted || !is_deleted }
     }

@@ -1,7 +1,7 @@
 //! `POST /v1/schemas/restore`: adds the schemas of topics that are restored into this cluster.
 //!
-//! Records name their schema by its id, so a schema keeps its id or is not added. Version numbers and references may
-//! change, because the cluster's own subjects take precedence.
+//! Records refer to their schema by id, so a schema is added only if it can keep its original id. Its version number
+//! and its references may change, because the subjects that already exist in this cluster take precedence.
 
 use super::error::RegistryApiError;
 use super::import::stored_verbatim;
@@ -153,7 +153,8 @@ impl<'r> RestorePlan<'r> {
         let stored = if references == original.references {
             version.schema.clone()
         } else {
-            // The backup's digest covers the old references, which name different schemas here.
+            // Compute a new digest. The digest in the backup covers the original references, which point to different
+            // schemas in this registry.
             let stored = stored_verbatim(Definition { references, ..original.clone() });
             with_mark_of(&version.schema, stored)
         };
@@ -189,8 +190,8 @@ impl<'r> RestorePlan<'r> {
         })
     }
 
-    /// Returns whether `id` in this registry has the same schema as the backup's `version`. Comparing digests is not
-    /// enough, because they cover only the names of references.
+    /// Returns whether the schema `id` in this registry equals the schema of the backup's `version`. Comparing digests
+    /// is not enough, because a digest covers only the names of the referenced schemas, not their content.
     fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
         let Some(StoredSchema { definition: here, .. }) = self.after.schema(id) else {
             return false;
@@ -216,7 +217,8 @@ impl<'r> RestorePlan<'r> {
         here.text == backup.text || form(here).is_some_and(|it| Some(it) == form(backup))
     }
 
-    /// Ensures that the subject has a version with the schema, and returns its number.
+    /// Adds the backup's schema as a version of `subject`, unless the subject has it already. Returns the version
+    /// number.
     fn add_version(
         &mut self,
         subject: &SubjectName,
@@ -242,8 +244,8 @@ impl<'r> RestorePlan<'r> {
                 || RegistryApiError::not_permitted(format!("{subject} has no free version number"));
             last.checked_add(1).ok_or_else(full)?
         };
-        // A soft-deleted version keeps its id resolvable, but is never the latest and is ignored by compatibility
-        // checks.
+        // Storing a version as soft-deleted lets consumers resolve its schema id without affecting the subject. Such a
+        // version never counts as the latest, and compatibility checks ignore it.
         let deleted = version.is_deleted || !is_copied;
         self.apply(RegistryEdit::Version(
             Arc::clone(subject),
@@ -259,9 +261,9 @@ impl<'r> RestorePlan<'r> {
         Ok(number)
     }
 
-    /// Returns whether the subject's latest version came from the backup's cluster, and `version` is older. That
-    /// happens because a large subject is restored in several requests. Always `false` in the backup's own cluster,
-    /// where a missing version was deleted on purpose.
+    /// Returns whether the subject's latest version was restored from the backup's cluster and is newer than `version`.
+    /// This can happen because a large subject is restored in several requests. The result is always `false` in the
+    /// cluster that made the backup, because a version that is missing there was deleted on purpose.
     fn precedes_latest(&self, subject: &str, version: &BackupVersion) -> bool {
         let Some((number, latest)) = self.before.versions(subject).rfind(|(_, it)| !it.deleted)
         else {
@@ -273,8 +275,8 @@ impl<'r> RestorePlan<'r> {
             && in_backup.is_some_and(|it| it.id == latest.id)
     }
 
-    /// Raises the id counter above all schema ids of the backup and reserves them, so that the backup's other topics
-    /// can be restored later.
+    /// Raises the id counter past all schema ids of the backup, and reserves the skipped ids. The schemas of the
+    /// backup's other topics can then still be restored later under their original ids.
     fn raise_counter(&mut self) {
         let counter = self.before.counter();
         let last_id = self.request.last_id;

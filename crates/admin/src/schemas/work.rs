@@ -26,7 +26,7 @@ pub struct RegistryRequestContext<'w> {
     pub is_abandoned: &'w dyn Fn() -> bool,
 }
 
-/// The result of a request. Its response is valid only once the edits are stored.
+/// The result of a registry request. The response `body` may be sent only after `edits` have been stored.
 #[derive(Debug, Default)]
 pub struct RegistryOutcome {
     pub body: String,

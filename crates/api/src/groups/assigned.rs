@@ -11,11 +11,12 @@ use std::future::ready;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// The epoch with which a member joins.
+/// The member epoch that a heartbeat carries to join the group.
 pub const JOINS: i32 = 0;
-/// The epoch with which a member leaves.
+/// The member epoch that a heartbeat carries to leave the group.
 pub const LEAVES: i32 = -1;
-/// The epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
+/// The member epoch that a static member sends to leave the group temporarily. The member keeps its partitions until
+/// its session expires.
 pub const PAUSES: i32 = -2;
 /// The maximum length of a subscription pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 4096;
@@ -78,7 +79,8 @@ pub enum ConsumerRequest {
     Describe,
 }
 
-/// A member's heartbeat. `None` means unchanged, except for the instance id.
+/// A group member's heartbeat. In every optional field except `instance`, `None` means that the value has not changed
+/// since the member's last heartbeat.
 #[derive(Debug, Clone, Default)]
 pub struct ConsumerHeartbeat {
     /// The member id that the client chose. If it is empty when the member joins, the coordinator generates an id.
@@ -126,16 +128,16 @@ pub struct HeartbeatAssignment {
     pub epoch: i32,
     /// The time until the member should send its next heartbeat.
     pub interval: Duration,
-    /// The member's full assignment, or `None` if it is unchanged. The member revokes all other partitions, and reports
-    /// the result as `owned`.
+    /// The member's full assignment, or `None` if it is unchanged. The member must revoke all other partitions, and
+    /// then report the partitions that it has in the `owned` field of a heartbeat.
     pub partitions: Option<TopicIdPartitionSet>,
 }
 
 /// The details specific to a group of type [`GroupType::Consumer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// The group's state. In contrast, its [`DescribedGroup::state`] is stable even while partitions move, because
-    /// members keep consuming.
+    /// The group's state in the consumer protocol. It can differ from [`DescribedGroup::state`], which reports the
+    /// group as stable even while partitions are being reassigned, because the members keep consuming.
     pub state: GroupState,
     /// The members, in the order of [`DescribedGroup::members`].
     pub members: Vec<ConsumerMember>,

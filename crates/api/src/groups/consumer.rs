@@ -21,7 +21,7 @@ pub fn subscription(topics: &[TopicName]) -> Payload {
     Payload(bytes.into())
 }
 
-/// Decodes the topics of a subscription, up to the first malformed byte.
+/// Decodes the topics of a subscription. If the data is malformed, returns the topics decoded before the error.
 pub fn topics(subscription: &Payload) -> Vec<TopicName> {
     let mut topics = Vec::new();
     read_topics(subscription, &mut topics);
@@ -53,7 +53,7 @@ pub fn assignment(topics: &[(TopicName, Vec<u32>)]) -> Payload {
     Payload(bytes.into())
 }
 
-/// Decodes as many partitions of an assignment as possible.
+/// Decodes the partitions of an assignment. If the data is malformed, returns the partitions that could be decoded.
 pub fn partitions(assignment: &Payload) -> Vec<TopicPartition> {
     let mut rest = assignment.0.clone();
     let mut found = Vec::new();

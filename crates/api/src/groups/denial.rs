@@ -1,5 +1,6 @@
-//! Distinguishes denied access to a client's subscribed topics from denied access to the group. [`GroupError`] is
-//! part of the stable public API and cannot gain variants, so the message carries the distinction.
+//! Distinguishes two kinds of denial: the client may not read its subscribed topics, or it may not use the consumer
+//! group. [`GroupError`] is part of the stable public API and cannot gain variants, so a prefix in the error message
+//! marks the first kind.
 
 use super::GroupError;
 use duramen_model::DetailedReason;

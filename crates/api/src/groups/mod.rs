@@ -1,8 +1,9 @@
 //! The interface to consumer groups. The members of a group share the partitions of their topics, and commit offsets
 //! that record how far each partition has been read. Start reading at `GroupsApi` and `GroupRequest`.
 //!
-//! One node coordinates a group. In each generation one member, the leader, assigns the partitions;
-//! the coordinator only passes its assignments on. [`assigned`] has the groups whose coordinator assigns them.
+//! Each group is coordinated by one node. In a classic group, one member, the leader, assigns the partitions in each
+//! generation, and the coordinator only passes the assignments on to the members. The module [`assigned`] covers the
+//! groups in which the coordinator itself assigns the partitions.
 
 pub mod assigned;
 pub mod consumer;
@@ -36,7 +37,7 @@ pub const MEMBERS_MAX: usize = 1_000;
 /// The maximum total size of the metadata of a group's members, in bytes. The same limit applies separately to their
 /// assignments.
 pub const GROUP_BYTES_MAX: usize = 2 << 20;
-/// The maximum number of groups in one partition of the internal topic.
+/// The maximum number of groups that one partition of the group coordinator's internal topic may store.
 pub const GROUPS_MAX: usize = 100_000;
 /// The maximum number of committed offsets in a group.
 pub const POSITIONS_MAX: usize = 10_000;
@@ -48,10 +49,10 @@ pub const COMMIT_BYTES_MAX: usize = 4 << 20;
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The maximum session timeout that a member may request.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
-/// The retention time of a committed offset whose partition no member reads.
+/// How long a committed offset is kept while no member of the group reads its partition.
 pub const POSITIONS_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// A pending response from a group.
+/// A future for the coordinator's response to a consumer group request.
 pub type GroupFuture<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Send>>;
 
 /// The interface through which front ends use consumer groups. Callable from any thread.
@@ -83,8 +84,8 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         assigned::handle_as_classic(&request, || self.ask(group, GroupRequest::Describe, by))
     }
 
-    /// Like [`GroupsApi::list`], but omits groups whose coordinator is still loading or being elected. Intended for
-    /// metrics, because a coordinator that has just lost leadership may still respond.
+    /// Like [`GroupsApi::list`], but omits groups whose coordinator is still loading or being elected. The result may
+    /// be stale, because a coordinator that has just lost leadership may still respond. Use it only for metrics.
     fn list_loaded(&self) -> GroupFuture<Vec<ListedGroup>> {
         self.list()
     }
@@ -100,8 +101,8 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         self.ask(group, GroupRequest::Describe, None)
     }
 
-    /// Sends a request about transactional offset commits to a group. Only [`TxnOffsetsRequest::Pending`] returns
-    /// partitions.
+    /// Sends a request about transactional offset commits to a consumer group. The returned list of partitions is empty
+    /// unless the request is [`TxnOffsetsRequest::Pending`].
     fn ask_transactional(
         &self,
         _group: &str,
@@ -137,7 +138,8 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup)))
     }
 
-    /// The node that coordinates a group, whether the group exists or not; `None` while there is none.
+    /// Returns the node that coordinates this group id, or `None` if there is currently no coordinator. The group does
+    /// not have to exist.
     fn coordinator(&self, group: &str) -> Option<NodeId>;
 }
 
@@ -145,8 +147,8 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 /// control is off.
 pub type CallerPermissions = Option<Arc<dyn Permissions>>;
 
-/// A client's permissions. The coordinator checks them for every request that changes a group, whichever port it
-/// arrived on.
+/// A client's permissions. The group coordinator checks them for every request that changes a group, regardless of
+/// which port received the request.
 pub trait Permissions: Send + Sync + fmt::Debug {
     /// Returns the client's authenticated name.
     fn name(&self) -> &str;
@@ -154,19 +156,21 @@ pub trait Permissions: Send + Sync + fmt::Debug {
     /// Returns whether the client may consume this topic. A denial is not audited.
     ///
     /// # Errors
-    /// The node cannot decide.
+    /// Fails if this node cannot determine the client's permissions.
     fn may_consume(&self, topic: &TopicName) -> Result<bool, GroupError>;
 
-    /// Checks that the client may consume this topic; with `None`, any topic.
+    /// Checks that the client may consume `topic`. If `topic` is `None`, the client needs that permission for at least
+    /// one topic.
     ///
     /// # Errors
-    /// [`GroupError::Denied`] or [`GroupError::PolicyUnknown`].
+    /// Returns [`GroupError::Denied`] if the client lacks the permission, or [`GroupError::PolicyUnknown`] if this node
+    /// does not know the access policy.
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError>;
 
-    /// Checks the ACLs of a group or a transactional id.
+    /// Checks that the ACLs let the client perform an action on the named group or transactional id.
     ///
     /// # Errors
-    /// As [`Permissions::check_consume`].
+    /// Returns the same errors as [`Permissions::check_consume`].
     fn check_named(&self, _: Action, _: Named, _name: &str) -> Result<(), GroupError> {
         Ok(())
     }
@@ -180,7 +184,7 @@ pub trait Permissions: Send + Sync + fmt::Debug {
     /// Returns whether group listings may show this group to the client.
     ///
     /// # Errors
-    /// The node cannot decide.
+    /// Fails if this node cannot determine the client's permissions.
     fn sees_group(&self, _group: &str) -> Result<bool, GroupError> {
         Ok(true)
     }
@@ -191,7 +195,8 @@ pub trait Permissions: Send + Sync + fmt::Debug {
 pub enum GroupRequest {
     /// Joins the next generation. Returns [`GroupResponse::Joined`] when that generation begins.
     Join(Box<JoinGroup>),
-    /// Requests the member's assignment. The leader's request carries all assignments. Returns [`GroupResponse::Synced`].
+    /// Requests the member's assignment. The group leader's request also supplies the assignments of all members.
+    /// Returns [`GroupResponse::Synced`].
     Sync(SyncGroup),
     /// Keeps a member's session alive. Returns [`GroupResponse::Done`].
     Heartbeat(GroupMemberIdentity),
@@ -210,7 +215,7 @@ pub enum GroupRequest {
     DeletePositions(Vec<TopicPartition>),
 }
 
-/// A member in a generation of its group.
+/// Identifies a consumer group member, and the generation that it has joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMemberIdentity {
     /// The generation that the member last joined.
@@ -240,8 +245,8 @@ pub struct JoinGroup {
     pub protocol_type: String,
     /// The assignment protocols that the member supports, in order of preference.
     pub protocols: Vec<AssignmentProtocol>,
-    /// Whether a new member first only receives an id, and must repeat the request with that id to join. This prevents
-    /// a client that stops waiting from leaving a member behind.
+    /// Whether a new member joins in two steps. Its first request only returns a member id, and it must then repeat the
+    /// request with that id. This way, a client whose first request times out leaves no orphaned member in the group.
     pub needs_id_first: bool,
     /// Whether the client understands `JoinGroupOutcome::skips_assignment`.
     pub may_skip_assignment: bool,
@@ -254,7 +259,7 @@ pub struct JoinGroup {
 pub struct AssignmentProtocol {
     /// The protocol's name, such as `range`.
     pub name: String,
-    /// The member's metadata for the group leader. Only clients read it.
+    /// The member's metadata, which the coordinator passes on to the group leader as opaque bytes.
     pub metadata: Payload,
 }
 
@@ -295,15 +300,15 @@ pub struct CommitOffsets {
 /// The committed offsets of a group in one topic, from a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredGroupOffsets {
-    /// The topic's new name and id.
+    /// The name and id that the topic has after the restore.
     pub topic: (TopicName, TopicId),
-    /// Whether the offsets belong to a share group. If so, each is a start offset: that of the first record that was
-    /// not yet accepted, rejected or dropped.
+    /// Whether the offsets belong to a share group. If so, they are start offsets. A start offset points to the first
+    /// record that has not yet been accepted, rejected or dropped.
     pub is_share: bool,
     /// The partition indexes with their committed offsets.
     pub positions: Vec<(u32, CommittedOffset)>,
-    /// The settings of a share group, which must be valid. They are applied only if nothing is known about the group
-    /// yet.
+    /// The settings to restore for a share group. The caller must have validated them. They are applied only if the
+    /// coordinator has no state for the group yet.
     pub settings: share::ShareSettings,
 }
 
@@ -318,7 +323,8 @@ pub struct TopicPartition {
 /// A group's committed offset in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The next record to read. Kept as the client gave it: some clients store -1 or -2 for “the end” or “the start”.
+    /// The offset of the next record to read. It is stored exactly as the client sent it, because some clients commit
+    /// -1 for the end of the partition, or -2 for its start.
     pub offset: i64,
     /// The leader epoch of the last record that was read, or -1 if the client did not send it.
     pub leader_epoch: i32,
@@ -339,7 +345,8 @@ pub enum GroupResponse {
     Positions(Vec<(TopicPartition, Option<CommittedOffset>)>),
     /// The group and its members.
     Described(DescribedGroup),
-    /// The committed offsets were deleted, except in these topics, which members read.
+    /// The topics whose committed offsets were kept because members still read them. The other requested offsets were
+    /// deleted.
     Kept(BTreeSet<TopicName>),
     Done,
 }
@@ -353,7 +360,7 @@ pub struct JoinGroupOutcome {
     pub generation: i32,
     /// The group's protocol type.
     pub protocol_type: String,
-    /// The protocol that the leader assigns with.
+    /// The assignment protocol that the group leader must use.
     pub protocol: String,
     /// The id of the leader.
     pub leader: String,
@@ -380,9 +387,9 @@ pub struct JoinedMember {
 pub struct SyncGroupOutcome {
     /// The group's protocol type.
     pub protocol_type: String,
-    /// The protocol that the leader assigned with.
+    /// The assignment protocol that the group leader used.
     pub protocol: String,
-    /// The assignment from the leader. Only clients read it.
+    /// The member's assignment, as encoded by the group leader. The coordinator passes it on as opaque bytes.
     pub assignment: Payload,
 }
 
@@ -433,7 +440,7 @@ pub enum MemberExit {
     /// The member sent a leave request. Kafka clients do so when they are closed, and also when their application has
     /// not polled for `poll_interval`.
     Left { poll_interval: Duration },
-    /// The member missed a deadline of the coordinator, or reported that it had missed its own.
+    /// The member timed out. Either the coordinator detected the timeout, or the member reported one itself.
     TimedOut,
 }
 
@@ -452,7 +459,7 @@ pub struct DescribedGroup {
     pub rebalanced_because: String,
     /// The duration of the current rebalance, or `None` if the group is not rebalancing.
     pub rebalances_for: Option<Duration>,
-    /// The latest exit of a member that this coordinator has seen.
+    /// How the most recent member to leave the group did so, as far as this coordinator has seen.
     pub last_exit: Option<MemberExit>,
     pub members: Vec<DescribedMember>,
 }
@@ -487,10 +494,10 @@ pub enum GroupError {
     /// The member's generation is not the current one.
     #[error("the group has begun another generation: join again")]
     IllegalGeneration,
-    /// The members are joining again.
+    /// The group is rebalancing, so its members must rejoin.
     #[error("the group is rebalancing: join again")]
     RebalanceInProgress,
-    /// The member's instance id belongs to another member by now.
+    /// Another member has since joined with this member's `group.instance.id`.
     #[error(
         "another client has joined with the same instance id and took this member's place: give \
          each client its own"
@@ -544,7 +551,7 @@ pub enum GroupError {
          unused"
     )]
     TooManyGroups,
-    /// The group has members.
+    /// The request needs an empty group, but the group still has members.
     #[error("{GROUP_HAS_MEMBERS}: stop them first")]
     NonEmptyGroup,
     /// There is no such group.
@@ -562,10 +569,10 @@ pub enum GroupError {
     /// This node does not know the client's permissions, for the given reason.
     #[error("{0}")]
     PolicyUnknown(String),
-    /// This node or its cluster has no groups.
+    /// Consumer groups are not available on this node or in its cluster.
     #[error("{why}")]
     NoGroups {
-        /// A message that explains why, and what to do.
+        /// A message that explains why groups are unavailable, and what to do about it.
         why: &'static str,
     },
     /// A newer release stored data that this release cannot read.

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The time without a heartbeat after which a member is reported as silent. Kafka clients send a heartbeat every three
 /// seconds.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
-/// The number of recent samples with a new generation at which a group is reported as rebalancing repeatedly.
+/// A group is reported as rebalancing repeatedly once this many recent samples have each found a new generation.
 const REBALANCES_MIN: usize = 4;
 /// The maximum number of diagnoses of one kind for one group.
 const SAME_KIND_MAX: usize = 10;
@@ -37,11 +37,11 @@ pub enum GroupDiagnosisKind {
     ComesBack,
     /// A member of a share group holds record locks for a long time.
     HoldsLocks,
-    /// A share group has dropped records at the delivery limit.
+    /// A share group has dropped records because they reached the maximum delivery count.
     Dropped,
     /// A member sends no heartbeats.
     SilentMember,
-    /// No member reads a partition with unread records.
+    /// A partition has unread records, but is not assigned to any member.
     Unassigned,
     /// Records arrive faster than they are read.
     FallingBehind,
@@ -49,7 +49,7 @@ pub enum GroupDiagnosisKind {
     /// A backlog neither grows nor shrinks.
     Behind,
     CatchingUp,
-    /// The history is too short for a diagnosis.
+    /// The group has not been observed for long enough to diagnose it.
     Observing,
     /// A partition has no committed offset.
     NoPosition,
@@ -110,7 +110,7 @@ impl Severity {
 pub struct GroupDiagnosis {
     pub kind: GroupDiagnosisKind,
     pub severity: Severity,
-    /// A human-readable description. It contains names that clients chose.
+    /// A human-readable description of the diagnosis. It may contain arbitrary names supplied by clients.
     pub sentence: String,
     /// A lower bound on how long the condition has lasted, if known.
     pub since: Option<Duration>,
@@ -139,7 +139,8 @@ impl GroupDiagnosis {
         Self { advice: advice.into(), ..self }
     }
 
-    /// Reports the partitions that the group cannot read because the object store fails, if there are any.
+    /// Returns a diagnosis that lists the partitions that the group cannot read because the object store is failing.
+    /// Returns `None` if there are no such partitions.
     pub(super) fn store_failing<'p>(
         all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
     ) -> Option<Self> {
@@ -155,7 +156,8 @@ impl GroupDiagnosis {
         )
     }
 
-    /// Returns the diagnosis for a group without a backlog. `verb` says what its members do with records.
+    /// Returns the diagnosis for a group without a backlog. `verb` completes the sentence "its members have …
+    /// everything".
     pub(super) fn caught_up<'p>(
         verb: &str,
         all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
@@ -175,8 +177,8 @@ impl GroupDiagnosis {
     }
 }
 
-/// Returns the diagnoses of a group, most serious first. The list is never empty, and mentions only the given
-/// partitions. The last sample in `history` must be the one taken of these partitions at `now`.
+/// Returns the diagnoses of a consumer group, most serious first. The list is never empty, and mentions only the given
+/// `partitions`. The caller must already have added a sample of `partitions` to `history` at the time `now`.
 pub fn diagnose_group(
     group: &DescribedGroup,
     partitions: &[GroupPartitionProgress],
@@ -209,7 +211,7 @@ struct GroupDiagnosisInput<'a> {
     wall: Timestamp,
 }
 
-/// The combined partitions and rates of the members whose lag has the same trend.
+/// Aggregates the members whose lag has the same trend. It holds all their partitions and their combined rates.
 #[derive(Default)]
 struct MemberLagTrend<'a> {
     partitions: Vec<&'a GroupPartitionProgress>,
@@ -388,8 +390,8 @@ impl<'a> GroupDiagnosisInput<'a> {
         found
     }
 
-    /// Diagnoses each member across all its partitions, because clients often work through one partition while the
-    /// others wait.
+    /// Diagnoses how well each member keeps up. A member's partitions are judged together, because clients often work
+    /// through one partition while their other partitions wait.
     fn diagnose_consumption(&self) -> Vec<GroupDiagnosis> {
         let mut members = BTreeMap::new();
         let is_memberless = self.is_read_without_members();
@@ -411,7 +413,9 @@ impl<'a> GroupDiagnosisInput<'a> {
                 !is_busy && trail.is_overdue(self.now)
             };
             let mut standing: Vec<_> = own.extract_if(.., stands).collect();
-            // A member that started at the log's end has nothing to commit in a partition until a record arrives there.
+            // If the member commits elsewhere, a partition without a committed offset counts as stuck only once new
+            // records are overdue there. A member that started at the log's end has nothing to commit until one
+            // arrives.
             standing.retain(|(one, trail)| {
                 !commits || one.committed().is_some() || trail.is_overdue_for_new(self.now)
             });

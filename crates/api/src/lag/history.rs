@@ -5,19 +5,19 @@ use crate::groups::{DescribedGroup, GroupState, TopicPartition};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The interval at which a node samples its groups.
+/// The interval at which a node samples the offsets of the consumer groups that it coordinates.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of samples kept per partition, which covers two minutes.
 const LOOKS_MAX: usize = 25;
 /// The minimum time that records must wait without a commit before the commit counts as overdue.
 const PATIENCE_MIN: Duration = Duration::from_secs(30);
-/// A commit is overdue after this multiple of the member's recent commit delay.
+/// A commit counts as overdue once records have waited this many times longer than is usual for the member.
 const PATIENCE_FACTOR: u32 = 3;
 /// The maximum time that records can wait without a commit before the commit counts as overdue.
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
 /// The time after which waiting records count as a backlog rather than as in flight.
 const BACKLOG_AGE: Duration = Duration::from_secs(10);
-/// The usual maximum duration of a rebalance. A longer rebalance is waiting for some member.
+/// The longest time that a normal rebalance takes. If it takes longer, the group is waiting for one of its members.
 pub(super) const REBALANCE_USUAL: Duration = Duration::from_secs(10);
 /// The time for which rebalances are remembered.
 pub(super) const REBALANCES_KEPT: Duration = Duration::from_secs(180);
@@ -25,10 +25,11 @@ pub(super) const REBALANCES_KEPT: Duration = Duration::from_secs(180);
 /// The recent observations of a group.
 #[derive(Debug, Clone, Default)]
 pub struct GroupLagHistory {
-    /// Whether the group is not sampled, because the node has too many groups.
+    /// Whether this group is excluded from sampling because the node coordinates too many groups.
     pub(super) is_skipped: bool,
     generation: Option<i32>,
-    /// The time of each sample that found a new generation, and the number of generations since the previous sample.
+    /// The recent rebalances. Each entry has the time of a sample that found a new generation, and the number of
+    /// generations that had passed since the previous sample.
     pub(super) rebalances: VecDeque<(Duration, u32)>,
     pub(super) trails: BTreeMap<TopicPartition, OffsetSampleSeries>,
 }
@@ -37,8 +38,8 @@ pub struct GroupLagHistory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OffsetSample {
     pub at: Duration,
-    /// The committed offset. If there is none, this is the log's start offset at the first sample, so that retention
-    /// does not count as progress.
+    /// The group's committed offset. If the group has none, this is the log's start offset as of the first sample. That
+    /// value stays fixed, so that records deleted by retention are not mistaken for records read.
     pub read: u64,
     pub end: u64,
 }
@@ -49,10 +50,10 @@ pub(super) struct OffsetSampleSeries {
     /// The samples, oldest first.
     pub looks: VecDeque<OffsetSample>,
     member: Option<String>,
-    /// The time since which records have been waiting for this member without a commit.
+    /// The time at which unread records began to wait for the member's next commit. `None` if no records are waiting.
     waits: Option<Duration>,
-    /// The time since which newly arrived records have been waiting without a commit. Unlike `waits`, this ignores an
-    /// earlier backlog.
+    /// Like `waits`, but only for records whose arrival was observed between two samples. A backlog that existed before
+    /// then is ignored.
     new_wait: Option<Duration>,
     /// The typical time that records have recently waited for a commit.
     usual_wait: Duration,
@@ -64,8 +65,9 @@ impl GroupLagHistory {
         Self { is_skipped: true, ..Self::default() }
     }
 
-    /// Returns whether this member has never committed, but no record that arrived during the sampled period has waited
-    /// too long for a commit. This is how a healthy member appears if it started at the end of a quiet topic.
+    /// Returns whether this member may simply be waiting at the end of a quiet topic, rather than being stuck. That is
+    /// the case if the member has never committed an offset, and no commit is overdue for the records that arrived
+    /// during the sampled period.
     pub fn may_wait_at_the_end(
         &self,
         member: &str,
@@ -78,8 +80,8 @@ impl GroupLagHistory {
         })
     }
 
-    /// Adds a sample. Discards the history of partitions that are not in `partitions` or have no leader, since no
-    /// member can read them.
+    /// Adds a sample of the group's offsets to the history. Earlier samples are discarded for any partition that is
+    /// missing from `partitions` or has no leader, because no member can read such a partition.
     pub fn observe(
         &mut self,
         group: &DescribedGroup,
@@ -92,8 +94,8 @@ impl GroupLagHistory {
         }
         self.rebalances.retain(|(at, _)| now.saturating_sub(*at) <= REBALANCES_KEPT);
         let mut before = std::mem::take(&mut self.trails);
-        // Skip the sample during a long rebalance, because the members of a classic group cannot commit while it waits
-        // for a member.
+        // Skip the sample during a long rebalance. The members of a classic group cannot commit while the rebalance is
+        // waiting for one of them.
         let is_paused = group.state != GroupState::Stable;
         if is_paused && group.rebalances_for.is_some_and(|since| since >= REBALANCE_USUAL) {
             return;
@@ -104,7 +106,8 @@ impl GroupLagHistory {
             let last = trail.looks.back().copied();
             let read = one.committed().or(last.map(|last| last.read)).unwrap_or(next);
             let look = OffsetSample { at: now, read, end: extent.end.0 };
-            // The committed offset was reset, or the topic was recreated.
+            // Start a new series if an offset has decreased, which means that the committed offset was reset or the
+            // topic was recreated.
             if last.is_some_and(|last| look.read < last.read || look.end < last.end) {
                 trail = OffsetSampleSeries::default();
             }
@@ -168,15 +171,16 @@ impl OffsetSampleSeries {
         self.looks.iter().any(|look| look.at + BACKLOG_AGE <= then.at && look.end > then.read)
     }
 
-    /// Returns whether the member has recently worked on a backlog in this partition, which may delay its other
-    /// partitions.
+    /// Returns whether the member has recently worked on a backlog in this partition. That would explain why it is
+    /// making no progress in its other partitions.
     pub fn is_busy(&self, now: Duration) -> bool {
         let mut recent =
             self.commits().filter(|(_, after)| after.at + self.overdue_threshold() > now);
         recent.any(|(before, _)| self.has_backlog(before))
     }
 
-    /// Returns whether every record that existed a short while ago has been read, and the last commit left no backlog.
+    /// Returns whether the member keeps up with this partition. It does if it has read every record that existed a
+    /// short while ago, and its last commit left no backlog.
     pub fn keeps_up(&self, now: Duration) -> bool {
         let Some(last) = self.looks.back() else { return false };
         let while_ago = now.saturating_sub(self.overdue_threshold() * 2 / 3);

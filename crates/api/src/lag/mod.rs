@@ -28,11 +28,11 @@ use duramen_model::Timestamp;
 use std::fmt;
 use std::time::Duration;
 
-/// Access to the histories of the groups that a node coordinates. Callable from any thread.
+/// Provides the lag histories of the consumer groups that a node coordinates. Callable from any thread.
 pub trait LagHistoryApi: Send + Sync + fmt::Debug {
-    /// The history of a group, which is empty if the node has not seen it yet.
+    /// Returns the lag history of a consumer group. The history is empty if the node has not sampled the group yet.
     fn history(&self, group: &str) -> GroupLagHistory;
 
-    /// Returns the monotonic time that samples are taken with, and the wall-clock time.
+    /// Returns the current time on the monotonic clock that the samples use, and on the wall clock.
     fn now(&self) -> (Duration, Timestamp);
 }

@@ -32,7 +32,8 @@ pub(super) fn trend(
         return None;
     }
     let mut pace = ReadAndArrivalRates::default();
-    // Use the shortest span that shows a difference, because it is the first to reveal a change of trend.
+    // Use the shortest time span in which the read rate clearly differs from the arrival rate, because a short span
+    // reveals a change of trend soonest.
     for from in commits.iter().filter(|from| from.at + whole.min(SPAN_USUAL) <= last.at) {
         let span = last.at.saturating_sub(from.at).as_secs_f64();
         let rate = |to: u64, from: u64| to.saturating_sub(from) as f64 / span;

@@ -7,12 +7,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-/// The maximum number of partitions per group that are included despite having neither a committed offset nor a member.
+/// Limits how many untouched partitions a group's progress report includes. A partition is untouched if the group has
+/// neither a committed offset nor a member for it.
 const UNTOUCHED_MAX: usize = 1_000;
 /// The largest lag, in offsets, that is likely to consist only of transaction markers instead of unread records.
 const MARKERS_USUAL: u64 = 4;
-/// The maximum number of nearly caught-up partitions (with a lag of at most `MARKERS_USUAL`) that one measurement
-/// reads, to find out whether only transaction markers remain in them.
+/// The maximum number of nearly caught-up partitions that one call to `measure` reads. These partitions have a lag of
+/// at most `MARKERS_USUAL`, and are read to find out whether that lag consists only of transaction markers.
 const NEAR_END_MAX: usize = 4 * TIMES_MAX;
 
 /// A group's progress in one partition.
@@ -25,7 +26,7 @@ pub struct GroupPartitionProgress {
     pub member: Option<String>,
     /// The offsets that the partition holds, if known.
     pub extent: Option<PartitionExtent>,
-    /// The timestamp of the first unread record, if it was read.
+    /// The timestamp of the first record that the group has not read, if `measure` has looked it up.
     pub oldest: Option<Timestamp>,
 }
 
@@ -35,7 +36,7 @@ impl GroupPartitionProgress {
         Self { at, position: None, member: None, extent: None, oldest: None }
     }
 
-    /// Returns the committed offset, unless it is negative, which clients use to mean "none".
+    /// Returns the committed offset. A negative offset yields `None`, because clients use it to mean "no offset".
     pub fn committed(&self) -> Option<u64> {
         u64::try_from(self.position?).ok()
     }
@@ -80,7 +81,8 @@ impl GroupPartitionProgress {
     /// Whether the group's next record is only in the object store, and the store fails.
     pub(super) fn waits_for_store(&self) -> bool {
         let unreadable_before = self.extent.and_then(|extent| extent.unreadable_before);
-        // A leader that has never reached the store does not know the partition's start.
+        // Assume offset 0 if the next offset is unknown. A leader that has never reached the object store does not know
+        // the partition's start offset.
         unreadable_before.is_some_and(|before| self.next().unwrap_or(0) < before.0)
     }
 
@@ -90,7 +92,8 @@ impl GroupPartitionProgress {
         uncommitted_end.is_some_and(|end| self.next().unwrap_or(0) < end.0)
     }
 
-    /// Returns the first unread record, if there is one and the partition's leader is reachable.
+    /// Returns the partition and offset of the first unread record. Returns `None` if everything has been read, or if
+    /// the partition has no reachable leader.
     fn first_unread(&self) -> Option<(TopicPartition, Offset)> {
         if !self.has_unread() || !self.has_leader() {
             return None;
@@ -113,8 +116,8 @@ pub fn oldest<'p>(
     all.into_iter().filter_map(|one| one.age(now)).max()
 }
 
-/// Returns all partitions of the topics in which a group has a committed offset or which a member reads. The result is
-/// sorted and not yet measured.
+/// Returns a sorted list with a progress entry for each partition of the group's topics. These are the topics in which
+/// the group has a committed offset, or which a member reads. Call `measure` to fill in the partitions' offset ranges.
 pub fn progress_of(
     group: &DescribedGroup,
     positions: Vec<(TopicPartition, Option<CommittedOffset>)>,
@@ -151,8 +154,8 @@ pub fn progress_of(
     all.into_values().collect()
 }
 
-/// A cache of what the last [`measure`] found at each committed offset. An offset that has not moved is not read again,
-/// unless its topic was recreated.
+/// Caches the record timestamp or offset gap that the last call to [`measure`] found at each committed offset. The log
+/// is read again only if the committed offset has moved or the topic has been recreated.
 #[derive(Debug, Default)]
 pub struct OffsetTimestampCache(
     HashMap<(TopicPartition, Offset), (ContentAtOffset, Option<TopicId>)>,
@@ -167,12 +170,12 @@ enum ContentAtOffset {
     Hole(Offset),
 }
 
-/// Fetches the extents of the partitions of these groups. All groups are measured together, so that an unreachable node
-/// causes only one wait.
+/// Fills in the offset range of each partition of the given consumer groups. All groups are measured together, so that
+/// an unreachable node delays the call only once.
 ///
-/// Reads the timestamps of [`TIMES_MAX`] records in the partitions with the most unread records, and more in partitions
-/// where only markers may remain. If no record follows the committed offset, that offset is reported as the partition's
-/// end.
+/// Also looks up the timestamp of the first unread record, in up to [`TIMES_MAX`] partitions with the largest backlogs.
+/// Partitions whose lag may consist only of transaction markers are read as well. If no record follows the committed
+/// offset, that offset is reported as the partition's end offset.
 pub async fn measure(
     api: &dyn EndOffsetsApi,
     groups: &mut [Vec<GroupPartitionProgress>],

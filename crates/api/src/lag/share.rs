@@ -11,19 +11,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A group is stuck if records are waiting and nothing was settled for longer than both this time and the lock
-/// duration.
+/// The minimum time without progress before a share group is reported as stuck. Records must be waiting, and none may
+/// have been settled for longer than both this time and the group's lock duration.
 const STUCK_MIN: Duration = Duration::from_secs(30);
 /// The delivery count from which a record is reported as repeatedly redelivered.
 const COMES_BACK_FROM: u16 = 3;
-/// The time for which dropped records are reported as a warning.
+/// How long a warning is shown after a share group has dropped records.
 const DROPPED_RECENT: Duration = Duration::from_secs(60 * 60);
 /// The number of missed heartbeats after which a member is reported as silent.
 const MISSED_MIN: u32 = 3;
 /// The maximum number of diagnoses of one kind for one group.
 const SAME_KIND_MAX: usize = 10;
 
-/// Returns a group's partitions as input for [`super::measure`], each at its start offset.
+/// Converts a share group's partitions to the input of [`super::measure`]. The group's start offset in each partition
+/// takes the place of a committed offset.
 pub fn progress_of(group: &ShareGroup) -> Vec<GroupPartitionProgress> {
     let progress = |one: &SharePartition| GroupPartitionProgress {
         position: one.start().map(u64::cast_signed),
@@ -90,7 +91,8 @@ struct ShareDiagnosisInput<'a> {
 }
 
 impl<'a> ShareDiagnosisInput<'a> {
-    /// Returns the partitions that match `is` and have unsettled records, and the total number of those records.
+    /// Returns the partitions that satisfy the predicate `is` and have unsettled records. Also returns the total number
+    /// of those records.
     fn waiting(
         &self,
         is: impl Fn(&SharePartition) -> bool,

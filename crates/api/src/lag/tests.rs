@@ -1,4 +1,4 @@
-//! Tests that simulate a few minutes of a group, second by second.
+//! Tests the lag diagnoses by simulating a consumer group for a few minutes, one second at a time.
 
 use super::*;
 use crate::ends::PartitionExtent;
@@ -60,8 +60,8 @@ impl SimulatedGroup {
         self.partitions[partition].extent.as_mut().unwrap()
     }
 
-    /// Simulates partition 0, in which `arriving` records arrive and `read` records are read per second, with a commit
-    /// every `every` seconds. Returns the sequence of diagnoses.
+    /// Advances the simulation by `seconds`, and returns the sequence of diagnoses. In each second, partition 0 gets
+    /// `arriving` new records, and the member reads `read` records. `every` is the commit interval in seconds.
     fn run(&mut self, seconds: u64, arriving: u64, read: u64, every: u64) -> Vec<&'static str> {
         let mut verdicts = Vec::new();
         for _ in 0..seconds {

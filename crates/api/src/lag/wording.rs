@@ -16,8 +16,8 @@ pub fn quoted(name: &str) -> String {
     }
 }
 
-/// Returns the advice for a group without members. It deliberately suggests no command with `--group`, because that
-/// would commit the backlog, and the group's real consumers would never receive it.
+/// Returns the advice for a consumer group without members. The suggested command deliberately omits `--group`. With
+/// that option it would commit offsets past the unread records, and the group's real consumers would never get them.
 pub fn start_consumers_advice(topic: &str) -> String {
     format!(
         "start its consumers; `duramen consume {topic}` shows the records without committing an \

@@ -1,24 +1,25 @@
-//! The id of a message, and its form as text.
+//! The id of a message in the work queue, and its text form.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The cluster-wide unique id of a message, made of its shard, a timestamp and a number. Its text form is the shard
-/// number, a hyphen, and twenty letters and digits that sort by time (the format of <https://github.com/rs/xid>).
+/// The cluster-wide unique id of a queue message. It consists of the message's queue shard and an id within that shard.
+/// The text form is the shard number, a hyphen, and twenty letters and digits that sort by time (the format of
+/// <https://github.com/rs/xid>).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MessageId {
-    /// The namespace id in the upper bytes, and the shard index in the lowest byte.
+    /// The queue shard. The upper three bytes hold the namespace id, and the lowest byte holds the shard's index.
     pub shard: u32,
     /// The part of the id that is unique within the shard.
     pub xid: Xid,
 }
 
-/// The maximum number of shards in a namespace.
+/// The maximum number of queue shards in a namespace.
 pub const SHARDS_MAX: u32 = 256;
 
 impl MessageId {
-    /// Returns the number that represents a shard in message ids, or `None` if the namespace id or the shard index is
-    /// too large.
+    /// Combines a namespace id and a queue shard's index into the shard number that message ids contain. Returns `None`
+    /// if either value is too large.
     pub fn shard(namespace: u32, partition: u32) -> Option<u32> {
         let high = namespace.checked_mul(SHARDS_MAX)?;
         (partition < SHARDS_MAX).then_some(high | partition)
@@ -29,7 +30,7 @@ impl MessageId {
         self.shard / SHARDS_MAX
     }
 
-    /// The number of the shard within its namespace.
+    /// Returns the index of the message's queue shard within its namespace.
     pub fn partition(self) -> u32 {
         self.shard % SHARDS_MAX
     }
@@ -39,7 +40,8 @@ impl MessageId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Xid(pub [u8; 12]);
 
-/// Converts a record's key. A key of any other length yields an id that no message has.
+/// Converts a record's twelve-byte key to an id. A key of any other length yields the all-zero id, which no message
+/// has.
 impl From<&[u8]> for Xid {
     fn from(key: &[u8]) -> Self {
         Self(key.try_into().unwrap_or_default())

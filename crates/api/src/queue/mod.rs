@@ -1,8 +1,8 @@
 //! The interface to the work queue. Producers enqueue messages, and workers lease them. A leased message is hidden from
 //! other workers until it is acknowledged or returned, or its lease expires. Start reading at `QueueApi`.
 //!
-//! A *namespace* is an internal topic of the log, whose partitions are the namespace's *shards*. Within a namespace, each
-//! message belongs to a queue. Queues are only names, and cost nothing while they are empty.
+//! A *namespace* is a set of queues that is stored in one internal topic. The topic's partitions are the namespace's
+//! *shards*. Each message belongs to one queue. A queue is only a name, and costs nothing while it is empty.
 
 mod id;
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use DeliveryPreviewRequest as Look;
 
-/// The service name that marks the internal topics of namespaces.
+/// The service name with which the catalogue marks an internal topic as a namespace of the work queue.
 pub const SERVICE: &str = duramen_metadata::cluster::QUEUE_SERVICE;
 /// The maximum length of a queue name, a unique key or a fairness key, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
@@ -30,7 +30,7 @@ pub const MESSAGES_MAX: usize = 10_000;
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of a response with several messages, in bytes. It matches the default limit of gRPC clients.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The maximum memory per shard for results that are waiting to be appended to their topics, in bytes.
+/// The maximum memory, in bytes, that a queue shard uses for job results that have yet to be appended to their topics.
 pub const RESULT_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of messages in one shard of a namespace.
 pub const HELD_MAX: usize = 50_000_000;
@@ -63,7 +63,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         by: Option<OnBehalf>,
     ) -> QueueFuture<Namespace>;
 
-    /// Adds shards to a namespace or drains its last ones, on behalf of a client.
+    /// Changes a namespace's number of shards on behalf of a client. To shrink the namespace, the shards with the
+    /// highest indexes are drained.
     fn resize_namespace(
         &self,
         name: TopicName,
@@ -93,14 +94,14 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Returns the namespace of the message with this id, if this node knows the namespace and the shard.
     fn namespace_of(&self, id: MessageId) -> Option<Namespace>;
 
-    /// Returns the id and the partition count of a topic to which results can be appended.
+    /// Looks up a topic to which workers may append job results, and returns its id and partition count.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
-    /// Records, for alerting, whether a queue shard was late in reporting which messages it would deliver next. `now`
-    /// is monotonic time.
+    /// Records whether a queue shard responded late to a request for its delivery preview. Alerts are based on these
+    /// reports. `now` is the current monotonic time.
     fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
 
-    /// Returns the leader of a shard, if it is another node.
+    /// Returns the leader of a queue shard, if that leader is on another node.
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
     /// Returns the leader's human-readable name, including its address.
@@ -109,7 +110,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         leader.node.named_at("", &leader.rpc_addr)
     }
 
-    /// Returns a preview of the messages that a shard would deliver next. Waits while there are none.
+    /// Returns a preview of the messages that a queue shard would deliver next. Waits if no message is ready.
     fn offer(
         &self,
         namespace: &Namespace,
@@ -126,7 +127,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         messages: Vec<NewMessage>,
     ) -> QueueFuture<Vec<EnqueueOutcome>>;
 
-    /// Leases messages. If none is ready, waits for one, or until the namespace is resized.
+    /// Leases messages to a worker. If no message is ready, waits until one is, until the request's wait time has
+    /// passed, or until the namespace is resized.
     fn dequeue(
         &self,
         namespace: &Namespace,
@@ -134,8 +136,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         dequeue: LeaseMessagesRequest,
     ) -> QueueFuture<Vec<Delivery>>;
 
-    /// Acknowledges or returns leased messages, or extends their leases. Returns for each message whether the request
-    /// had an effect.
+    /// Settles leased messages by acknowledging them, putting them back into their queue, or extending their leases.
+    /// Returns, for each message, whether the action took effect.
     fn settle(
         &self,
         namespace: &Namespace,
@@ -143,7 +145,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         messages: Vec<SettleMessageRequest>,
     ) -> QueueFuture<Vec<bool>>;
 
-    /// The queues of a shard that are not empty.
+    /// Returns the status of each queue that has messages in the given shard.
     fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>>;
 
     /// Returns the next messages of a queue without leasing them.
@@ -210,8 +212,8 @@ pub struct NewMessage {
     /// A deduplication key, or an empty string for none. While a message with this key is in the queue, no other
     /// message with the same key is added.
     pub unique_key: String,
-    /// The key for fair scheduling. Messages with different keys are delivered in turn, regardless of how many messages
-    /// each key has.
+    /// The key for fair scheduling. The queue delivers from its fairness keys in round-robin order, so that a key with
+    /// many messages cannot starve the others.
     pub fairness_key: String,
     /// The W3C `traceparent` of the producer, or empty.
     pub trace: String,
@@ -257,8 +259,8 @@ pub struct DeliveryPreviewRequest {
 pub struct ShardDeliveryPreview {
     /// The rank of each message. Lower ranks are delivered first.
     pub ranks: Vec<i64>,
-    /// The fairness key that all ready messages share. If this is `None`, several keys take turns and the ranks are
-    /// meaningless.
+    /// The fairness key of the ready messages, if they all have the same one. `None` means that the shard alternates
+    /// between several keys, so `ranks` does not predict the delivery order.
     pub fairness_key: Option<String>,
 }
 
@@ -270,7 +272,7 @@ pub struct Delivery {
     pub attempt: u16,
     /// The time at which the message was enqueued.
     pub enqueued: Timestamp,
-    /// The message; its delay, lifetime and limit of attempts are not filled in.
+    /// The message as it was enqueued, except that `delay`, `lifetime` and `attempts_max` are not filled in.
     pub message: NewMessage,
     pub status: MessageStatus,
 }
@@ -317,7 +319,8 @@ pub struct ListRequest {
 /// The position at which a listing continues within a shard. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ListCursor {
-    /// Identifies the leader that issued the cursor, because each leader keeps the messages at different positions.
+    /// Identifies the shard leader that issued the cursor. The position is meaningful only to that leader, because
+    /// another leader keeps the messages at different positions.
     pub leader: u64,
     pub due: i64,
     pub place: u32,
@@ -328,19 +331,19 @@ pub struct ListCursor {
 pub struct SettleMessageRequest {
     /// The id of the leased message.
     pub id: MessageId,
-    /// The attempt number that the worker received, or `None` to match any attempt. If the message has been redelivered
-    /// since, only [`SettleAction::Done`] takes effect.
+    /// The number of the delivery attempt that is being settled, or `None` to match any attempt. If the message has
+    /// been redelivered since that attempt, every action except [`SettleAction::Done`] is ignored.
     pub attempt: Option<u16>,
     /// The action to apply to the message.
     pub verdict: SettleAction,
-    /// A record to append to a topic, for use with [`SettleAction::Done`]. It is appended exactly once, and only if this
-    /// request completes the message.
+    /// The job's result, for use with [`SettleAction::Done`]. The record is appended to its topic exactly once, and
+    /// only if this request is the one that completes the message.
     pub produce: Option<JobResultRecord>,
     /// The reason why the work failed, for use with [`SettleAction::Return`]. May be empty.
     pub error: String,
 }
 
-/// A record with the result of a message, to be appended to a topic.
+/// A record that holds the result of processing a queue message, and is to be appended to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobResultRecord {
     /// The topic's id.
@@ -362,9 +365,10 @@ pub enum SettleAction {
     Done,
     /// The work failed. The message may be redelivered after this delay.
     Return(Duration),
-    /// The worker needs this much more time, counted from now.
+    /// The worker needs more time. The lease is renewed for this duration, counted from now.
     Extend(Duration),
-    /// The work has not begun. The message becomes ready again, and this delivery does not count.
+    /// The worker has not started the work. The message becomes ready again, and this delivery does not count towards
+    /// its delivery limit.
     Release,
 }
 
@@ -388,7 +392,7 @@ pub struct QueueStatus {
     pub delayed: usize,
     /// Messages that workers have leased.
     pub leased: usize,
-    /// Requests that wait for a message.
+    /// The number of worker requests that are waiting for a message.
     pub waiting_workers: usize,
     /// The time for which the next message to be delivered has been ready.
     pub ready_for: Option<Duration>,
@@ -431,13 +435,13 @@ pub enum QueueError {
          try again in a moment, or use another node"
     )]
     NotKnownYet,
-    /// The leader's disk has room only for acknowledgements.
+    /// The leader's disk is nearly full, and the remaining space is reserved for acknowledging messages.
     #[error(
         "the disk has less than twice log.reserve_free_bytes free, which is kept for acknowledgements: let workers \
          catch up, or free disk space"
     )]
     DiskFull,
-    /// The shard's leader is starting, has changed, or has too much to do.
+    /// The queue shard's leader is starting, has just changed, or is overloaded.
     #[error("the shard's leader is busy, or another node is about to lead: try again in a moment")]
     Busy,
     /// The shard's leader stepped down while an enqueue was in progress.

@@ -1,6 +1,6 @@
-//! The interface to the schema registry. A front end reads a snapshot, computes its edits on a thread of its own, and
-//! submits them to be stored if the registry has not changed in the meantime. The replicated state therefore never
-//! depends on a parser. Start reading at `SchemasApi`.
+//! The interface to the schema registry. A front end reads a snapshot of the registry, parses schemas and computes its
+//! edits on a separate thread, and submits the edits. They are stored only if the registry has not changed in the
+//! meantime. Replicas apply finished edits, so their state never depends on a parser. Start reading at `SchemasApi`.
 
 mod registry;
 mod restore;
@@ -15,7 +15,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// The service name that marks the registry's internal topic.
+/// The service name with which the catalogue marks the schema registry's internal topic.
 pub const SERVICE: &str = "schemas";
 
 /// A pending response from the registry.
@@ -30,7 +30,8 @@ pub trait SchemasApi: fmt::Debug + Send + Sync {
     /// stored.
     fn write(&self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool>;
 
-    /// Returns the number of times that this cluster and the clusters it descends from were restored or recovered.
+    /// Returns how many restores and recoveries this cluster has been through. If the cluster was restored from another
+    /// cluster's backup, that cluster's count is included.
     fn restores(&self) -> u64;
 }
 
@@ -39,7 +40,7 @@ pub trait SchemasApi: fmt::Debug + Send + Sync {
 pub enum SchemasError {
     /// Another node leads the registry.
     Elsewhere(LeaderHint),
-    /// No leader is confirmed. Nothing was stored.
+    /// The registry has no leader that a majority has confirmed. Nothing was stored.
     NoLeader,
     /// The edits may or may not be stored.
     Unknown,

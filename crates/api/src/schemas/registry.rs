@@ -58,7 +58,7 @@ pub struct Config {
 /// The state of the schema id allocator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaIdCounter {
-    /// The highest id so far.
+    /// The highest schema id that has been assigned or reserved.
     pub last_id: u32,
     /// The value of [`super::SchemasApi::restores`] when the registry last allocated an id.
     pub restores: u64,
@@ -177,7 +177,7 @@ impl Registry {
         std::iter::successors(first, next).take_while(move |subject| subject.starts_with(prefix))
     }
 
-    /// Returns the ids of the schemas with this digest. Only an import can create more than one.
+    /// Returns the ids of the schemas with this digest. Several ids can share a digest, for example after an import.
     pub fn ids(&self, digest: &Arc<str>) -> impl Iterator<Item = u32> + use<'_> {
         self.by_digest
             .range((Arc::clone(digest), 0)..=(Arc::clone(digest), u32::MAX))

@@ -9,11 +9,12 @@ use std::ops::RangeInclusive;
 /// The path to which a [`RestoreRequest`] is posted.
 pub const RESTORE_PATH: &str = "/v1/schemas/restore";
 
-/// A reservation is stored as an empty configuration whose name has this prefix. No subject can have such a name, and
-/// every release keeps such a record, so reservations need no new cluster protocol.
+/// The name prefix of the records that reserve a range of schema ids. A reservation is stored as an empty subject
+/// configuration, under a name that no real subject can have. Every release preserves such a record, so reservations
+/// need no new cluster protocol version.
 const RESERVATION_PREFIX: &str = ":.reserved:";
 
-/// A request to add the versions of a backup to the registry, keeping their ids. It is safe to retry.
+/// A request to add the subject versions from a backup to the registry, keeping their schema ids. It is safe to retry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoreRequest {
     /// The id of the cluster from which the backup was taken.
@@ -31,7 +32,7 @@ pub struct RestoreRequest {
 /// A version of a subject in a backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BackupVersion {
-    /// The subject in the backup, which is the name that references use.
+    /// The subject's name in the backup. References in the backup's schemas use this name.
     pub subject: String,
     /// The subject in the target cluster.
     pub new_subject: String,
@@ -41,7 +42,8 @@ pub struct BackupVersion {
     pub id: u32,
     /// Whether the version is soft-deleted in the backup.
     pub is_deleted: bool,
-    /// Whether restored records use this schema id. If a required version has a conflict, nothing is stored.
+    /// Whether restored records use this version's schema id. If they do and the id conflicts with the registry, no
+    /// part of the request is stored.
     pub is_required: bool,
     /// The subject's own compatibility level.
     pub level: Option<Level>,
@@ -49,7 +51,7 @@ pub struct BackupVersion {
     pub schema: StoredSchema,
 }
 
-/// The result of a [`RestoreRequest`]. It leaves out the ids that already have the backup's schema.
+/// The result of a [`RestoreRequest`]. A schema id is not listed if the registry already has the same schema under it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreResponse {
     /// The ids that the registry did not have and can accept.
@@ -59,8 +61,8 @@ pub struct RestoreResponse {
 }
 
 impl RegistryEdit {
-    /// Returns an edit that records that the schema id allocator skips `ids`, because they belong to another cluster.
-    /// Without that record, a later restore could not tell them from ids whose schemas were deleted permanently.
+    /// Returns an edit that reserves the schema ids `ids` for the schemas of another cluster. The reservation lets a
+    /// later restore distinguish these unused ids from ids whose schemas were deleted permanently.
     pub fn reservation(cluster_id: &str, ids: &RangeInclusive<u32>) -> Self {
         let name = format!("{RESERVATION_PREFIX}{cluster_id}:{}-{}", ids.start(), ids.end());
         Self::Config(name.into(), Some(Config::default()))
@@ -68,7 +70,7 @@ impl RegistryEdit {
 }
 
 impl Registry {
-    /// Returns the ids that were skipped for the schemas of another cluster.
+    /// Returns the ranges of schema ids that are reserved for schemas restored from the cluster `cluster_id`.
     pub fn reservations(&self, cluster_id: &str) -> Vec<RangeInclusive<u32>> {
         let prefix = format!("{RESERVATION_PREFIX}{cluster_id}:");
         let parse = |name: &str| {

@@ -1,7 +1,7 @@
 //! Chooses a node that can serve requests from the addresses that the caller gave.
 //!
-//! Nodes are probed with read-only requests before the caller's own request is sent. A mutating request therefore goes
-//! to one node only, and is never repeated because that node turned out to be unhealthy.
+//! The nodes are probed with read-only requests before the caller's own request is sent. A request that changes
+//! something therefore goes to only one node, and failing over from an unhealthy node never sends it twice.
 
 use super::{ClientError, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
@@ -38,7 +38,8 @@ impl NodeHealthRank {
             Err(Some(_)) => return Self::Outside,
             Err(None) => return Self::Silent,
         };
-        // Older releases ignore the probe flag, but report whether they know the controller's leader.
+        // Nodes of older releases do not report their fitness. Assume that such a node has a majority if its metadata
+        // is complete and it knows the controller's leader.
         let fitness = metadata.fitness.unwrap_or(pb::NodeFitness {
             has_majority: !metadata.incomplete && metadata.controller_leader != 0,
             ..pb::NodeFitness::default()
@@ -85,8 +86,8 @@ impl ClusterClient {
             .first()
             .filter(|(rank, _)| *rank != NodeHealthRank::Silent)
             .map(|(_, place)| *place);
-        // Drop the connections to the nodes that were not chosen. Later requests prefer connected nodes, and a hung
-        // node may have accepted its connection.
+        // Drop the connections to the nodes that were not chosen. Even a hung node may have accepted a connection, and
+        // later requests would then prefer that node because it is already connected.
         for (place, address) in addresses.iter().enumerate().take(started) {
             if Some(place) != best {
                 self.drop_connection(address);

@@ -18,7 +18,7 @@ use tonic::Code;
 
 /// The maximum time for a replica to start its response.
 pub(super) const OPEN_MAX: Duration = Duration::from_secs(5);
-/// The timeout of the liveness probe that is sent after `OPEN_MAX` has passed.
+/// The timeout of the liveness probe that is sent to a replica that has not started its response within `OPEN_MAX`.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 /// The maximum time spent requesting the latest log end, which only a leader knows. After this time, the client uses
 /// the log end of any one replica instead.
@@ -53,11 +53,12 @@ pub struct ClusterChunks {
     next: Option<Offset>,
     /// Records read so far, counted in whole batches.
     read: u64,
-    /// The number of consecutive attempts that returned no chunk. `since` is the time of the first one.
+    /// The number of consecutive attempts that returned no chunk.
     fruitless: u32,
+    /// The time of the first of the attempts that `fruitless` counts.
     since: Duration,
-    /// The latest error from the object store during the current series of failed attempts. It is reported in
-    /// preference to the less informative error of an unreachable node.
+    /// The latest object store error that a replica has returned during the current series of failed attempts. If the
+    /// read gives up, it reports this error, which is more informative than an error about an unreachable node.
     of_store: Option<Refusal>,
     /// The round-robin counter that selects the next follower. Each read has its own, so that it tries every follower.
     turn: usize,
@@ -141,13 +142,15 @@ impl ClusterChunks {
         }
     }
 
-    /// Resolves a relative start position, such as the log end or a timestamp, to a fixed offset. A read that follows
-    /// the log also fetches the topic id, to detect a recreated topic. Returns the offset if a node had to resolve it.
+    /// Resolves a relative start position, such as the log end or a timestamp, to a fixed offset, and returns that
+    /// offset. Returns `None` if the position needs no resolving. For a read that follows the log, this method also
+    /// fetches the topic id, so that the read can detect if the topic is recreated.
     async fn locate(&mut self) -> Result<Option<Offset>, ClientError> {
         let position = self.options.position;
         if let Position::Start | Position::Offset(_) = position {
             if self.options.follow {
-                // Resolving the end returns immediately and transfers no records. Only the topic id is needed.
+                // Only the topic id is needed here. Resolving the log end is a cheap way to get it, because that
+                // request returns immediately and transfers no records.
                 let located = self.locate_as(Position::End, self.options.consistency).await?;
                 self.topic_id = located.topic_id;
             }
@@ -163,8 +166,8 @@ impl ClusterChunks {
         Ok(Some(located.offset))
     }
 
-    /// Resolves a start position to an offset, counting all records acknowledged so far. Returns `None` if no node can
-    /// resolve it in time.
+    /// Resolves a start position to an offset with a linearizable read, which sees all records acknowledged so far.
+    /// Returns `None` if no node can resolve the position in time.
     async fn locate_newest(&mut self, position: Position) -> Option<ResolvedPosition> {
         let time = NEWEST_MAX.min(self.patience / 2);
         let pauses = self.cluster.0.options.pauses;
@@ -220,8 +223,8 @@ impl ClusterChunks {
         self.record_node_outcome(&address, answered)
     }
 
-    /// Returns the error for a replica that has not started to respond. Probes the replica first, because a healthy
-    /// replica may also delay a linearizable read.
+    /// Builds the error for a replica that has not started its response in time. For a linearizable read, the replica
+    /// is probed first to see whether it is alive, because even a healthy replica may have to delay such a read.
     async fn no_response_error(&self, mut client: Client, consistency: Consistency) -> ClientError {
         let address = client.address().to_owned();
         let probe = fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed);
@@ -244,7 +247,7 @@ impl ClusterChunks {
     /// Returns the next chunk, or `None` at the end of a read that does not follow the log. This method is cancel safe.
     ///
     /// # Errors
-    /// The read was refused permanently, or no replica responded within the read's `patience`.
+    /// Fails if the read was refused permanently, or no replica responded within the read's `patience`.
     pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
             self.ensure_open().await?;
@@ -326,7 +329,8 @@ impl ClusterChunks {
             }
             options.records_max = options.records_max.map(|most| most.saturating_sub(self.read));
             if self.next.is_some() && options.records_max == Some(0) {
-                // All requested records have been read, but a limit of zero would mean no limit.
+                // All requested records have been read. Request one record anyway, because a limit of zero means
+                // unlimited.
                 options.records_max = Some(1);
             }
             match self.try_open(options).await {
@@ -353,8 +357,8 @@ impl ClusterChunks {
         Ok((address, chunks))
     }
 
-    /// Connects to the followers in turn, then to the leader if they have failed. A
-    /// position near the end is read from the leader, which has the newest records.
+    /// Chooses a replica to read from, and connects to it. The followers are tried in turn, and then the leader. A read
+    /// that starts near the log end goes straight to the leader, which has the newest records.
     async fn replica(&mut self) -> Result<Client, ClientError> {
         if self.cluster.routes().replicas(&self.target).is_empty() || self.fruitless > 0 {
             self.cluster.refresh().await;
@@ -376,8 +380,8 @@ impl ClusterChunks {
         }
     }
 
-    /// Records whether the node at `address` accepted this client or lost the connection, and returns the response
-    /// unchanged.
+    /// Updates the client's state for the node at `address` according to a response, which shows whether the node
+    /// accepted this client or the connection was lost. Returns the response unchanged.
     fn record_node_outcome<T>(
         &self,
         address: &str,
@@ -445,7 +449,7 @@ impl ClusterChunks {
         match refusal.code {
             // Another replica had these records, so the responding replica is lagging behind.
             Code::OutOfRange if self.is_located => waited < LAG_MAX,
-            // A follower may lag behind or be new. The leader's response is final.
+            // Retry, because the responding follower may be lagging or new. Only the leader's response is final.
             Code::OutOfRange => has_others && may_be_old_news,
             // Another replica may be intact.
             Code::DataLoss => has_others && may_be_old_news,
@@ -459,7 +463,7 @@ impl ClusterChunks {
         }
     }
 
-    /// Reports `NotFound` as a deletion if the topic existed when the read began.
+    /// Rewords a `NotFound` error to say that the topic was deleted, if the topic existed when the read began.
     fn with_deletion(&self, error: ClientError) -> ClientError {
         match error {
             ClientError::Refused(refusal) if self.has_begun && refusal.code == Code::NotFound => {

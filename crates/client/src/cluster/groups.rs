@@ -1,4 +1,4 @@
-//! Finds the coordinator of a group, and sends requests to it.
+//! Finds the coordinator of a consumer group, and sends requests to it.
 
 use super::super::groups::Groups;
 use super::{Client, ClientError, ClusterClient};
@@ -10,7 +10,7 @@ use tonic::Code;
 /// The maximum time that listing groups waits for coordinators that are loading or being elected.
 const LOADING_MAX: Duration = Duration::from_secs(5);
 
-/// The groups of a cluster.
+/// The consumer groups of a cluster.
 #[derive(Debug, Default)]
 pub struct GroupList {
     /// The groups, in order of their names.
@@ -21,10 +21,10 @@ pub struct GroupList {
 }
 
 impl ClusterClient {
-    /// Lists the groups of all nodes.
+    /// Lists the cluster's consumer groups by querying every node.
     ///
     /// # Errors
-    /// No node responds.
+    /// Fails if no node responds.
     pub async fn groups(&self) -> Result<GroupList, ClientError> {
         let since = self.now();
         loop {
@@ -39,7 +39,7 @@ impl ClusterClient {
         }
     }
 
-    /// Queries each node once. Also returns the retry delay, if a node requested one.
+    /// Lists the consumer groups by querying each node once. Also returns a retry delay, if any node requested one.
     async fn groups_now(&self) -> (Result<GroupList, ClientError>, Option<Duration>) {
         self.refresh().await;
         let mut addresses = self.routes().addresses();
@@ -84,7 +84,7 @@ impl ClusterClient {
     /// Sends a request to the coordinator of a group.
     ///
     /// # Errors
-    /// The request was refused permanently, or no coordinator responded within `patience`.
+    /// Fails if the request was refused permanently, or no coordinator responded within `patience`.
     pub async fn ask_group<T>(
         &self,
         patience: Duration,
@@ -96,7 +96,7 @@ impl ClusterClient {
     /// Sends a request to any node, and follows redirects to other nodes.
     ///
     /// # Errors
-    /// The request was refused permanently, or no node responded within `patience`.
+    /// Fails if the request was refused permanently, or no node responded within `patience`.
     pub async fn ask_any<T>(
         &self,
         patience: Duration,
@@ -136,8 +136,9 @@ pub(super) struct NodeFinder {
     patience: Duration,
     /// The address of the responsible node, if another node has redirected to it.
     address: Option<String>,
-    /// The number of failures since the last success. `since` is the time of the first one.
+    /// The number of failures since the last success.
     failures: u32,
+    /// The time of the first failure since the last success.
     since: Duration,
 }
 

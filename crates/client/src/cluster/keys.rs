@@ -1,5 +1,5 @@
-//! Reads and writes by key that survive leader changes. Writes carry sequence numbers, so a retried write is stored
-//! once and does not conflict with itself.
+//! Reads and writes records by key, and retries them across leader changes. Each write carries a sequence number, so a
+//! retried write is stored only once, and its precondition does not fail because of its own first attempt.
 
 use super::fetch::unresponsive_node_error;
 use super::stamp::sequence_after;
@@ -114,16 +114,17 @@ impl TopicKeys {
     /// were acknowledged before it.
     ///
     /// # Errors
-    /// The read was refused, or no node could serve it in time.
+    /// Fails if the read was refused, or no node could serve it in time.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Entry>, ClientError> {
         Ok(self.get_many(vec![key.into()], None, false).await?.pop().flatten())
     }
 
-    /// Like [`TopicKeys::get`], for up to [`crate::KEYS_MAX`] keys. If `partition` is set, only that partition is
-    /// searched. If `is_stale` is set, a single replica serves the read, and its data may be out of date.
+    /// Like [`TopicKeys::get`], but reads up to [`crate::KEYS_MAX`] keys. If `partition` is set, only that partition is
+    /// searched. If `is_stale` is true, a replica responds without consulting the others, so the data may be out of
+    /// date.
     ///
     /// # Errors
-    /// The read was refused, or no node could serve it in time.
+    /// Fails if the read was refused, or no node could serve it in time.
     pub async fn get_many(
         &self,
         keys: Vec<Bytes>,
@@ -153,7 +154,8 @@ impl TopicKeys {
     /// Sets the value of a key.
     ///
     /// # Errors
-    /// [`ClientError::is_definite`] tells whether it is certain that nothing was stored.
+    /// Fails if the write was not acknowledged. The value may still have been stored, unless
+    /// [`ClientError::is_definite`] returns true.
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -210,8 +212,8 @@ impl TopicKeys {
             Err(error) if is_unknown => return Err(self.unknown(error)),
             answer => answer?,
         };
-        // An attempt that got no response may still arrive, so its sequence number must not be reused for another
-        // write.
+        // Keep the producer id for later writes only if this write's outcome is certain. An attempt that got no
+        // response may still reach the leader, so its sequence number must not be reused for another write.
         if answer.partition == target.partition && (answer.stored || !is_unknown) {
             let next = sequence_after(sequence, answer.stored.into());
             writers.lock().entry(target).or_default().push((id, next));

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Code;
 
-/// The maximum number of consecutive leader redirects that are followed without a backoff. More redirects mean that the
-/// nodes disagree.
+/// The maximum number of consecutive leader redirects that are followed without a backoff. Any further redirects
+/// suggest that the nodes disagree about who the leader is.
 const HINTS_MAX: u32 = 3;
 
 type Reply = oneshot::Sender<Result<Delivered, ClientError>>;
@@ -44,8 +44,8 @@ pub struct Lane {
     cluster: ClusterClient,
     target: Target,
     options: ProducerOptions,
-    /// The callback for quota rejections. If it is set, pauses for a quota do not count towards the deadlines of
-    /// batches.
+    /// The callback for batches that are rejected because of a quota. If a callback is set, time spent throttled does
+    /// not count towards the batches' deadlines.
     quota_listener: Option<QuotaListener>,
     incoming: mpsc::Receiver<Submitted>,
     window: Window<Reply>,
@@ -87,7 +87,8 @@ impl Lane {
         }
     }
 
-    /// Sends batches until no more are submitted and the outcome of each is reported.
+    /// Sends the submitted batches. Returns once the producer has closed its channel and the outcome of every batch has
+    /// been reported.
     pub async fn run(mut self) {
         loop {
             if self.window.is_empty() {
@@ -292,8 +293,8 @@ impl Lane {
                 if is_news && self.fruitless <= HINTS_MAX { Duration::ZERO } else { pause }
             }
             ClientError::Refused(refusal) => {
-                // The node is unavailable, or refused although it names itself as the leader. Forget the cached leader,
-                // because other nodes may know a newer one.
+                // Forget the cached leader if the node is unavailable, or if it refused the batch while naming itself
+                // as the leader. Other nodes may know a newer leader.
                 if refusal.code == Code::Unavailable || refusal.leader.is_some() {
                     self.cluster.forget_leader(&self.target);
                 }

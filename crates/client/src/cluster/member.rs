@@ -37,7 +37,8 @@ pub enum GroupEvent {
 pub struct GroupMember {
     finder: NodeFinder,
     asked: JoinAs,
-    /// The join attempt in progress, if any. It is a task, so it continues if the caller's future is dropped.
+    /// The join attempt in progress, if any. It runs as a separate task, so that it survives if the caller's future is
+    /// dropped.
     opening: JoinSet<Result<GroupMemberStream, ClientError>>,
     stream: Option<GroupMemberStream>,
 }
@@ -50,8 +51,9 @@ struct GroupMemberStream {
 }
 
 impl ClusterClient {
-    /// Creates a group member that subscribes to `topics`. It joins on the first call of [`GroupMember::next`], and
-    /// searches for a coordinator for up to `patience`. `client` is the name that operators see.
+    /// Creates a consumer group member that subscribes to `topics`. The member joins the group on the first call to
+    /// [`GroupMember::next`]. `patience` is the timeout for finding the coordinator, and `client` is the client id that
+    /// operators see.
     pub fn member(
         &self,
         group: &str,
@@ -71,7 +73,7 @@ impl GroupMember {
     /// Returns the next event. This method is cancel safe.
     ///
     /// # Errors
-    /// The member was refused permanently, or no coordinator was found in time.
+    /// Fails if the member was refused permanently, or no coordinator was found in time.
     pub async fn next(&mut self) -> Result<GroupEvent, ClientError> {
         loop {
             let error = match self.receive().await {

@@ -37,7 +37,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The maximum number of cached nodes. At this limit, all nodes except the requested one are evicted.
+/// The maximum number of nodes in the connection cache. When the cache is full, a lookup evicts every entry except that
+/// of the node being looked up.
 const CONNECTIONS_MAX: usize = 1024;
 /// The timeout of a metadata request.
 const METADATA_MAX: Duration = Duration::from_secs(2);
@@ -51,9 +52,9 @@ pub struct ClusterClient(Arc<ClusterClientState>);
 #[derive(Debug)]
 struct ClusterClientState {
     seeds: Vec<String>,
-    /// Whether the client probes its seeds for a node that can serve. Only set if there are several seeds.
+    /// Whether the client probes its seed addresses to find a healthy node. Always false if there is only one seed.
     chooses_node: bool,
-    /// The seed address that the latest probe found best, which is tried first.
+    /// The seed address to try first, because its node was the healthiest in the latest probe.
     preferred: Mutex<Option<String>>,
     options: ClusterOptions,
     clock: Arc<dyn Clock>,
@@ -64,7 +65,8 @@ struct ClusterClientState {
     turn: AtomicUsize,
     /// The round-robin counter for choosing the node to fetch metadata from.
     refreshes: AtomicUsize,
-    /// The idle producer ids for writes by key, each with its next sequence number in the partition.
+    /// For each partition, a pool of idle producer ids that writes by key can reuse, each with its next sequence
+    /// number.
     key_writers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
 }
 
@@ -105,7 +107,8 @@ struct NodeConnectionState {
 #[derive(Debug)]
 struct AppendDestination {
     client: Client,
-    /// Whether the node must refuse requests if it is not the leader, so that this client learns the leader.
+    /// Whether the node must refuse appends instead of forwarding them if it is not the leader. The refusal tells this
+    /// client who the leader is.
     no_forward: bool,
 }
 
@@ -168,7 +171,7 @@ impl ClusterClient {
     /// Starts reading whole batches from a partition. Reads go to the followers in round-robin order, if there are any.
     ///
     /// # Errors
-    /// The read was refused permanently, or no node responded within `patience`.
+    /// Fails if the read was refused permanently, or no node responded within `patience`.
     pub async fn fetch(
         &self,
         target: &Target,
@@ -203,8 +206,8 @@ impl ClusterClient {
         self.fetch_selected(target, options, patience, all).await
     }
 
-    /// Resolves a position to an offset, counting all records acknowledged before this call. If no leader is reachable,
-    /// it counts the records of one replica.
+    /// Resolves a position to an offset. The result reflects all records that were acknowledged before this call. If no
+    /// leader is reachable, another replica resolves the position, and the result may be stale.
     ///
     /// # Errors
     /// Fails like [`ClusterClient::fetch`].
@@ -217,7 +220,8 @@ impl ClusterClient {
         ClusterChunks::offset_of(self.clone(), target, position, patience).await
     }
 
-    /// Returns whether no node has responded yet, not even with a refusal. In that case the addresses may be wrong.
+    /// Returns true if this client has never had a response from any node, not even an error. This suggests that the
+    /// seed addresses are wrong.
     #[doc(hidden)]
     pub fn knows_no_node(&self) -> bool {
         let is_connected = self.nodes().values().any(|node| node.client.is_some());
@@ -233,7 +237,7 @@ impl ClusterClient {
     /// Returns a connection to any node, for calls that every node accepts.
     ///
     /// # Errors
-    /// The last error, if no node can be reached.
+    /// Returns the last connection error if no node can be reached.
     pub async fn any(&self) -> Result<Client, ClientError> {
         self.any_from(0).await
     }
@@ -242,9 +246,10 @@ impl ClusterClient {
     async fn any_from(&self, turn: usize) -> Result<Client, ClientError> {
         let mut addresses = self.addresses();
         {
-            // Connected nodes come first, because they respond immediately, while connecting to a lost node may cost a
-            // timeout. Nodes that reject this client come last, because they accept connections but do not respond. A
-            // hung node also accepts connections, so among the lost nodes the most recently lost is tried last.
+            // Try the most promising nodes first. Connected nodes come first, because reconnecting to a lost node may
+            // cost a timeout. Among the lost nodes, the most recently lost comes last, because it may be hung and still
+            // accept connections. Nodes that have rejected this client go to the very end, because they also accept
+            // connections without serving requests.
             let nodes = self.nodes();
             let is_connected =
                 |address: &String| nodes.get(address).is_some_and(|node| node.client.is_some());
@@ -278,7 +283,7 @@ impl ClusterClient {
     /// otherwise by any node.
     ///
     /// # Errors
-    /// The topic does not exist, or no node can be reached.
+    /// Fails if the topic does not exist, or no node can be reached.
     pub async fn describe(&self, topic: &str) -> Result<DescribeResponse, ClientError> {
         self.refresh().await;
         let leaders = self.routes().leaders(topic);
@@ -318,8 +323,8 @@ impl ClusterClient {
         Ok(described)
     }
 
-    /// Refreshes the cluster's metadata. Each call queries a different node, because a partitioned node does not know
-    /// the current leaders. If the request fails, the cached metadata is kept.
+    /// Refreshes the cluster's metadata. Each call queries a different node, because a node that is cut off from the
+    /// others does not know the current leaders. If the request fails, the cached metadata is kept.
     async fn refresh(&self) {
         let _ = self.try_refresh().await;
     }
@@ -366,8 +371,8 @@ impl ClusterClient {
         given
     }
 
-    /// Applies a timeout to a request that is one of several to different nodes, so that a hung node does not block the
-    /// others.
+    /// Applies a timeout to one node's request. Use it when querying several nodes, so that a hung node cannot block
+    /// the whole operation.
     async fn with_node_timeout<T>(
         &self,
         address: &str,
@@ -404,8 +409,9 @@ impl ClusterClient {
         }
     }
 
-    /// Records a permanent TLS failure, then returns the error of [`ClusterClient::fatal_tls_error`], if any. Returns
-    /// `None` for a refusal, because that node accepted this client.
+    /// Returns a fatal error if, after `error`, TLS has failed permanently with every known node (see
+    /// [`ClusterClient::fatal_tls_error`]). If `error` is such a TLS failure, it is recorded first. A refused request
+    /// is never fatal here, because it shows that a node has accepted this client's connection.
     fn fatal_error_after(&self, error: &ClientError, is_unknown: bool) -> Option<ClientError> {
         if matches!(error, ClientError::Refused(_)) {
             return None;
@@ -415,7 +421,7 @@ impl ClusterClient {
     }
 
     /// Returns a final error if TLS has failed permanently with every known node, because retries would not help.
-    /// `is_unknown` says that a request was sent and got no response.
+    /// Pass `is_unknown` as true if a request was already sent and its outcome is unknown.
     fn fatal_tls_error(&self, is_unknown: bool) -> Option<ClientError> {
         let addresses = self.addresses();
         let nodes = self.nodes();
@@ -457,7 +463,8 @@ impl ClusterClient {
         Ok(AppendDestination { client: self.node(&address).await?, no_forward: true })
     }
 
-    /// Connects to the replicas of a partition in turn, or to all nodes if none is known.
+    /// Connects to the partition's next reachable replica, in round-robin order. If no replicas are known, all nodes
+    /// are candidates.
     async fn connect_next_replica(&self, target: &Target) -> Result<Client, ClientError> {
         let replicas = self.routes().replicas(target);
         let replicas = if replicas.is_empty() { self.addresses() } else { replicas };

@@ -11,10 +11,10 @@ use std::time::Duration;
 pub struct ClusterOptions {
     /// The options for the connection to each node.
     pub client: ClientOptions,
-    /// The options of each node's circuit breaker. The breaker stays open for a shorter time than a default breaker,
-    /// because a restarted node may be the only node that can serve a request.
+    /// The options of the circuit breaker that guards each node. By default, these breakers stay open for a shorter
+    /// time than usual, because a node that has just restarted may be the only one that can serve a request.
     pub breaker: BreakerOptions,
-    /// The backoff between retries. Deadlines limit the number of retries; `retries_max` is ignored.
+    /// The backoff between retries. The policy's `retries_max` is ignored, because retries are limited by deadlines.
     pub pauses: RetryPolicy,
     /// Called when a node's circuit breaker changes its state. Default: no callback.
     pub told: Option<BreakerListener>,

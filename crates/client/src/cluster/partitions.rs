@@ -24,10 +24,10 @@ impl ClusterClient {
     }
 
     /// Like [`ClusterClient::partitions`], but retries until a node has complete metadata. Returns `None` if the topic
-    /// is not visible to this client; a request to its first partition then reports the reason.
+    /// is not visible to this client. To learn why, the caller can send a request to the topic's first partition.
     ///
     /// # Errors
-    /// No node returned complete metadata within `patience`.
+    /// Fails if no node returned complete metadata within `patience`.
     #[doc(hidden)]
     pub async fn partitions_within(
         &self,
@@ -50,7 +50,7 @@ impl ClusterClient {
             let left = patience.saturating_sub(self.now().saturating_sub(since));
             if left.is_zero() {
                 return Err(match error {
-                    // Only a metadata request was lost, so nothing was changed.
+                    // Report a lost connection as a definite failure, because a metadata request changes nothing.
                     ClientError::Lost { address, source } => {
                         ClientError::Unavailable { address, source }
                     }

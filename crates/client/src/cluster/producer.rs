@@ -15,7 +15,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Code;
 
-/// The number of recent batches that a server remembers for each producer.
+/// The maximum number of in-flight batches per partition for an idempotent producer. A server can recognise only this
+/// many of a producer's recent batches as duplicates.
 const OUTSTANDING_NUMBERED_MAX: usize = 5;
 
 /// Options for appends.
@@ -30,10 +31,11 @@ pub struct ProducerOptions {
     pub deadline: Duration,
     /// The time that an idempotent producer waits for a response before it tries another node. Default: 5 s.
     pub answer_max: Duration,
-    /// Whether batches are sent to the leader. If false, they are sent only to the first address, which refuses them
-    /// for partitions that it does not lead. Default: true.
+    /// Whether the producer finds each partition's leader and sends batches there. If false, all batches go to the node
+    /// at the first seed address, which refuses those for partitions that it does not lead. Default: true.
     pub follow_leader: bool,
-    /// Whether all later batches fail after a failed batch, so that the stored sequence has no gap. Default: false.
+    /// Whether a failed batch also fails all later batches for its partition, so that no batch is stored after a
+    /// missing one. Default: false.
     pub stop_at_failure: bool,
     /// Limits the rate of batches. Default: no limit.
     pub limiter: Option<Limiter>,
@@ -119,19 +121,19 @@ impl ClusterProducer {
         }
     }
 
-    /// Lets a quota slow the producer down without failing it: the deadlines of waiting batches restart after each
-    /// pause that the node demands. `listener` is called before each such pause.
+    /// Makes the producer wait instead of timing out when it exceeds its quota. After each pause that the node demands,
+    /// the waiting batches get their full timeout again. `listener` is called before each such pause.
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_quotas(self, listener: impl Fn(&Refusal) + Send + Sync + 'static) -> Self {
         Self { quota_listener: Some(QuotaListener(Arc::new(listener))), ..self }
     }
 
-    /// Submits one encoded batch, once there is room for it. Batches
-    /// of one partition are stored in the order of these calls.
+    /// Submits one encoded batch, and waits if the partition's send queue is full. The batches of one partition are
+    /// stored in the order in which they are submitted.
     ///
     /// # Errors
-    /// The bytes are not one batch. All other errors come with the receipt.
+    /// Fails if `batch` is not exactly one record batch. All other errors are reported by the returned `Receipt`.
     pub async fn send(
         &mut self,
         partitioning: Partitioning<'_>,
@@ -152,7 +154,8 @@ impl ClusterProducer {
         let (reply, receipt) = oneshot::channel();
         let partition = match partitioning {
             Partitioning::Partition(partition) => partition,
-            // Guessing the partition count could put the key into a different partition than its earlier records.
+            // Wait for the real partition count. A guess could send this key to another partition than its earlier
+            // records.
             Partitioning::Key(bytes) => {
                 match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
                     Ok(count) => duramen_model::partition_of_key(bytes, count.unwrap_or(1).max(1)),
@@ -168,7 +171,8 @@ impl ClusterProducer {
                 self.turn % self.partitions().await
             }
         };
-        // A partition's sending task only exits when its runtime shuts down, and the receipt then reports the error.
+        // Ignore a failed send. The partition's task exits only when the runtime shuts down, and in that case the
+        // receipt reports the error.
         let _ended = self.lane(partition).send(Submitted { batch, records, reply }).await;
         Ok(Receipt(receipt))
     }

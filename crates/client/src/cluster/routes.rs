@@ -22,8 +22,8 @@ struct Route {
 }
 
 impl Routes {
-    /// Applies a node's metadata, except for leaders whose term is older than the known one. Incomplete metadata
-    /// removes no nodes or topics, because its sender may be partitioned from the cluster.
+    /// Updates the routes from a node's metadata response. A leader is ignored if its term is older than the known one.
+    /// An incomplete response never removes nodes or topics, because its sender may be cut off from the cluster.
     pub fn learn(&mut self, metadata: pb::MetadataResponse) {
         if !metadata.incomplete {
             self.nodes.clear();
@@ -59,7 +59,8 @@ impl Routes {
         node.clone_from(&leader.address);
         let topic = self.topics.entry(target.topic.clone()).or_default();
         let route = topic.entry(target.partition).or_default();
-        // A node that does not know the term sends 0.
+        // Ignore a hint from an older term. Term 0 is accepted, because it means that the sender does not know the
+        // term.
         if leader.term != 0 && leader.term < route.term {
             return false;
         }
@@ -88,7 +89,7 @@ impl Routes {
         self.topics.get(topic).map(|t| t.values().map(leader).collect()).unwrap_or_default()
     }
 
-    /// The addresses of the replicas: followers, then the leader.
+    /// Returns the addresses of a partition's replicas, with the followers first and the leader last.
     pub fn replicas(&self, target: &Target) -> Vec<String> {
         let Some(route) = self.route(target) else { return Vec::new() };
         let leader = [route.leader];

@@ -1,5 +1,5 @@
-//! Writes a producer's id and sequence number into a record batch, so that a batch that is sent
-//! again is stored once. These fields and the checksum are all that the client writes in a batch.
+//! Writes a producer's id, epoch and sequence number into an encoded record batch, so that the server can recognise a
+//! resent batch as a duplicate. The client changes nothing else in a batch, apart from updating its checksum.
 
 use bytes::BytesMut;
 
@@ -9,7 +9,7 @@ const COVERED_FROM: usize = 21;
 /// The number of bytes at the start of a batch that its length field does not count.
 const LENGTH_BASE_BYTES: usize = 12;
 
-/// The bytes are not one whole record batch of version 2.
+/// The error for bytes that are not exactly one complete record batch in Kafka's format version 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{bytes} bytes are not one whole record batch of version 2")]
 pub struct NotABatch {
@@ -19,7 +19,7 @@ pub struct NotABatch {
 /// Returns the number of sequence numbers that a batch uses, which is one per record.
 ///
 /// # Errors
-/// [`NotABatch`].
+/// Returns [`NotABatch`] if `batch` is not exactly one complete record batch.
 pub fn sequences(batch: &[u8]) -> Result<u32, NotABatch> {
     let not = NotABatch { bytes: batch.len() };
     let header = batch.first_chunk::<HEADER_BYTES>().ok_or(not)?;
@@ -32,7 +32,8 @@ pub fn sequences(batch: &[u8]) -> Result<u32, NotABatch> {
     last.and_then(|last| last.checked_add(1)).ok_or(not)
 }
 
-/// Writes producer, epoch, first sequence number and checksum into a batch that [`sequences`] accepted.
+/// Writes the producer id, epoch and first sequence number into a batch's header, and recomputes its checksum. The
+/// batch must already have been validated by [`sequences`].
 pub fn stamp_producer(batch: &mut BytesMut, id: i64, epoch: i16, sequence: i32) {
     batch[43..51].copy_from_slice(&id.to_be_bytes());
     batch[51..53].copy_from_slice(&epoch.to_be_bytes());
@@ -63,7 +64,7 @@ pub mod tests {
         batch
     }
 
-    /// The producer and first sequence number of a batch, whose checksum must be right.
+    /// Returns a batch's producer id and first sequence number. Panics if the batch's checksum is wrong.
     pub fn stamped(batch: &[u8]) -> (i64, i32) {
         let crc = u32::from_be_bytes(batch[17..21].try_into().unwrap());
         assert_eq!(crc, crc32c::crc32c(&batch[21..]), "the checksum covers the stamp");

@@ -19,7 +19,8 @@ pub struct Window<R> {
     batches: VecDeque<UnackedBatch<R>>,
     /// The number of batches at the front of the queue that were sent on the current stream.
     sent: usize,
-    /// The number of sent batches that were refused on the current stream. Stored batches are no longer in the queue.
+    /// The number of batches that were sent on the current stream and refused. They are at the front of the queue,
+    /// because a batch is removed as soon as it is stored.
     refused: usize,
 }
 
@@ -27,7 +28,7 @@ pub struct Window<R> {
 struct UnackedBatch<R> {
     batch: Bytes,
     records: u32,
-    /// The time at which the batch is given up.
+    /// The time at which the producer stops retrying this batch.
     deadline: Duration,
     /// Whether an earlier attempt may have stored the batch.
     is_maybe_stored: bool,
@@ -43,7 +44,7 @@ impl<R> UnackedBatch<R> {
     }
 }
 
-/// A batch that was given up, and whose failure must be reported.
+/// A batch that the producer has stopped retrying, and whose failure must be reported to the caller.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GivenUp<R> {
     /// The channel on which the batch's outcome is reported.
@@ -74,7 +75,7 @@ impl<R> Window<R> {
         self.sent > self.refused
     }
 
-    /// Adds a batch of `records` records behind all others.
+    /// Adds a batch to the end of the queue. `records` is the number of records in the batch.
     pub fn push(&mut self, batch: Bytes, records: u32, deadline: Duration, reply: R) {
         let batch = self.stamped(batch, records);
         self.batches.push_back(UnackedBatch {
@@ -96,7 +97,8 @@ impl<R> Window<R> {
         batch.freeze()
     }
 
-    /// Starts a new stream. Batches that got no response on the previous stream are marked as possibly stored.
+    /// Prepares to resend all batches on a new stream. Batches that got no response on the previous stream are marked
+    /// as possibly stored.
     pub fn begin(&mut self) {
         for pending in &mut self.batches {
             pending.is_maybe_stored |= std::mem::take(&mut pending.is_open);
@@ -157,11 +159,11 @@ impl<R> Window<R> {
         }
     }
 
-    /// Abandons the oldest batch, and returns all abandoned batches, oldest first.
+    /// Abandons the oldest batch, along with any later batches that may already be stored. Returns them, oldest first.
     ///
-    /// The server still expects the abandoned sequence numbers under the old producer id, so the remaining batches
-    /// switch to the new id `producer`. Batches that may already be stored are abandoned too, because the server could
-    /// not recognise them as duplicates under the new id.
+    /// The remaining batches switch to the new producer id `producer`, because under the old id the server still
+    /// expects the abandoned sequence numbers. A batch that may already be stored cannot switch, because the server
+    /// would not recognise it as a duplicate under the new id.
     pub fn give_up(&mut self, producer: i64) -> Vec<GivenUp<R>> {
         let mut given_up = Vec::new();
         let mut kept = Vec::new();
@@ -267,8 +269,8 @@ mod tests {
             ], 1..120),
         ) {
             let mut window = Window::new(Some(0));
-            // The producer and sequence number under which a server may
-            // have each batch. A definite refusal removes the entry.
+            // Maps each batch to the producer id and sequence number under which a server may have stored it. The entry
+            // is removed when a refusal proves that the batch was not stored.
             let mut names: std::collections::HashMap<u32, (i64, i32)> = Default::default();
             let mut pushed = 0u32;
             let mut generation = 0;

@@ -20,15 +20,16 @@ use tokio::task::{JoinError, JoinSet};
 const WAIT: Duration = Duration::from_secs(10);
 /// The maximum time to search for a reachable node.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The time that a stopping worker waits for an in-flight dequeue response, in order to release its messages.
+/// How long a stopping worker waits for the response to its last dequeue request. The worker needs that response to
+/// release any messages that the request has leased.
 const LAST_ANSWER_MAX: Duration = Duration::from_millis(500);
-/// The minimum timeout of a request that completes, returns or extends a leased message. Above this minimum, the
-/// timeout is a quarter of the lease, which leaves time to try another node.
+/// The lower bound on the timeout of a request that settles a message or extends its lease. The timeout is normally a
+/// quarter of the lease duration, which leaves time to try another node before the lease expires.
 const SETTLE_WAIT_MIN: Duration = Duration::from_secs(2);
 /// The maximum redelivery delay of a failed message. The delay starts at one second and doubles with each attempt.
 const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
-/// The maximum number of characters of a handler's error that are sent to the node. The node stores even fewer, and a
-/// long error must not make the request too large.
+/// The maximum number of characters of a handler's error that are sent to the node. The limit keeps a long error from
+/// making the request too large. It loses nothing, because the node truncates the error even further.
 const ERROR_CHARS_MAX: usize = 16 << 10;
 
 /// A message to work on.
@@ -59,9 +60,9 @@ pub struct JobResult {
     pub value: Bytes,
 }
 
-/// The error of a handler that could not begin its work. The message becomes ready again immediately, and this delivery
-/// does not count as an attempt. Stop the worker too, or it receives the message again. The error is also recognised
-/// inside a `Box<dyn Error + Send + Sync>`.
+/// The error that a handler returns if it could not start working on a message. The message becomes ready again
+/// immediately, and the delivery does not count as an attempt. The application should also stop the worker, which would
+/// otherwise receive the same message again. This error is recognised even inside a `Box<dyn Error + Send + Sync>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the work has not begun")]
 pub struct NotBegun;
@@ -121,12 +122,12 @@ impl Worker {
     /// appended if there is one. If the handler fails or panics, the message is redelivered after a delay. After too
     /// many attempts it goes to the dead-letter queue.
     ///
-    /// The text of a panic is stored as the message's last error. So is the text of an error that is a string, an
-    /// [`std::io::Error`], a [`ClientError`] or a `Box<dyn Error + Send + Sync>`. For other errors only the type's name
-    /// is stored: see [`Worker::run_reporting`].
+    /// When the handler fails or panics, a description is stored as the message's last error. The description is the
+    /// full text for a panic, a string, an [`std::io::Error`], a [`ClientError`] or a `Box<dyn Error + Send + Sync>`.
+    /// For any other error it is only the type's name. Use [`Worker::run_reporting`] to store the text of such errors.
     ///
     /// # Errors
-    /// The queue cannot be used, or no node responded for a minute.
+    /// Fails if the queue cannot be used, or no node responded for a minute.
     pub async fn run<F, W, E>(self, handler: F) -> Result<(), ClientError>
     where
         F: Fn(Job) -> W,
@@ -143,7 +144,7 @@ impl Worker {
     /// Like [`Worker::run`], but stores the text of the handler's error with the message, whatever the error's type.
     ///
     /// # Errors
-    /// The queue cannot be used, or no node responded for a minute.
+    /// Fails if the queue cannot be used, or no node responded for a minute.
     pub async fn run_reporting<F, W, E>(self, handler: F) -> Result<(), ClientError>
     where
         F: Fn(Job) -> W,
@@ -263,7 +264,8 @@ impl LeasedMessage {
                 worked = &mut work => break worked,
                 () = tokio::time::sleep(self.lease / 3) => {
                     let lease = Verdict::ExtendMs(self.lease.as_millis() as u64);
-                    // If the extension fails, the next attempt may still succeed before the lease expires.
+                    // Ignore a failure to extend the lease, because the next attempt may still succeed before it
+                    // expires.
                     let _ = self.settle(lease, None, String::new()).await;
                 }
             }
@@ -281,11 +283,12 @@ impl LeasedMessage {
                 (Verdict::ReturnAfterMs(delay.min(DELAY_MAX).as_millis() as u64), None, error)
             }
         };
-        // If no node responds, the lease expires and the message is redelivered.
+        // A failure to settle can be ignored, because the lease then expires and the message is redelivered.
         let _ = self.settle(verdict, result, error).await;
     }
 
-    /// Releases the message without counting this delivery. If no node responds, the lease expires.
+    /// Puts the message back into its queue, without counting this delivery as an attempt. If no node responds, the
+    /// message stays leased until its lease expires.
     async fn release(self) {
         let _ = self.settle(Verdict::Release(true), None, String::new()).await;
     }
@@ -322,8 +325,8 @@ impl LeasedMessage {
     }
 }
 
-/// Returns the text of an error or a panic, if it has one of the usual types. This downcasts because [`Worker::run`]
-/// does not require `Display`.
+/// Returns the text of a handler's error or panic payload, if its type is one of a few common ones. The value has to be
+/// downcast, because [`Worker::run`] does not require errors to implement `Display`.
 fn text_of(error: &dyn Any) -> Option<String> {
     let boxed = || error.downcast_ref::<Box<dyn Error + Send + Sync>>();
     let text = error.downcast_ref::<String>().cloned();

@@ -1,5 +1,5 @@
-//! The protobuf codec of `tonic-prost`, with small initial buffers: each call
-//! holds two of them while it is open, and most calls carry little data at a time.
+//! The protobuf codec of `tonic-prost`, configured with small initial buffers to save memory. Every open call holds two
+//! buffers, and most calls carry little data at a time.
 
 use prost::Message;
 use std::marker::PhantomData;

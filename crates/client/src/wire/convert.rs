@@ -4,7 +4,7 @@ use super::pb::duramen::v1 as duramen;
 use super::pb::log::v1 as book;
 use duramen_model::{Durability, Header, Offset, Payload, Record, Timestamp};
 
-/// The metadata key for the largest message that a client accepts (unit: bytes).
+/// The gRPC metadata key under which a client states the largest message size that it accepts, in bytes.
 pub const MESSAGE_BYTES_MAX_KEY: &str = "duramen-message-bytes-max";
 
 /// The metadata key with which a client asks the node to record its appends in the audit log. The value is ignored.
@@ -24,7 +24,8 @@ pub mod leader_keys {
     pub const TERM: &str = "leader_term";
 }
 
-/// Converts a record that a client sent. `arrival` replaces a missing timestamp (0).
+/// Converts a client's protobuf record to the model's type. If the client has set no timestamp (the field is 0), the
+/// record gets the time `arrival`.
 #[must_use]
 pub fn record_from_duramen(record: duramen::Record, arrival: Timestamp) -> Record {
     let headers = record

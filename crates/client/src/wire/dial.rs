@@ -1,4 +1,5 @@
-//! Opens the connections of clients and nodes: plain, or over TLS to the expected server.
+//! Opens outgoing connections for clients and nodes, either in plaintext or over TLS. With TLS, the server's identity
+//! is verified.
 
 use super::read_ahead::ReadAhead;
 use super::revocable::Revocable;
@@ -26,8 +27,8 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 /// The maximum size of an HTTP/2 frame from another node, in bytes.
 const HTTP_FRAME_BYTES_MAX: u32 = 256 << 10;
 
-/// Opens a connection from one node to another, within `connect_max`. Keep-alive pings close it when the other node has
-/// been silent for `silence_max`, even while no call is open.
+/// Opens a connection from one node to another, with `connect_max` as the timeout. The connection sends keep-alive
+/// pings even while it is idle, and closes if the other node has been silent for `silence_max`.
 ///
 /// # Errors
 /// Fails like [`connect`], or if `address` is not `host:port`.
@@ -48,22 +49,22 @@ pub async fn to_node(
         .keep_alive_timeout(silence_max - ping_after)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    // The endpoint's timeout does not cover name resolution.
+    // Apply a separate timeout, because the endpoint's own connect timeout does not cover name resolution.
     let connected = tokio::time::timeout(connect_max, connect(endpoint, address, tls)).await;
     connected
         .unwrap_or_else(|_| Err(format!("no response within {connect_max:?}").into()))
         .map_err(|source| ClientError::Unavailable { address: address.into(), source })
 }
 
-/// Connects to `address` (`host:port`), from which `endpoint` was made. With `tls`, the server must prove that it is
-/// the expected one, and the connection is closed when its certificate is no longer accepted. A lost connection is
-/// reopened with the certificates that are current at that time.
+/// Connects to `endpoint`. `address` must be the `host:port` from which the endpoint was built. With `tls`, the server
+/// must prove its identity, and the connection is closed as soon as the server's certificate is no longer accepted. A
+/// lost connection is reopened with the certificates that are current at that time.
 ///
 /// The future is boxed so that the HTTP/2 client is compiled once, here. The code of an `async fn` is
 /// compiled again in each crate that awaits it, and at that crate's level of optimisation.
 ///
 /// # Errors
-/// No server is reachable, or it is not the expected one.
+/// Fails if the server cannot be reached, or does not have the expected identity.
 pub fn connect<'a>(
     endpoint: Endpoint,
     address: &'a str,

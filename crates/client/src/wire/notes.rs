@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 /// The name of the controller's replica in a list of partitions.
 pub const CONTROLLER_REPLICA: &str = "controller";
 
-/// The maximum number of additional partitions that one problem lists.
+/// The maximum number of further partitions that are named, after the first, when several have the same problem.
 const PARTITIONS_NAMED_MAX: usize = 5;
 
 /// The maximum number of topics that a note lists.
 const TOPICS_NAMED_MAX: usize = 20;
 
-/// Adds the notes to a status that has none yet. Also removes mixed versions from its problems, and merges partitions
-/// with the same problem into one line.
+/// Prepares a cluster status for display. Adds the advisory notes unless the status already has some, and merges
+/// partitions with the same problem into one line. Also drops the problem that nodes run different versions, because
+/// that does not make a cluster unhealthy.
 pub fn add_notes(status: &mut pb::ClusterStatus) {
     let troubles = status.troubles.len();
     status.troubles.retain(|trouble| !trouble.starts_with(MIXED_VERSIONS));
@@ -62,8 +63,9 @@ pub fn is_internal(topic: &pb::TopicDescription) -> bool {
     topic.settings.as_ref().is_some_and(|settings| settings.values.contains_key("internal"))
 }
 
-/// Returns a warning if any of the topics, each given with its replication factor, has two replicas. In Kafka such a
-/// topic survives the loss of a broker, but in duramen it does not, because a partition needs a majority.
+/// Returns a warning if any topic has a replication factor of two. In Kafka such a topic survives the loss of a broker.
+/// In duramen it becomes unavailable, because a partition needs a majority of its replicas. `topics` yields each
+/// topic's name and replication factor.
 pub fn two_replicas_warning<'t>(
     topics: impl IntoIterator<Item = (&'t str, u32)>,
 ) -> Option<String> {
@@ -98,7 +100,8 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
 
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
     let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
-    // Skip internal topics, because the schema topic requests a replica on every possible node.
+    // Skip internal topics. The schema registry's topic requests a replica on every possible node, so it would trigger
+    // this note even in a cluster that is large enough.
     let of_users = status.topics.iter().filter(|topic| !is_internal(topic));
     let wanted = of_users.map(|topic| topic.replication_factor as usize).max()?;
     (nodes < wanted).then(|| {

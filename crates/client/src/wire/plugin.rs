@@ -1,4 +1,5 @@
-//! A node's connection to a plugin, which wraps `duramen.plugin.v1.Plugin` in the model's types.
+//! A node's connection to a plugin. It calls the gRPC service `duramen.plugin.v1.Plugin`, and converts between protobuf
+//! and the model's types.
 
 use super::pb::duramen::plugin::v1 as pb;
 use duramen_model::{Header, Payload, Record, with_causes};
@@ -30,23 +31,23 @@ impl PluginConnection {
     /// Creates a lazy connection. Must be called inside a Tokio runtime, which then drives the connection.
     ///
     /// # Errors
-    /// `address` is not `host:port`.
+    /// Fails if `address` does not have the form `host:port`.
     pub fn to(address: &str, answer_bytes_max: usize) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let channel = endpoint.map_err(|error| with_causes(&error))?.connect_lazy();
         Ok(Self(PluginClient::new(channel).max_decoding_message_size(answer_bytes_max)))
     }
 
-    /// Calls `Do`.
+    /// Invokes the plugin's `Do` RPC with an operator's arguments, and returns the plugin's text output.
     ///
     /// # Errors
-    /// The plugin cannot be reached, or returns an error.
+    /// Fails if the plugin cannot be reached, or returns an error.
     pub async fn call(mut self, arguments: Vec<String>) -> Result<String, String> {
         let answer = self.0.r#do(pb::DoRequest { arguments }).await;
         Ok(answer.map_err(|status| failure("Do", &status))?.into_inner().text)
     }
 
-    /// Calls `Docs`.
+    /// Fetches the plugin's documentation with its `Docs` RPC.
     ///
     /// # Errors
     /// Fails like [`PluginConnection::call`].
@@ -55,10 +56,10 @@ impl PluginConnection {
         Ok(answer.map_err(|status| failure("Docs", &status))?.into_inner().text)
     }
 
-    /// Calls `Transform`.
+    /// Passes records to the plugin's `Transform` RPC, which accepts, changes or rejects them.
     ///
     /// # Errors
-    /// Fails like [`PluginConnection::call`], or if the response has a different number of records.
+    /// Fails like [`PluginConnection::call`], or if the plugin returns more or fewer records than it was given.
     pub async fn transform(
         mut self,
         topic: &str,

@@ -1,5 +1,5 @@
-//! Ends a connection when its peer is no longer trusted, for example because its
-//! certificate was revoked. If the peer rejects this side, read errors name the reason.
+//! Closes a connection once its peer is no longer trusted, for example because the peer's certificate was revoked. In
+//! the opposite case, where the peer rejects this side's certificate, read errors state the peer's reason.
 
 use super::tls_rejection::TlsRejection;
 use std::future::Future;
@@ -16,7 +16,8 @@ pub struct Revocable<S> {
 }
 
 impl<S> Revocable<S> {
-    /// Wraps `stream`, which starts to fail when `no_more` resolves to the reason.
+    /// Wraps `stream`. When the future `no_more` resolves, all further reads and writes fail with the reason that it
+    /// returns.
     pub fn new(stream: S, no_more: impl Future<Output = String> + Send + 'static) -> Self {
         Self { stream, no_more: Box::pin(no_more), why: None }
     }

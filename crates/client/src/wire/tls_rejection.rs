@@ -1,5 +1,5 @@
-//! Detects permanent TLS failures between a client and a node in TLS and HTTP/2 errors. Unlike a lost connection, such
-//! failures do not resolve by themselves.
+//! Inspects TLS and HTTP/2 errors to detect a permanent TLS failure between a client and a node. Unlike a lost
+//! connection, such a failure cannot be fixed by retrying.
 
 use duramen_guards::tls::{in_words, is_final, is_told_by_other};
 use h2::Reason;
@@ -24,7 +24,7 @@ pub enum TlsRejection {
 }
 
 impl TlsRejection {
-    /// Converts a TLS error; `None` if a retry may succeed.
+    /// Returns the permanent failure that a rustls error indicates, or `None` if a retry may succeed.
     pub fn by(error: &rustls::Error) -> Option<Self> {
         match error {
             rustls::Error::InvalidMessage(_) => Some(Self::NoTls),
@@ -37,8 +37,9 @@ impl TlsRejection {
         matches!(self, Self::Shown(why) if is_told_by_other(why))
     }
 
-    /// Rewrites a read error so that its text names the TLS failure, because the HTTP/2 layer keeps only the text.
-    /// `NoTls` is not reported: both ends of an open connection use TLS, so invalid bytes mean corruption in transit.
+    /// Rewrites a read error so that its text names the TLS failure, because the HTTP/2 layer keeps only an error's
+    /// text. An error that looks like `NoTls` is left unchanged. On an established connection both ends use TLS, so
+    /// invalid bytes mean that data was corrupted in transit.
     pub fn told(error: io::Error) -> io::Error {
         match Self::found_in(&error) {
             Some(found @ Self::Shown(_)) => io::Error::new(error.kind(), found),
@@ -74,7 +75,8 @@ impl TlsRejection {
         Self::of_io(error.downcast_ref()?)
     }
 
-    /// Looks for a TLS failure inside an I/O error, whose `source` method skips the error that it wraps.
+    /// Looks for a TLS failure inside an I/O error. This needs special handling, because `io::Error::source` skips the
+    /// directly wrapped error.
     fn of_io(error: &io::Error) -> Option<Self> {
         let inner = error.get_ref()?;
         if let Some(found) = inner.downcast_ref::<Self>() {

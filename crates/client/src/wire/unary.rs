@@ -47,7 +47,7 @@ fn decode_failure(error: prost::DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// Sends any message, and receives messages as their bytes.
+/// A codec that encodes outgoing messages of any type, and returns incoming messages as undecoded bytes.
 struct ErasedCodec;
 
 impl Codec for ErasedCodec {
@@ -93,7 +93,7 @@ impl Decoder for ErasedCodec {
     }
 }
 
-/// Prepares a request for [`call`].
+/// Erases the message type of a request, so that the request can be passed to [`call`].
 pub fn erase<M: Message + 'static>(request: Request<M>) -> Request<OutgoingMessage> {
     request.map(OutgoingMessage::new)
 }
@@ -135,7 +135,7 @@ type HandlerFuture = BoxFuture<Response<OutgoingMessage>, Status>;
 pub struct Handler(Box<dyn Fn(Request<Bytes>) -> HandlerFuture + Send>);
 
 impl Handler {
-    /// Binds `method` to `service`.
+    /// Creates a handler that decodes each request and calls `method` on `service` with it.
     pub fn new<S, In, Out>(
         service: Arc<S>,
         method: for<'a> fn(&'a S, Request<In>) -> MethodFuture<'a, Out>,

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 /// The maximum time to retry while no node is reachable.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The maximum number of nodes whose lines are checked. A cluster may have had more nodes over time; their lines are
-/// reported as inconsistencies.
+/// The maximum number of nodes whose audit lines are verified. If the cluster has had more nodes over its lifetime, the
+/// lines of the additional nodes are reported as inconsistencies.
 const NODES_MAX: usize = 10_000;
 /// The maximum number of inconsistencies that are reported in full.
 const FAULTS_MAX: usize = 20;
@@ -26,12 +26,13 @@ const FAULTS_MAX: usize = 20;
 #[derive(Debug, Default)]
 pub(super) struct AuditLogCopies {
     nodes: BTreeMap<String, NodeAuditChain>,
-    /// The lines of the clusters from which this one was restored. Their nodes had the same ids, but different logs.
+    /// The hash chains of the clusters from which this one was restored. They are kept apart, because the nodes of
+    /// those clusters had the same ids as the current nodes, but different audit logs.
     earlier: Vec<(String, NodeAuditChain)>,
     /// The names of the current cluster's nodes.
     names: NodeNameMap,
-    /// The number of times that the cluster had been restored when the most recently read batch was written. It is
-    /// derived from the batch's Raft term, which the node that copies the lines cannot forge.
+    /// The cluster's restore count as of the batch that was read last. It is derived from the batch's Raft term rather
+    /// than from the audit lines, because a node that copies its lines cannot forge the term.
     restores: u64,
     faults: Vec<(AuditLineAuthor, String)>,
     more_faults: u64,
@@ -40,7 +41,7 @@ pub(super) struct AuditLogCopies {
 /// The node that wrote a line.
 #[derive(Debug, Clone)]
 pub(super) struct AuditLineAuthor {
-    /// The key of the node's records, which is its id, such as `n2`.
+    /// The node's id, such as `n2`. The node uses it as the key of its records in the audit topic.
     pub label: String,
     /// The value of [`AuditLogCopies::restores`] when the line was read.
     restores: u64,
@@ -50,7 +51,7 @@ pub(super) struct AuditLineAuthor {
 #[derive(Debug, Default)]
 struct NodeAuditChain {
     first: u64,
-    /// The fingerprint of each line's hash, starting at line `first` and without gaps.
+    /// The hash fingerprints of consecutive audit lines, starting with line number `first`.
     marks: Vec<u64>,
     last_hash: String,
 }
@@ -79,10 +80,11 @@ pub(super) fn hash_fingerprint(hash: &str) -> u64 {
 }
 
 impl AuditLogCopies {
-    /// Reads all copies, and passes each line once to `each`, with the node that wrote it.
+    /// Reads the whole audit topic. Calls `each` once for every distinct audit line, with the node that wrote the line.
     ///
     /// # Errors
-    /// Fails if the topic cannot be read. Inconsistent lines are not an error here: [`AuditLogCopies::report`] lists them.
+    /// Fails if the topic cannot be read. Inconsistent lines do not cause an error here, but are listed by
+    /// [`AuditLogCopies::report`].
     pub async fn read(
         &mut self,
         address: &ClusterAddress,
@@ -142,7 +144,8 @@ impl AuditLogCopies {
         }
     }
 
-    /// Checks one line. Returns its entry, unless it is damaged or was copied before.
+    /// Verifies one audit line against its node's hash chain, and returns the parsed entry. Returns `None` if the line
+    /// is damaged, or duplicates a line that was already read.
     fn check_line(&mut self, offset: Offset, node: &str, line: &str) -> Option<AuditEntry> {
         let mut chain = None;
         let entry = match verify_line(&mut chain, line) {
@@ -167,7 +170,7 @@ impl AuditLogCopies {
         } else if known.fingerprint_at(number) == Some(hash_fingerprint(&hash)) {
             return None;
         } else if number <= known.last() {
-            // The chain restarts here, so later lines must follow this one.
+            // Restart the hash chain at this line, so that the following lines are verified against it.
             let last = known.last();
             known.truncate_from(number);
             self.record_problem(
@@ -207,8 +210,8 @@ impl AuditLogCopies {
         }
     }
 
-    /// Returns the name of a writer. Returns `None` for a writer from before a restore, because its id now belongs to
-    /// another node.
+    /// Returns the name of the node that wrote an audit line. Returns `None` if the line was written before a restore,
+    /// because that node's id now belongs to another node.
     pub fn name(&self, writer: &AuditLineAuthor) -> Option<&str> {
         if writer.restores != self.restores {
             return None;
@@ -217,7 +220,7 @@ impl AuditLogCopies {
         self.names.get(number)
     }
 
-    /// Returns a human-readable name for a writer.
+    /// Returns a human-readable name for the node that wrote an audit line.
     pub fn display_name(&self, writer: &AuditLineAuthor) -> String {
         self.display_label(&writer.label, writer.restores == self.restores)
     }
@@ -231,8 +234,8 @@ impl AuditLogCopies {
         escape::one_line(&shown).into_owned()
     }
 
-    /// Returns all chains, those from before a restore first. Each comes with its node's display name and whether it
-    /// belongs to the current cluster.
+    /// Returns the hash chains of all nodes, starting with those from before a restore. Each item has the node's
+    /// display name, a flag that is true if the node belongs to the current cluster, and the chain.
     fn chains(&self) -> impl Iterator<Item = (String, bool, &NodeAuditChain)> {
         let earlier = self.earlier.iter().map(|(node, lines)| (node, false, lines));
         let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
@@ -279,12 +282,12 @@ impl AuditLogCopies {
         Ok(text)
     }
 
-    /// Compares a node's own lines, given as line numbers and hash fingerprints, with the copies. Returns the node that
-    /// copied them, and how many lines are equal.
+    /// Compares a node's local audit log with the copies in the audit topic. `own` has the number and hash fingerprint
+    /// of each local line. Returns the name of the node whose copies match, and the number of matching lines.
     ///
     /// # Errors
-    /// Fails if a line differs from its copy, if no node copied any of the lines, or if the copies continue past the
-    /// last line.
+    /// Fails if a local line differs from its copy, if the topic has none of the local lines, or if the copies continue
+    /// past the last local line.
     pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
         let of = |lines: &NodeAuditChain| {
             own.iter().filter(|(number, mark)| lines.fingerprint_at(*number) == Some(*mark)).count()
@@ -345,13 +348,14 @@ mod tests {
         (0..count).map(|_| chain.append(entry(what))).collect()
     }
 
-    /// Reads lines as copies of node n1. Returns the numbers of the new ones.
+    /// Feeds `lines` to `copies` as if node n1 had copied them. Returns the numbers of the lines that were accepted as
+    /// new.
     fn take(copies: &mut AuditLogCopies, lines: &[String]) -> Vec<u64> {
         let new = lines.iter().filter_map(|line| copies.check_line(Offset(0), "n1", line));
         new.map(|entry| entry.number).collect()
     }
 
-    /// Returns a node's own lines in the form that `compare` takes.
+    /// Converts the lines of a node's local audit log to the form that `compare` takes.
     fn own(lines: &[String]) -> Vec<(u64, u64)> {
         let mut chain = Some(AuditHashChain::default());
         let mut own = Vec::new();

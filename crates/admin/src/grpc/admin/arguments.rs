@@ -52,8 +52,8 @@ pub(super) fn check_not_internal(catalogue: &Catalogue, name: &TopicName) -> Res
     }
 }
 
-/// Validates a change to an internal topic: an administrator may change its replication factor, and nothing else. Other
-/// topics always pass.
+/// Validates a request to alter an internal topic. An administrator may change such a topic's replication factor, and
+/// nothing else. Returns `Ok` if the topic is not internal.
 pub(super) fn check_internal_change(
     auth: &AuthContext,
     catalogue: &Catalogue,
@@ -90,7 +90,7 @@ pub(super) struct AdminCaller {
     pub metadata: MetadataMap,
 }
 
-/// Splits a request into its client and its message.
+/// Splits a gRPC request into the information about its caller and the request message.
 pub(super) fn split_request<T>(request: Request<T>) -> (AdminCaller, T) {
     let (metadata, extensions, asked) = request.into_parts();
     (AdminCaller { auth: AuthContext::of(&extensions), metadata }, asked)
@@ -100,16 +100,16 @@ pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
     text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))
 }
 
-/// Parses a policy submitted by a client. An ACL that could never apply is an error, because the client can still
-/// correct it.
+/// Parses an access policy that a client submits. Rejects any ACL that could never apply to a request, so that the
+/// client can correct the mistake before the policy is stored.
 pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
     let policy = policy(text)?;
     policy.check_applies().map_err(|error| Refusal::invalid(error.to_string()))?;
     Ok(policy)
 }
 
-/// Tests whether a subject may use a group or a transactional id. The ACLs of other subjects matter too, because an ACL
-/// that names a group or id reserves that name.
+/// Tests whether `subject` may use a consumer group or a transactional id. The result also depends on the ACLs of other
+/// subjects, because once an ACL names a group or an id, that name is reserved.
 pub(super) fn test_resource_access(
     auth: &AuthContext,
     policy: &Policy,
@@ -132,8 +132,8 @@ pub(super) fn test_resource_access(
     })
 }
 
-/// Refuses to enable a policy that would lock out the requesting client. The catalogue itself rejects a policy that
-/// grants admin to nobody.
+/// Fails if enabling `policy` would lock out the requesting client. A policy without any administrator passes this
+/// check, because the catalogue rejects such a policy itself.
 pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
     let Some(by) = auth.on_behalf() else { return Ok(()) };
     if !policy.has_admin() {

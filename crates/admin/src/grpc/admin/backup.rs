@@ -1,4 +1,4 @@
-//! The backup RPCs, with their permission checks, hold timeout and audit log entries.
+//! The backup RPCs. This module checks permissions, cancels backups whose client is idle, and writes audit log entries.
 
 use super::AdminService;
 use super::arguments::{AdminCaller, topic_name};
@@ -88,8 +88,8 @@ pub(super) async fn hold(
             Ok(backup) => call.auth.acted(ACT.into(), format!("stored as {backup}")),
             Err(refusal) => {
                 call.auth.acted(ACT.into(), format!("not finished: {}", refusal.message()));
-                // If the client is not reading and the channel is full, the client sees the stream end without this
-                // error.
+                // Sending the error is best effort. If the channel is full because the client has stopped reading, the
+                // stream ends without the error.
                 let _ = call.answers.try_send(Err(refusal.into()));
             }
         }
@@ -155,7 +155,8 @@ pub(super) fn read_cut(
         auth.check(Action::Consume, &asked.topic).map_err(Refusal::from)?;
         let response = api.read(&asked).await?;
         asked.from = response.next_offset;
-        // Reads from the page cache never wait, so yield to the producers that share this thread.
+        // A read from the page cache completes without yielding. Yield explicitly, so that the backup does not
+        // starve the produce requests on this thread.
         tokio::task::yield_now().await;
         Ok::<_, Status>(Some((response, (api, auth, asked))))
     };

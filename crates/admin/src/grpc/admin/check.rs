@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use tonic::Request;
 
-/// The name by which a client selects the controller's log for a check, unless a topic has the same name.
+/// The name that a client passes instead of a topic name to check the controller's log. If a topic has this name, the
+/// topic is checked instead.
 const CONTROLLER: &str = "controller";
 
 impl AdminService {
@@ -38,8 +39,8 @@ impl AdminService {
         Ok(pb::ReplicaChecks { replicas, node: node.map_or(0, |node| node.0) })
     }
 
-    /// Returns the check results of all replicas of `groups`, ordered by topic and partition. Also starts a check on
-    /// each node for which `starts` returns true.
+    /// Returns the integrity check results of all replicas of the Raft groups `groups`, ordered by topic and partition.
+    /// Also starts a new check on each node for which `starts` returns true.
     pub(super) async fn checks_of(
         &self,
         catalogue: &Catalogue,
@@ -97,7 +98,8 @@ fn groups_of(
     }
 }
 
-/// Returns one row for each replica of `groups`, filled in from the catalogue only.
+/// Returns one result row for each replica of the Raft groups `groups`. The rows contain only what the catalogue knows
+/// about the replicas, and no check results yet.
 fn replica_check_rows(
     catalogue: &Catalogue,
     groups: &RangeInclusive<u64>,

@@ -9,7 +9,7 @@ use duramen_metadata::cluster::{Catalogue, Command, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::time::Duration;
 
-/// The maximum time to wait for the new leader. The CLI's request times out after 30 s.
+/// The maximum time to wait for the new leader to take over. It is shorter than the CLI's request timeout of 30 s.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl AdminService {
@@ -49,7 +49,7 @@ impl AdminService {
         let mut changes = self.view.leadership.changes();
         let moved = async {
             while self.view.leader(group).0 != Some(to.node()) {
-                // This never fails, because `self` keeps the table of leaders alive.
+                // `changed` cannot fail, because `self` keeps the sender of the watch channel alive.
                 let _ = changes.changed().await;
             }
         };

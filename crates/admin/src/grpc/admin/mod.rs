@@ -77,8 +77,8 @@ pub struct AdminService {
 }
 
 impl AdminService {
-    /// Splits a mutating request into its client and its message, after checking that the client may make changes from
-    /// its address.
+    /// Splits a request that changes the cluster into the information about its caller and the request message. Fails
+    /// if the caller may not make changes from its network address.
     fn split_mutating_request<T>(&self, request: Request<T>) -> Result<(AdminCaller, T), Refusal> {
         if !self.anyone_may_act {
             check_local_caller(request.extensions())?;
@@ -88,8 +88,8 @@ impl AdminService {
 
     /// Changes the catalogue, and records the caller in the audit log.
     async fn change(&self, by: &AdminCaller, command: Command) -> Result<Outcome, Refusal> {
-        // Reject the change if this node's disk has stalled. The node could not apply the change to its own catalogue,
-        // from which it builds the response.
+        // Reject the change if this node's disk has stalled. The response is built from this node's copy of the
+        // catalogue, and the node cannot update that copy during the stall.
         if self.view.leadership.conditions().is_own_disk_stalled()
             && self.view.control.leader() != self.view.control.node()
         {
@@ -102,7 +102,8 @@ impl AdminService {
             .await
     }
 
-    /// Checks the partition limit before the command is appended to the controller's log.
+    /// Checks that adding `more` partitions would not exceed the partition limit. This rejects an oversized request
+    /// before its command is appended to the controller's log.
     fn check_partition_limit(&self, more: u32) -> Result<(), Refusal> {
         let checked = self.view.control.catalogue().check_room(more);
         checked.map_err(|rejection| ControlError::Rejected(rejection).into())
@@ -240,8 +241,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::TopicCompaction> {
         let (by, asked) = split_request(request);
         let name = topic_name(&asked.name)?;
-        // Permission to alter the topic is enough: `CompactTopic` returns the same report, and its callers poll this
-        // method to wait for their compaction runs.
+        // A client that may alter the topic needs no `Describe` permission here. It already gets the same report from
+        // `CompactTopic`, and must poll this method to wait for the compaction runs that it has started.
         if !by.auth.may(Action::Alter, name.as_str()) {
             by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
         }

@@ -11,16 +11,16 @@ use duramen_metadata::cluster::{
 use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId};
 
 impl AdminService {
-    /// Resolves the node that a client names, or uses `empty` if the name is empty. Returns the node's id and its
-    /// display name.
+    /// Looks up the node that a client has named, and returns its id and display name. If the client has sent an empty
+    /// name, the node given in `empty` is used as the default.
     pub(super) async fn member(
         &self,
         asked: String,
         empty: Option<NodeId>,
     ) -> Result<(NodeId, String), Refusal> {
         let asked = check_text_length(asked, "node")?;
-        // Wait for the complete catalogue. Otherwise `n3` could be taken for node id 3 although another node has that
-        // name.
+        // Wait until this node has the complete catalogue. Otherwise it might not know a node named `n3` yet, and would
+        // misread that name as node id 3.
         let catalogue = self.view.whole_catalogue().await?;
         let found = match (asked.is_empty(), empty) {
             (true, Some(node)) => {
@@ -71,7 +71,7 @@ impl AdminService {
         Ok(groups.len())
     }
 
-    /// Returns the group's member on `node`, as the target of a leadership transfer.
+    /// Returns the Raft group's replica on `node`, to which leadership is to be transferred.
     pub(super) fn successor(
         catalogue: &Catalogue,
         group: GroupId,
@@ -97,8 +97,8 @@ impl AdminService {
     }
 }
 
-/// Fails with a list of the members that support an older protocol than another member or this binary, if there are
-/// any.
+/// Checks that all cluster members have been upgraded to the newest protocol version that any member or this binary
+/// supports. The error lists the members that are behind.
 pub(super) fn check_all_upgraded(catalogue: &Catalogue) -> Result<(), Refusal> {
     let members = || catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
     let newest = members().map(|(_, node)| node.protocol_max).fold(PROTOCOL, u32::max);

@@ -1,4 +1,4 @@
-//! The quota RPCs of `duramen.v1.Admin`. Permissions have already been checked against the method table.
+//! The quota RPCs of `duramen.v1.Admin`. The gRPC port checks the caller's permissions before it calls these handlers.
 
 use super::AdminService;
 use super::arguments::AdminCaller;
@@ -61,8 +61,9 @@ async fn change(
     Ok(users::change_quota(&*admin.view.control, &by.auth, change, time).await?)
 }
 
-/// Returns the user that a request names, or `None` for the default quota. An empty name alone does not select the
-/// default, so that an unset variable in a script cannot limit all clients.
+/// Returns the user whose quota a request refers to, or `None` for the default quota. The default quota must be
+/// selected explicitly with `is_default`. If an empty user name selected it, a script with an unset variable could
+/// throttle all clients by accident.
 fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
     if user.is_empty() != is_default {
         return Err(Refusal::invalid("name either a user or the default"));

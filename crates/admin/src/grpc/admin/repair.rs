@@ -1,8 +1,9 @@
 //! Replaces a replica, provided that the partition can continue without it.
 //!
-//! This module only drops the replica. Its group removes it from the voters, and only then does its node delete the
-//! files. The controller then notices that a replica is missing, and adds one with a new id. Every step is recorded in
-//! the catalogue, so the repair continues even if a process exits.
+//! This module performs only the first step, which is to drop the replica in the catalogue. The Raft group then removes
+//! the replica from its voters, and only after that does the replica's node delete the files. Finally, the controller
+//! notices that a replica is missing, and adds one with a new id. Every step is recorded in the catalogue, so the
+//! repair continues even if a process exits.
 
 use super::AdminService;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -26,7 +27,7 @@ enum RepairDecision {
     Drop,
     /// An earlier request has already dropped the replica.
     Dropped,
-    /// No intact replica has all committed records yet.
+    /// The repair must wait, because no intact replica has all committed records yet.
     Wait,
     Refuse(String),
 }
@@ -72,7 +73,8 @@ impl AdminService {
             let node = self.view.control.catalogue().node_argument(replica.node());
             return Ok(RepairDecision::Refuse(controller_advice(&node)));
         }
-        // The target offset is fixed at the first poll, because under load a follower is always slightly behind.
+        // An intact replica only has to reach the high watermark seen at the first poll. Under load a follower is
+        // always slightly behind, so it might never reach the latest high watermark.
         let mut committed = None;
         for _ in 0..LOOKS_MAX {
             let catalogue = self.view.control.catalogue();
@@ -156,8 +158,8 @@ fn decision(
 mod tests {
     use super::*;
 
-    /// `replicas` has one letter for each node: intact, damaged, quarantined, unreachable, behind, joining or leaving.
-    /// The first node is the one to repair.
+    /// Returns the decision on repairing the first of `replicas`. Each letter of `replicas` is the initial of one
+    /// replica's state: intact, damaged, quarantined, unreachable, behind, joining or leaving.
     fn decide(replicas: &str) -> RepairDecision {
         let replica = |(node, letter): (u32, char)| pb::ReplicaCheck {
             node,

@@ -114,7 +114,8 @@ impl pb::restores_server::Restores for RestoresService {
             let control = &self.admin.view.control;
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
             let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start });
-            // This step is not audited, because the entries for the start and end of the restore cover all partitions.
+            // This step gets no audit log entry, because the entries for the start and the end of the restore already
+            // cover all its partitions.
             let filled =
                 async { Ok::<_, Refusal>(control.change_for(by.auth.on_behalf(), step).await?) };
             let time = deadline::at_most(self.admin.wait_max, &by.metadata);

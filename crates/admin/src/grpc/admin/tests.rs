@@ -1,4 +1,4 @@
-//! Tests with a catalogue in memory, which applies each command at once.
+//! Tests the admin service against an in-memory catalogue that applies each command immediately.
 
 use super::*;
 use bytes::Bytes;
@@ -122,7 +122,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Creates three nodes with the given gossip states, each with a replica of `log`. Requests go to node 1.
+    /// Creates a cluster of three nodes with the given gossip states. Each node has a replica of the topic `log`, and
+    /// node 1 serves the requests.
     fn of(seen: [Seen; 3]) -> Self {
         let control = Arc::new(InMemoryControl(watch::channel(Arc::default()).0));
         let presence = PresenceBoard::default();

@@ -25,8 +25,8 @@ impl AdminService {
         Ok(self.view.topic(name, topic))
     }
 
-    /// Describes a topic that `by` has just created. A client that may not describe the topic cannot poll for its
-    /// leaders, so this function waits for them on its behalf.
+    /// Describes a topic that the client `by` has just created. If the client lacks permission to describe the topic,
+    /// it cannot poll until the partitions have leaders, so this function waits for the leaders on its behalf.
     pub(super) async fn describe_new(
         &self,
         by: &AdminCaller,
@@ -48,7 +48,7 @@ impl AdminService {
         let until = Instant::now() + deadline::at_most(2 * LEADERS_MAX, &by.metadata) / 2;
         while topic.partitions.iter().any(|one| one.leader == 0) && Instant::now() < until {
             sleep(LOOK_INTERVAL).await;
-            // The creation succeeded, even if another client has deleted the topic since.
+            // Another client may have deleted the topic by now. The creation still succeeded, so ignore the error.
             let Ok(newer) = self.describe(name).await else { break };
             topic = newer;
         }

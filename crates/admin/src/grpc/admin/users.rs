@@ -1,4 +1,5 @@
-//! The user management RPCs of `duramen.v1.Admin`. Permissions have already been checked against the method table.
+//! The user management RPCs of `duramen.v1.Admin`. The gRPC port checks the caller's permissions before it calls these
+//! handlers.
 
 use super::AdminService;
 use crate::users;

@@ -23,11 +23,12 @@ const FOREVER_MS: &str = "3153600000000";
 /// A setting as `DescribeConfigs` reports it: name, value, and the code of its source.
 pub type DescribedConfig<'c> = (&'c str, &'c str, i8);
 
-/// Returns the settings that make a topic behave as it does in Kafka, whether the values come from the topic, the
-/// broker or Kafka's defaults.
+/// Returns the settings that make an imported topic behave as it does in Kafka. They reflect the values in effect in
+/// Kafka, including those that the topic inherits from the broker or from Kafka's defaults.
 ///
-/// Also returns the omitted settings: the names of topic-level settings that do not apply here, and `NAME=VALUE` for
-/// values that a node rejects. Kafka-compatible brokers can report values outside Kafka's ranges.
+/// Also returns a list of the settings that were left out. A topic-level setting that does not apply to duramen is
+/// listed by name. A setting whose value a node would reject is listed as `NAME=VALUE`. Such values occur because
+/// Kafka-compatible brokers can report values outside Kafka's ranges.
 ///
 /// # Errors
 /// Fails if the `cleanup.policy` is unknown, because falling back to the default could delete records.

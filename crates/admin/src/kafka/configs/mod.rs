@@ -26,9 +26,9 @@ const DELETE: &str = "delete";
 const DURABILITY: &str = "durability";
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DEFAULT: i8 = 5;
-/// The size limit of [`UNLIMITED`], written in another unit. Older versions store `cleanup.policy=compact` as exactly
-/// the `UNLIMITED` strings, so a topic that merely has no retention limits needs a different string, or it would be
-/// reported as compacted.
+/// The stored `retention_bytes` of a topic that has no retention limits but is not compacted. It is the same size as in
+/// [`UNLIMITED`], written in another unit. The spelling must differ, because older versions store
+/// `cleanup.policy=compact` as exactly the `UNLIMITED` strings, so a topic with those strings is reported as compacted.
 const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
 /// A setting as it is reported to Kafka clients.
@@ -107,14 +107,17 @@ impl TopicConfigs<'_> {
         configs.collect()
     }
 
-    /// Returns the settings to store for a new topic. During an unfinished upgrade, values that cannot be stored yet
-    /// are omitted if the topic behaves the same without them, because applications create their topics at startup.
+    /// Returns the settings to store for a new topic.
+    ///
+    /// Some values cannot be stored until a cluster upgrade has finished. If the topic behaves the same without such a
+    /// value, the value is omitted rather than rejected, so that applications that create topics at startup still work.
     pub fn create(&self, edits: &ConfigEdits<'_>) -> Result<TopicSettings, KafkaError> {
         self.settings_to_store(&self.edit(KafkaConfigValues::new(), edits)?)
     }
 
-    /// Returns the changes to apply to the catalogue. With `is_whole`, settings that `edits` does not name are reset to
-    /// their defaults, except those that Kafka clients cannot see, such as plugins.
+    /// Translates `edits` into changes to the topic's settings in the catalogue. If `is_whole` is true, settings that
+    /// `edits` does not name are reset to their defaults. Settings that Kafka clients cannot see, such as plugins, are
+    /// never reset.
     pub fn alter(
         &self,
         edits: &ConfigEdits<'_>,
@@ -140,8 +143,8 @@ impl TopicConfigs<'_> {
         let before = &self.stored.0;
         let removed = before.keys().filter(|key| !after.0.contains_key(*key));
         let mut changes: BTreeMap<_, _> = removed.map(|key| (key.clone(), String::new())).collect();
-        // Send each setting that the request names even if it seems unchanged, because this node's catalogue may be
-        // stale.
+        // Include every setting that the request names in the changes, even if its value seems to be the same. This
+        // node's catalogue may be stale.
         let is_sent = |key: &str| edits.iter().any(|(name, _)| key_of(name) == key);
         let set = after.0.into_iter();
         changes.extend(set.filter(|(key, value)| before.get(key) != Some(value) || is_sent(key)));
@@ -170,8 +173,8 @@ impl TopicConfigs<'_> {
             CLEANUP_POLICY => Some(DELETE.into()),
             DURABILITY => Some(self.defaults.durability.clone()),
             MESSAGE_BYTES_MAX => Some(self.defaults.batch_bytes_max.to_string()),
-            // A record is committed once a majority has it. Kafka's tools compare this value with the number of
-            // available replicas.
+            // Report the size of a majority, which is the number of replicas that a record needs to be committed.
+            // Kafka's tools compare this value with the number of available replicas.
             "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
             _ if native_setting_name(name).is_some() => {
                 Some(numbers::inherited(name, self.defaults))

@@ -17,8 +17,8 @@ const SEGMENT_BYTES_MAX: u64 = 64 << 30;
 /// The value that means "unlimited" in Kafka.
 const NO_LIMIT: &str = "-1";
 
-/// Stores a Kafka value as its native equivalent. Also stores the original number if it cannot be recovered from the
-/// native value.
+/// Stores the value of a Kafka setting in the equivalent native setting. If the conversion is lossy, the original
+/// number is stored too, so that the client reads back what it has set.
 pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &TopicDefaults) {
     let effect = to_native_value(name, given, defaults);
     if effect.as_ref().and_then(|effect| to_kafka_value(name, effect)).as_deref() != Some(given) {
@@ -27,8 +27,8 @@ pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &T
     settings.0.extend(effect.map(|effect| (key_of(name).to_owned(), effect)));
 }
 
-/// Returns the Kafka value that is set on the topic. The client's original number is reported only until the native
-/// value is changed by other means.
+/// Returns the topic's own value for the Kafka setting `name`. This is the number that the client originally set, as
+/// long as that number still corresponds to the native setting. Otherwise it is converted from the native setting.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
     let now = settings.0.get(key_of(name)).and_then(|effect| to_kafka_value(name, effect));
     let given = settings.0.get(name).filter(|given| {
@@ -57,7 +57,7 @@ pub fn to_native_value(name: &str, given: &str, defaults: &TopicDefaults) -> Opt
     {
         return Some(unlimited.into());
     }
-    // A segment must hold the largest batch, and a little more.
+    // A segment must have room for the largest allowed batch, plus a margin.
     let segment_bytes_min = (defaults.batch_bytes_max + (64 << 10)).min(defaults.segment_bytes);
     Some(match name {
         "retention.ms" => quantity(number?, &AGES),
@@ -90,8 +90,8 @@ fn millis(age: Duration) -> u64 {
     age.as_millis() as u64
 }
 
-/// Formats a number in the largest unit in which it is an integer that fits the catalogue. Rounds up if there is no
-/// such unit.
+/// Formats a size or duration with a unit suffix. The catalogue requires the count of units to fit in a `u32`. This
+/// function uses the largest unit that gives an exact count in that range, and rounds up if there is no such unit.
 fn quantity(number: u64, units: &UnitTable) -> String {
     let fits = |unit: u64| number.div_ceil(unit) <= u64::from(u32::MAX);
     let whole = units.iter().find(|(_, unit)| number.is_multiple_of(*unit) && fits(*unit));

@@ -1,4 +1,4 @@
-//! Tests of how Kafka's settings map to those of a topic.
+//! Tests the translation between Kafka's topic configs and a topic's stored settings.
 
 use super::*;
 use duramen_metadata::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN};

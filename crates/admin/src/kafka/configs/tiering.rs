@@ -1,4 +1,4 @@
-//! Maps Kafka's three tiered storage settings to the two native settings that take effect.
+//! Maps Kafka's three tiered storage settings to duramen's own two (native) settings, which control tiering.
 
 use super::numbers::{to_kafka_value, to_native_value};
 use super::{KafkaConfigValues, KafkaError, TopicConfigs, TopicDefaults, invalid};
@@ -14,8 +14,8 @@ pub fn is_setting(name: &str) -> bool {
     name == REMOTE_STORAGE || LOCAL_RENAMED.iter().any(|(kafka, _)| *kafka == name)
 }
 
-/// Returns the Kafka value that is set on the topic. The client's original number is reported only until the native
-/// value is changed by other means.
+/// Returns the topic's own value for Kafka's tiered storage setting `name`. This is the value that the client
+/// originally set, unless the native setting has been changed directly since then.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
     let given = settings.0.get(name);
     let Some((_, ours)) = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name) else {

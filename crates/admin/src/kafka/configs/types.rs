@@ -1,4 +1,4 @@
-//! The types of a topic's settings, and the names of their defaults among a broker's settings.
+//! Lists the value type of each Kafka topic setting, and the broker setting that supplies its default.
 
 use ConfigType::{Boolean, Double, Int, List, Long, Text};
 

@@ -1,4 +1,5 @@
-//! `ElectLeaders`: moves leadership to the preferred replicas. Success means that they are now the leaders.
+//! `ElectLeaders`: moves leadership to the preferred replicas. The response reports success only once a preferred
+//! replica has become the leader.
 //!
 //! A leader on this node hands over immediately. Leaders on other nodes hand over by themselves, two election timeouts
 //! after the preferred replica has caught up, and the response waits for that.
@@ -60,7 +61,8 @@ fn result(partition: i32, failure: Option<ElectionFailure>) -> PartitionResult {
         .with_error_message(failure.map(|(_, message)| StrBytes::from_static_str(message)))
 }
 
-/// Elects the leaders of the partitions that the client names, or of all that need it.
+/// Moves leadership to the preferred replica of each requested partition. A request without a partition list applies to
+/// all partitions that need an election.
 pub async fn elect_leaders(
     session: &mut KafkaSession,
     asked: ElectLeadersRequest,

@@ -1,4 +1,5 @@
-//! `UpdateFeatures`. Kafka's feature flags follow from the cluster's protocol, so no request sets them.
+//! `UpdateFeatures`. Clients cannot set Kafka's feature flags, because the flags are derived from the cluster's
+//! protocol version.
 
 use duramen_frontends::kafka::admin::{Code, KafkaSession, code_and_text};
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};

@@ -28,7 +28,7 @@ pub fn cluster_error_to_kafka(error: &ControlError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// Waits until this node has applied every change that any node has acknowledged.
+/// Waits until this node has applied every catalogue change that any node acknowledged before the call.
 pub async fn until_confirmed(session: &KafkaSession) -> Result<(), KafkaError> {
     let time = session.app.limits.request_deadline;
     match tokio::time::timeout(time, session.app.control.confirm()).await {

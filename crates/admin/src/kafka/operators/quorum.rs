@@ -34,8 +34,8 @@ async fn quorum(
         return Err((Code::NotLeaderOrFollower, "the controller is electing a leader".into()));
     };
     if Some(leader.node()) != control.node() {
-        // Only the leader knows the followers' progress. Close the connection: clients retry the request on their next
-        // connection, which goes to another node.
+        // Only the leader can serve this request, because only it knows the followers' progress. Close the connection,
+        // so that the client retries on a new connection to another node.
         session.is_ending = true;
         let message = format!(
             "send the request to {}, which leads the controller",
@@ -46,10 +46,11 @@ async fn quorum(
     let end = status.high_watermark.0 as i64;
     let now = SystemClock::new().wall();
     let state = |replica: &ReplicaId| {
-        // The offset is an estimate: the lag counts Raft entries, most of which hold one record.
+        // A follower's end offset is only an estimate. Its lag is counted in Raft entries rather than records, but most
+        // entries hold exactly one record.
         let progress = status.replicas.iter().find(|known| known.replica == *replica);
         let behind = progress.map_or(UNKNOWN, |known| (end - known.lag as i64).max(0));
-        // For followers, only the progress is known, not the time at which they made it.
+        // Only the leader gets timestamps, because the Raft status does not say when a follower last caught up.
         let seen = if replica == leader { now.0 } else { UNKNOWN };
         ReplicaState::default()
             .with_last_fetch_timestamp(seen)
@@ -57,7 +58,7 @@ async fn quorum(
             .with_replica_id(BrokerId(broker_id(replica.node())))
             .with_log_end_offset(if replica == leader { end } else { behind })
     };
-    // A new voter can be elected shortly before the catalogue lists it as a voter.
+    // Always report the leader as a voter. A new voter can be elected shortly before the catalogue lists it as one.
     let mut members = control.catalogue().controller.clone();
     if !members.voters.contains(leader) {
         members.voters.push(*leader);

@@ -1,5 +1,5 @@
 //! `ListPartitionReassignments` shows the replicas that the controller is moving. `AlterPartitionReassignments` is
-//! rejected: the controller would undo a placement that it did not choose.
+//! always rejected, because the controller would undo any replica placement that it did not choose itself.
 
 use duramen_frontends::kafka::admin::{Code, KafkaSession, broker_id, code_and_text};
 use duramen_metadata::cluster::{Placement, ReplicaState};

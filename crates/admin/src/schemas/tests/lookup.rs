@@ -1,4 +1,4 @@
-//! Looking up and registering other spellings of a schema.
+//! Tests looking up and registering a schema whose text differs from, but is equivalent to, a registered one.
 
 use super::{RegistryFixture, record};
 use duramen_api::schemas::{RegistryEdit, StoredSchema, SubjectVersion};

@@ -180,8 +180,8 @@ fn the_settings_of_the_default_context_are_the_global_ones() {
 
 #[test]
 fn each_level_checks_its_direction_and_its_versions() {
-    // Each pair says whether the new schema is backward and forward compatible, first with version 1 and then with
-    // version 2.
+    // Each row has a new schema and two pairs of signs. The first pair says whether the schema is backward and forward
+    // compatible with version 1 (`+` means yes). The second pair says the same for version 2.
     let new = [
         ("a b c?", "-+ ++"),
         ("a? b", "-+ ++"),

@@ -25,7 +25,8 @@ fn event(parts: &[&str]) -> Value {
 }
 
 impl RegistryFixture {
-    /// Returns a registry in which f550718c has registered `MAP` and `NESTED` as id 1 of the subject `s`.
+    /// Returns a registry in which an earlier release (commit f550718c) has registered a schema with the declarations
+    /// `MAP` and `NESTED`. The schema has id 1 and belongs to the subject `s`.
     fn with_released_event() -> Self {
         let mut stored = event(&[MAP, NESTED]);
         stored["digest"] = RELEASED_DIGEST.into();

@@ -41,8 +41,8 @@ pub enum ShareRequest {
     Heartbeat(ShareHeartbeat),
     /// Describes the group. Returns [`ShareGroupResponse::Described`].
     Describe,
-    /// Like `Describe`, but intended for metrics, because a coordinator that has just lost leadership may still
-    /// respond.
+    /// Like `Describe`, but the result may be stale, because a coordinator that has just lost leadership may still
+    /// respond. Use it only for metrics.
     DescribeHint,
     /// Sets the start offsets of a group that has no members. Creates the group if it does not exist.
     SetStarts(Vec<(TopicPartition, u64)>),
@@ -107,13 +107,13 @@ pub struct SharePartition {
     pub unsettled: Vec<UnsettledRecordRange>,
     /// The number of redeliveries.
     pub redelivered: u64,
-    /// The number of records dropped at the delivery limit.
+    /// The number of records that were dropped because they reached the maximum delivery count.
     pub dropped: u64,
     /// The offsets of the most recently dropped records, oldest first.
     pub last_dropped: Vec<Range<u64>>,
     /// The time since this coordinator last dropped a record.
     pub dropped_ago: Option<Duration>,
-    /// The time since a member last settled or renewed a record, or found nothing to fetch.
+    /// The time since a member last settled a record, renewed a record's lock, or found nothing to fetch.
     pub idle_for: Duration,
 }
 
@@ -132,13 +132,14 @@ impl SharePartition {
             .sum()
     }
 
-    /// Returns the lag in a partition with this extent, up to the end that the group's isolation level sees.
+    /// Returns the group's lag in a partition whose offset range is `extent`. The group's isolation level decides
+    /// whether the lag is measured up to the last stable offset or up to the high watermark.
     pub fn lag_in(&self, extent: PartitionExtent, terms: &ShareGroupConfig) -> Option<u64> {
         self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(terms.reads_committed).0)
     }
 
-    /// Returns the number of unsettled records, given that the partition holds the offsets `held`. Offset gaps after
-    /// `next` are included in the count.
+    /// Returns the number of records that the group has yet to settle, including those that were never delivered.
+    /// `held` is the partition's offset range. After `next`, offsets without a record are counted too.
     pub fn lag(&self, held: Range<u64>) -> Option<u64> {
         let kept = |one: &UnsettledRecordRange| {
             one.offsets.end.saturating_sub(one.offsets.start.max(held.start))

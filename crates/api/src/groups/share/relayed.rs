@@ -22,12 +22,12 @@ pub enum RelayedShareRequest {
     Exchange(AckAndAcquireRequest),
     /// Waits for records to deliver. Returns [`RelayedShareResponse::Woken`].
     Wait(ShareWaitRequest),
-    /// Releases the locks of a session that has ended.
+    /// Releases the record locks of a share session that has ended.
     Close(ShareFetchId),
     /// Reads the group's settings. Returns [`RelayedShareResponse::Settings`].
     Settings,
-    /// Sets the given settings, or resets them to their defaults. With `is_whole`, all other settings are reset too.
-    /// With `is_trial`, the edits are only validated.
+    /// Changes the group's settings. An edit whose value is `None` resets the setting to its default. If `is_whole` is
+    /// true, all settings that are not in `edits` are reset too. If `is_trial` is true, the edits are only validated.
     Configure { edits: Vec<(String, Option<String>)>, is_whole: bool, is_trial: bool },
     /// Lists the groups that have settings on this partition of the internal topic, or on all partitions for `None`.
     /// This request is not addressed to a single group. Returns [`RelayedShareResponse::Names`].
@@ -40,9 +40,9 @@ pub struct ShareFetchId {
     pub member: String,
     /// The id of the member's session on the relaying node, which is the `stamp` of the request that opened it.
     pub session: u64,
-    /// A number that is unique among all requests in the cluster and increases on each node. An acknowledgement settles
-    /// only records that an earlier request locked, so a late or duplicate acknowledgement cannot settle a later
-    /// delivery.
+    /// A number that orders requests. It is unique in the cluster, and increases with each request on the same node. An
+    /// acknowledgement applies only to records that were locked by an earlier request, so a delayed or duplicated
+    /// acknowledgement cannot settle a later delivery of the same records.
     pub stamp: u64,
 }
 
@@ -56,7 +56,8 @@ pub struct AckAndAcquireRequest {
     pub partitions: Vec<PartitionAckAndAcquire>,
 }
 
-/// The part of an `AckAndAcquireRequest` for one partition. The coordinator applies its fields in declaration order.
+/// The part of an `AckAndAcquireRequest` that concerns one partition. The coordinator processes the fields in the order
+/// in which they are declared here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionAckAndAcquire {
     pub name: TopicName,
@@ -68,11 +69,12 @@ pub struct PartitionAckAndAcquire {
     /// Offsets at which the partition has no record that could be delivered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<ShareOffsetRange>,
-    /// Records that this request locked at or after this offset were not sent, and do not count as delivered.
+    /// The first offset that was not sent to the member. Records that this request has locked at or after this offset
+    /// do not count as delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsent_from: Option<u64>,
-    /// The remaining offsets of a partly acquired batch. The records among them that were never delivered are locked
-    /// too.
+    /// The remaining offsets of a record batch that was only partly acquired. The coordinator also locks the records in
+    /// this range that have never been delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest_of_batch: Option<ShareOffsetRange>,
     /// The offsets that the partition holds. If this is `None`, no further records are locked.
@@ -101,11 +103,13 @@ pub struct AvailableOffsets {
     /// The stable offset, at which `read_committed` readers stop.
     pub stable: u64,
     pub end: u64,
-    /// The start offset for `ShareOffsetReset::Ago`. It is sent only after the coordinator has requested it.
+    /// The offset at which a group with `ShareOffsetReset::Ago` starts reading. The leader sends it only after the
+    /// coordinator has requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begin: Option<u64>,
-    /// Set if the partition has records that are only in the object store. The leader can read at this offset without
-    /// waiting for the store, so no earlier record is locked. Coordinators of earlier releases ignore it.
+    /// An offset at which the leader can read without waiting for the object store. It is set only if some of the
+    /// partition's records exist only in the object store. The coordinator locks no record before this offset.
+    /// Coordinators of earlier releases ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readable_from: Option<u64>,
 }

@@ -44,7 +44,7 @@ const VALUE_BYTES_MAX: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareSettings(pub BTreeMap<String, String>);
 
-/// The point at which a group starts in a partition that it has not read yet.
+/// Where a share group starts reading in a partition that it has never read before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShareOffsetReset {
     Latest,

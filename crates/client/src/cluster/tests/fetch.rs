@@ -1,4 +1,4 @@
-// Reads return every offset once, whichever node dies meanwhile.
+// Tests that a read returns every offset exactly once, even if a node dies during the read.
 
 use super::super::stamp::tests::batch;
 use super::*;
@@ -41,8 +41,8 @@ fn all(batches: u64) -> Vec<u64> {
     (0..batches).map(|number| number * 2).collect()
 }
 
-/// The advertised address may be unusable behind a forwarded port, or if the certificate names the node's host but not
-/// its address.
+/// The client must keep using the address at which it reached a single node. The advertised address may be unusable,
+/// for example behind a forwarded port, or if the certificate has the node's host name but not its IP address.
 #[tokio::test]
 async fn a_lone_node_is_read_where_it_answers_whatever_address_it_tells() {
     let world = filled_with(1, 3).await;

@@ -1,5 +1,5 @@
 //! Tests the cluster client against scripted nodes, over real connections. The nodes deduplicate batches by sequence
-//! number. Each test decides when they lead, refuse, break a stream or stop.
+//! number. Each test controls when a node becomes the leader, refuses a request, breaks a stream or stops.
 
 mod fetch;
 mod produce;

@@ -1,4 +1,4 @@
-// Appends are stored once and in order, whichever node leads, or their failure is reported.
+// Tests that, across leader changes, each append is either stored once and in order, or reported as failed.
 
 use super::super::stamp::tests::batch;
 use super::world::Fault::{self, Invalid, Later, Lead, StoreAndEnd, StoreAndHang};
@@ -143,7 +143,7 @@ async fn where_order_is_to_have_no_gap_nothing_is_stored_behind_a_failure() {
 async fn a_deadline_tells_whether_the_batch_may_be_stored() {
     let world = World::start(2);
     let cluster = world.client(&[1]).await;
-    // Long enough for one round trip on a busy machine.
+    // The deadline must be long enough for one round trip on a busy machine.
     let options =
         || ProducerOptions { deadline: Duration::from_secs(2), ..ProducerOptions::default() };
     let fates = send(&world, &cluster, 1, options()).await;

@@ -38,7 +38,8 @@ pub struct State {
     pub leader: u32,
     pub term: u64,
     pub faults: VecDeque<Fault>,
-    /// The number of requests still to refuse for lack of a leader, and the node that is elected afterwards.
+    /// A simulated election. It holds the number of further requests to refuse because there is no leader, and the node
+    /// that becomes the leader afterwards.
     pub election: Option<(u32, u32)>,
     /// Each batch with its first offset.
     pub stored: Vec<(Bytes, u64)>,
@@ -49,7 +50,7 @@ pub struct State {
     pub asked: Vec<u32>,
     /// The number of batches that a node sends to a reader before the stream fails.
     pub cut_reads_after: Option<usize>,
-    /// The number of reads still to reject with a retry delay.
+    /// The number of upcoming reads that will be rejected with a retry delay.
     pub busy_reads: u32,
     /// The node and start offset of each read request.
     pub reads: Vec<(u32, u64)>,
@@ -59,9 +60,9 @@ pub struct State {
     pub topic_id: u32,
     /// Whether the topic has been deleted.
     pub is_deleted: bool,
-    /// A signal that ends the streams of readers waiting at the log end with a retriable error.
+    /// A signal that sends a retriable error to every reader that is waiting at the log end, which ends its stream.
     pub stopping: Arc<tokio::sync::Notify>,
-    /// The number of describe calls for a new topic that still show no leader.
+    /// The number of times that a new topic will still be described as having no leader.
     pub looks_until_led: u32,
     /// The addresses that the nodes advertise.
     pub addresses: Vec<String>,
@@ -154,7 +155,7 @@ impl State {
         Some(pb::Leader { node: self.leader, rpc_addr, term: self.term })
     }
 
-    /// Stores a batch once, and returns its offset.
+    /// Stores a batch unless it is a duplicate, and returns its offset.
     fn store(&mut self, batch: Bytes) -> Result<u64, &'static str> {
         let records = sequences(&batch).unwrap();
         let end = self.end();
@@ -418,7 +419,7 @@ impl Log for ScriptedClusterNode {
     }
 }
 
-/// A topic of one partition.
+/// Returns the description of a topic that has one partition with the given leader.
 fn described(name: String, leader: u32) -> pb::TopicDescription {
     let partitions = vec![pb::PartitionPlacement { leader, ..Default::default() }];
     pb::TopicDescription { name, partitions, ..Default::default() }

@@ -1,5 +1,6 @@
-//! Checks messages from other nodes before they are decoded: a few bytes on the wire
-//! can take many times as much memory, and the sender may not be authenticated yet.
+//! Checks the size and element counts of messages from other nodes before decoding them. This protects the node's
+//! memory, because a decoded message can be many times larger than its encoding, and the sender may not be
+//! authenticated yet.
 
 use super::convert::{ENTRIES_MAX, FRAME_BYTES_MAX};
 use crate::wire::pb::duramen::v1 as pb;
@@ -28,7 +29,7 @@ const PARTICIPANTS_MAX: usize = 32_768;
 /// The maximum size in bytes of a share group request. The limit leaves room for all of a group's partitions, even with
 /// the longest names.
 const SHARE_BYTES_MAX: usize = 8 << 20;
-/// The maximum size in bytes of a notice about received frames.
+/// The maximum size in bytes of a notice, in which a node acknowledges the frames that it has received.
 const NOTICE_BYTES_MAX: usize = 1 << 10;
 /// The maximum number of messages in one frame.
 const MESSAGES_MAX: usize = 65_536;
@@ -43,7 +44,7 @@ const CONDITION_BYTES_MAX: usize = 8 * CONDITION_REPLICAS_MAX + (4 << 10);
 pub const ENDS_MAX: usize = 10_000;
 /// The maximum number of entries in all messages of one frame.
 const FRAME_ENTRIES_MAX: usize = 2 * ENTRIES_MAX;
-/// The minimum size in bytes of a group of record batches, which is one batch header.
+/// The minimum size in bytes of a sequence of record batches in a Raft entry. It is the size of one batch header.
 const DATA_BYTES_MIN: usize = 61;
 
 /// The reason that a message is rejected before it is decoded.
@@ -81,7 +82,7 @@ pub trait Bounded: Message + Default + 'static {
     /// Checks whether the message may be decoded. `first` is true for the first message of a call.
     ///
     /// # Errors
-    /// The message exceeds a limit or is malformed.
+    /// Fails if the message exceeds a limit or is malformed.
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded>;
 }
 
@@ -95,7 +96,7 @@ fn count(counted: &mut usize, what: &'static str, count_max: usize) -> Result<()
     if *counted > count_max { Err(Unbounded::Count { what, count_max }) } else { Ok(()) }
 }
 
-/// Visits all length-delimited fields, with their numbers and bytes.
+/// Calls `visit` with the field number and content of each length-delimited field in an encoded protobuf message.
 fn fields<'b>(
     mut rest: &'b [u8],
     mut visit: impl FnMut(u32, &'b [u8]) -> Result<(), Unbounded>,
@@ -193,7 +194,7 @@ impl Bounded for pb::CompactRequest {
     }
 }
 
-/// Checks a request whose field 2 lists the participants of a transaction.
+/// Checks the size and participant count of an encoded transaction request. The participants are in protobuf field 2.
 fn check_participants(bytes: &[u8]) -> Result<(), Unbounded> {
     at_most(bytes, TRANSACTION_BYTES_MAX)?;
     let mut participants = 0;
@@ -377,7 +378,7 @@ mod tests {
             bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..300),
         ) {
             let looked = pb::PeerFrame::check(&bytes, false);
-            // The check must never reject as unreadable what the decoder accepts.
+            // If the protobuf decoder accepts the bytes, the bounds check must not call them unreadable.
             if pb::PeerFrame::decode(&bytes[..]).is_ok() {
                 proptest::prop_assert_ne!(looked, Err(Unbounded::Unreadable));
             }

@@ -45,7 +45,7 @@ pub enum Denial {
     Invalid,
     /// The state of the cluster does not allow the request.
     NotNow,
-    /// The request belongs to another cluster, data directory or protocol.
+    /// The request comes from another cluster, or has a data directory or protocol version that does not match.
     Foreign,
     /// No node can serve the request now. Nothing was changed.
     Unavailable,
@@ -73,7 +73,8 @@ impl PeerClient {
     /// expected one. `timeout` applies to connecting, and to each call until its response arrives.
     ///
     /// # Errors
-    /// [`ClientError::Address`], or [`ClientError::Unavailable`] if the node is not reachable in time.
+    /// Returns [`ClientError::Address`] if the address is invalid, or [`ClientError::Unavailable`] if the node cannot
+    /// be reached in time.
     pub async fn connect(
         address: &str,
         timeout: Duration,
@@ -106,7 +107,8 @@ impl PeerClient {
     /// Requests to join the cluster.
     ///
     /// # Errors
-    /// [`ClientError::Refused`]: see [`Denial`]. [`ClientError::Lost`]: the outcome is unknown.
+    /// Returns [`ClientError::Refused`] if the node refused the request, for a reason that [`Denial`] classifies.
+    /// Returns [`ClientError::Lost`] if no response arrived, in which case the outcome is unknown.
     pub async fn join(&mut self, asked: pb::JoinRequest) -> Result<pb::JoinResponse, ClientError> {
         let call = self.request(asked);
         let call = self.grpc.join(call);
@@ -140,7 +142,7 @@ impl PeerClient {
     /// other node has accepted the introduction. The stream ends when `frames` is closed.
     ///
     /// # Errors
-    /// The other node rejects this node, or does not respond.
+    /// Fails if the other node rejects this node, or does not respond.
     pub async fn exchange(
         &mut self,
         introduction: pb::Introduction,
@@ -170,11 +172,11 @@ async fn call_with_timeout<T>(
 }
 
 impl Notices {
-    /// Waits for the next notice, and returns the number of frames that the other node has received. Returns `None` if
-    /// that node closed the exchange without an error.
+    /// Waits for the next acknowledgement, and returns the number of frames that the other node has received. Returns
+    /// `None` if that node has closed the stream without an error.
     ///
     /// # Errors
-    /// The connection broke, or the other node ended the exchange with a reason.
+    /// Fails if the connection broke, or if the other node closed the stream with an error.
     pub async fn next(&mut self) -> Result<Option<u64>, ClientError> {
         let notice = self.notices.message().await;
         let notice = notice.map_err(|status| ClientError::of(status, &self.address))?;

@@ -1,5 +1,5 @@
-//! Converts messages between replicas to protobuf and back. Received messages are checked
-//! here, so that later code never sees an invalid group or replica, or entries with gaps.
+//! Converts the Raft messages between replicas to and from protobuf. Received messages are validated here, so that
+//! later code never sees an invalid Raft group id or replica id, or entries whose indexes have gaps.
 
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::{
@@ -9,7 +9,8 @@ use duramen_model::{
 
 /// The maximum payload of one message, in bytes.
 pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
-/// The maximum size of a frame as gRPC counts it, in bytes: one message and its framing.
+/// The maximum encoded size of a frame between nodes, in bytes. It has room for the largest Raft message and its
+/// overhead.
 pub const FRAME_BYTES_MAX: usize = (64 << 20) + (4 << 20);
 /// The maximum number of entries in one message.
 pub const ENTRIES_MAX: usize = 65_536;
@@ -29,7 +30,7 @@ pub enum PeerWireError {
         /// The kind's wire value.
         kind: i32,
     },
-    /// The group id is invalid.
+    /// The Raft group id is invalid.
     #[error("{raw} is not a valid group id")]
     Group {
         /// The invalid id.
@@ -98,10 +99,10 @@ pub fn wire_bytes(message: &PeerMessage) -> u64 {
         + message.snapshot.as_ref().map_or(0, around) as u64
 }
 
-/// Converts a message to send it.
+/// Converts an outgoing Raft message to protobuf.
 ///
 /// # Errors
-/// An entry's payload has not been loaded from the log, or the message exceeds a limit.
+/// Fails if an entry's payload has not been loaded from the log, or the message exceeds a limit.
 pub fn message_to_pb(message: PeerMessage) -> Result<pb::GroupMessage, PeerWireError> {
     check_size(&message)?;
     let entries = message.entries.into_iter().map(entry_to_pb).collect::<Result<_, _>>()?;
@@ -130,10 +131,10 @@ pub fn message_to_pb(message: PeerMessage) -> Result<pb::GroupMessage, PeerWireE
     })
 }
 
-/// Checks and converts a received message.
+/// Validates a received Raft message and converts it from protobuf.
 ///
 /// # Errors
-/// The message is invalid: its sender violates the protocol, or uses a newer version.
+/// Fails if the message is invalid, which means that its sender violates the protocol or uses a newer version.
 pub fn message_from_pb(message: pb::GroupMessage) -> Result<PeerMessage, PeerWireError> {
     let kind = kind_from_pb(message.kind)?;
     let group =
@@ -195,7 +196,7 @@ pub fn commit_to_pb(notice: CommitNotice) -> pb::CommitNotice {
 /// Validates a received commit notice and converts it from protobuf.
 ///
 /// # Errors
-/// The group id or a replica id is invalid.
+/// Fails if the group id or a replica id is invalid.
 pub fn commit_from_pb(notice: pb::CommitNotice) -> Result<CommitNotice, PeerWireError> {
     let pb::CommitNotice { group, from, to, term, commit } = notice;
     let replica = |raw| ReplicaId::from_raw(raw).ok_or(PeerWireError::Replica { raw });

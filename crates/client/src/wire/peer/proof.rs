@@ -8,13 +8,13 @@ use ring::hmac;
 use std::fmt;
 use tonic::metadata::AsciiMetadataValue;
 
-/// The key of the proof in a call's metadata.
+/// The name of the gRPC metadata header that carries the proof.
 const HEADER: &str = "duramen-peer-proof";
 /// The fixed message whose HMAC a node sends as its proof. The gossip key signs this message for no other purpose.
 const PURPOSE: &[u8] = b"duramen.v1 peer";
 
-/// A proof that a node knows the gossip key.
-/// The default has no key: it proves nothing, and accepts no proof.
+/// A proof that a node knows the gossip key. The default value has no key, so it adds no proof to outgoing calls and
+/// rejects every proof from another node.
 #[derive(Clone, Default)]
 pub struct PeerProof(Option<(hmac::Key, AsciiMetadataValue)>);
 
