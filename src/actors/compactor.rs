@@ -1,8 +1,9 @@
 //! The compactor actor. It queues the compaction runs of all replicas on a node and executes them one at a time, each
 //! on a thread of its own.
 //!
-//! Every [`QueuePass`] completes exactly once for its replica: with the outcome of the run, or with a dropped reply if
-//! the actor stops before the run has begun. The replica's state machine then decides when to retry.
+//! A replica gets exactly one result for every [`QueuePass`] that it sends. Normally that is the outcome of the
+//! compaction run. If the actor stops before the run has begun, the reply channel is closed instead, and the replica
+//! decides when to retry.
 
 use crate::history::CompactionRunOutcome;
 use crate::history::runner::pass::CompactionRunTask;
@@ -27,7 +28,8 @@ const MAILBOX_LEN_MAX: usize = 2 * PASSES_MAX;
 /// The niceness of the compaction thread, relative to the threads that serve clients.
 const NICENESS: i32 = 5;
 
-/// Restart policy: always. Replicas request their compaction runs again.
+/// Returns the compactor's restart policy, which is to always restart. A restart loses the queued compaction runs, but
+/// the replicas request them again.
 fn spec() -> ChildSpec {
     ChildSpec {
         admission: Admission { messages_max: PASSES_MAX, bytes_max: usize::MAX },
@@ -62,20 +64,20 @@ impl Compactor {
     }
 }
 
-/// State that outlives an incarnation of the actor, because an active compaction run does too.
+/// The compactor's state that survives a restart of the actor. A compaction thread may keep running across a restart.
 #[derive(Debug, Default)]
 struct SharedCompactorState {
     /// A compaction thread holds this lock until it has stopped writing. A new incarnation waits for the same lock, so
     /// its runs never overlap with a run of an earlier incarnation.
     fence: Arc<tokio::sync::Mutex<()>>,
     running_partition: Mutex<Option<String>>,
-    /// Records the compaction runs as the worker `compactor/passes`.
+    /// Records the compaction runs for debugging, under the path `compactor/passes`.
     recorder: OnceLock<Arc<Recorder>>,
     /// Whether a panic in a compaction run has crashed the actor before. See [`PassPanicked`].
     has_reported_panic: AtomicBool,
 }
 
-/// Requests a compaction run. The reply is sent once the run can no longer write.
+/// Requests a compaction run. The reply is sent only after the run has stopped writing to the replica's files.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct QueuePass {
@@ -83,7 +85,8 @@ pub(crate) struct QueuePass {
     pub reply: Reply<CompactionRunOutcome>,
 }
 
-/// Cancels a queued compaction run immediately. An active run checks its cancel flag itself.
+/// Cancels a compaction run that is still queued. A run that has begun needs no message, because it polls its cancel
+/// flag.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CancelPass {
@@ -93,8 +96,8 @@ pub(crate) struct CancelPass {
 
 /// A compaction run has panicked, and its replica has been notified of the failure.
 ///
-/// Only the first such panic on a node crashes the actor, so that a crash report is written. If all did, a few replicas
-/// with bad data would use up the restart limit, and no other replica would be compacted any more.
+/// The first such panic on a node crashes the actor, so that a crash report is written. Later panics do not crash it.
+/// Otherwise a few replicas with bad data could exhaust the restart limit, and stop compaction for all replicas.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct PassPanicked {
@@ -140,8 +143,8 @@ impl CompactorActor {
     }
 
     fn start_next(&mut self, fence: OwnedMutexGuard<()>, context: &Context<Self>) {
-        // A compaction run whose log actor has stopped still gets a thread, and returns at once. The run may hold the
-        // last references to the files of a deleted partition, and closing those files can block.
+        // Spawn a thread even if the replica's log actor has stopped and there is nothing to compact. The task may hold
+        // the last references to a deleted partition's files, and closing them must not block this actor.
         let Some(request) = self.queue.pop_front() else { return };
         // The request is sent only after the thread has been spawned, so that a failure to spawn can still be reported
         // through the request's reply.
@@ -174,7 +177,8 @@ impl Actor for CompactorActor {
 }
 
 impl Drop for CompactorActor {
-    /// Cancels the active compaction run, whose thread still sends its reply, and drops the replies of the queued runs.
+    /// Cancels the active compaction run and discards the queued ones. The active run's thread still sends its reply,
+    /// whereas the reply channels of the queued runs are closed.
     fn drop(&mut self) {
         if let Some(cancel) = &self.last_cancel {
             cancel.store(true, Ordering::SeqCst);
@@ -258,7 +262,7 @@ struct CompactionThread {
 }
 
 impl CompactionThread {
-    /// Runs the compaction and sends its outcome. Blocks.
+    /// Executes the compaction run on the calling thread, and replies with its outcome.
     fn run(self) {
         let Self { request: QueuePass { task, reply }, fence, actor, shared, recorder } = self;
         // `nice` is per thread only on Linux. A failure is ignored, because compaction works at any priority.

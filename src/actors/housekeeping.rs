@@ -2,9 +2,10 @@
 //! consumers that hold a stream without reading. It also maintains the node's ballast file, which reserves disk space
 //! that is released when the disk fills up.
 //!
-//! A checkpoint costs several syncs, so logs that have grown only a little take turns. The number of syncs then depends
-//! on the bytes written, not on the number of partitions. The reminders of a round are spread over the interval,
-//! because many simultaneous checkpoints would delay the syncs of client appends.
+//! The actor sends one *round* of reminders per interval. A checkpoint costs several disk syncs, so each round includes
+//! only a few of the logs that have grown just a little. The number of syncs then depends on the bytes written, not on
+//! the number of partitions. The reminders of a round are spread over the interval, because many simultaneous
+//! checkpoints would delay the syncs of client appends.
 
 use super::log::{LogActor, RunRetention};
 use super::task::blocking;
@@ -29,9 +30,9 @@ pub fn spec() -> ChildSpec {
 /// A partition that housekeeping looks after.
 #[derive(Debug, Clone)]
 pub struct WatchedPartition {
-    /// The log actor to remind.
+    /// The log actor, which is periodically told to apply retention and write a checkpoint.
     pub log: ActorRef<LogActor>,
-    /// The partition, whose readers are watched.
+    /// The partition's handle, through which housekeeping detects consumers that have stopped reading.
     pub handle: PartitionHandle,
     /// Whether the partition's records expire by age, so that retention has work even without new writes.
     pub has_age_limit: bool,
@@ -42,20 +43,21 @@ pub struct WatchedPartition {
 /// Lists the partitions of this node.
 pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
 
-/// The number of rounds between reminders for an idle partition that has an age limit or exceeds its size limit. The
-/// partitions are staggered, so that they are not all reminded in the same round.
+/// An idle partition that has an age limit, or exceeds its size limit, applies retention once in this many housekeeping
+/// rounds. The partitions are staggered, so that they do not all use the same round.
 const AGE_ROUNDS: u64 = 12;
-/// A log that has grown by this many bytes is reminded in the next round. This bounds the data that crash recovery must
-/// read.
+/// A log that has grown by this many bytes is told to write a checkpoint in the next housekeeping round. This bounds
+/// the data that crash recovery must read.
 const GROWN_BYTES: u64 = 2 << 20;
-/// The maximum number of logs with only small changes that are reminded in one round.
+/// Logs with only small changes take turns to write a checkpoint. At most this many do so in one housekeeping round.
 const TURNS_MAX: usize = 16;
-/// The longest pause between two reminders.
+/// The maximum pause between the requests to two consecutive logs in a housekeeping round.
 const APART_MAX: Duration = Duration::from_millis(250);
-/// The delay before the ballast file is first maintained, so that it does not slow down the syncs of node startup.
+/// The delay before the ballast file is first checked or created. It keeps that work from slowing down the disk syncs
+/// of node startup.
 const BALLAST_AFTER: Duration = Duration::from_millis(100);
 
-/// The state of a partition at its last reminder.
+/// The state that a partition had when its log was last told to run housekeeping.
 #[derive(Debug, Clone, Copy, Default)]
 struct LastReminder {
     round: u64,
@@ -75,8 +77,8 @@ pub struct HousekeepingActor {
     has_space_error: bool,
     every: Duration,
     round: u64,
-    /// The state of each partition at its last reminder. A partition whose flush count and term are unchanged has
-    /// nothing to do, so idle partitions cost nothing.
+    /// The state of each partition when its log was last told to run housekeeping. This lets the actor skip idle
+    /// partitions, whose flush count and term have not changed since.
     reminded: BTreeMap<ActorPath, LastReminder>,
     /// The readers that were logged as stuck, by partition and reader id.
     reported: BTreeSet<(ActorPath, u64)>,
@@ -100,7 +102,7 @@ impl HousekeepingActor {
         Self { env, partitions, space, has_space_error: false, every, round: 0, reminded, reported }
     }
 
-    /// Measures the free space and restores the ballast. Repeats one interval after it completes.
+    /// Measures the free disk space and restores the ballast file. Then schedules the next call, one interval later.
     fn maintain_space(&mut self, context: &mut Context<Self>) {
         let space = Arc::clone(&self.space);
         let maintained = blocking(move || space.maintain()).into_actor(self);
@@ -116,10 +118,11 @@ impl HousekeepingActor {
         }));
     }
 
-    /// Returns the logs to remind in this round.
+    /// Returns the logs that should apply retention and write a checkpoint in this round, with their current state.
     fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, LastReminder)> {
         self.round += 1;
-        // On a full disk, no write arrives that would make a log due, so logs must not wait for their turn.
+        // When disk space is short, logs must not wait for their turn to free some. A full disk accepts no writes, so
+        // they would never become due by growing.
         let is_short = self.space.is_short();
         let known = std::mem::take(&mut self.reminded);
         let mut due = Vec::new();
@@ -169,7 +172,7 @@ impl HousekeepingActor {
         due
     }
 
-    /// Reminds the logs one after another, all before the next round.
+    /// Tells each log that is due to run housekeeping. The requests are spaced out, but fit into one interval.
     fn remind(&mut self, partitions: &[WatchedPartition], context: &mut Context<Self>) {
         let due = self.due(partitions);
         let apart = (self.every / (due.len() as u32 + 1)).min(APART_MAX);
@@ -211,7 +214,7 @@ impl HousekeepingActor {
                 stuck.insert(key);
             }
         }
-        // A reader that reads again and then stops is logged once more.
+        // Forget the readers that have resumed, so that they are logged again if they get stuck again.
         self.reported = stuck;
     }
 }

@@ -1,6 +1,6 @@
-//! The journal actor. It tells logs to sync their segments before the journal reuses its files, erases old files, and
-//! logs changes of the journal's state. The journal's sync rounds run on the logs' thread pool, and are recorded as
-//! `journal/rounds`.
+//! The journal actor. It tells partition logs to sync their segments before the journal reuses its files. It also
+//! erases old journal files, and reports changes of the journal's state. The journal's group commits (*sync rounds*)
+//! run on the log pool instead, and are recorded for debugging under the path `journal/rounds`.
 
 use super::log::{IoPool, JournalHost, LogActor, SyncSegment, Work};
 use crate::log::LogError;
@@ -13,11 +13,13 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of times that file ages are checked within the age limit. Checks are at most [`LOOK_INTERVAL_MAX`] apart.
+/// The number of checks for expired journal files within a file's maximum age. There are more checks if they would
+/// otherwise be more than [`LOOK_INTERVAL_MAX`] apart.
 const LOOKS_PER_AGE: u32 = 10;
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// Restart policy: always. A log that misses a sync request syncs at its next checkpoint.
+/// Returns the journal actor's restart policy, which is to always restart. If a restart loses a request for a log to
+/// sync its segment, that log still syncs at its next checkpoint.
 pub fn spec() -> ChildSpec {
     ChildSpec { restart: Restart::Permanent, ..ChildSpec::new("journal") }
 }
@@ -89,7 +91,8 @@ impl JournalActor {
     /// Erases expired journal files. Touches neither the disk nor any log until a file has expired.
     fn erase_expired_files(&mut self, context: &mut Context<Self>) {
         let Some(journal) = self.io_pool.journal().cloned() else { return };
-        // A file is first seen up to one interval late, and is erased one interval after its logs were told to sync.
+        // Expire files two check intervals early, so that they are gone within `age_max`. A file is first noticed up to
+        // one interval late, and is erased one interval after its logs were told to sync their segments.
         let age = self.age_max.saturating_sub(2 * self.check_interval());
         if !journal.expire(self.env.clock().monotonic(), age) || self.is_erasing {
             return;

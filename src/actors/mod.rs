@@ -1,5 +1,5 @@
-//! The actors: one file or folder each, with its messages, handlers and restart policy. They are thin
-//! on purpose: pure cores such as [`crate::raft`] make the decisions, and a pool of threads does the work that blocks.
+//! The node's actors. Each has one file or folder, with its messages, handlers and restart policy. Actors contain
+//! little logic: pure state machines such as [`crate::raft`] make the decisions, and a thread pool does blocking work.
 //!
 //! Start with the two actors of a partition, [`raft`] and [`log`]. What they publish, and the handle by which front
 //! ends use them, is in [`crate::partition`].
@@ -34,7 +34,7 @@ pub(crate) mod task;
 #[doc(hidden)]
 pub mod tiering;
 
-// Released programs use these paths.
+// These re-exports keep the import paths of earlier releases working.
 #[doc(hidden)]
 pub use crate::diagnosis::{explain, observer, service_failures};
 #[doc(hidden)]

@@ -21,17 +21,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// The maximum number of queued requests for one service.
 const WAITING_MAX: usize = 10_000;
-/// The maximum number of requests in one round.
+/// The maximum number of requests that the leader handles in one round, before it stores their changes together.
 const ROUND_REQUESTS_MAX: usize = 1_000;
-/// The size of changes at which a round stops accepting requests.
+/// The total size of unstored changes, in bytes, at which the leader stops adding requests to the current round.
 const ROUND_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of records in one read while applying the log.
 const READ_RECORDS_MAX: usize = 1_000;
-/// The approximate maximum size of one read.
+/// The approximate maximum size of one read from the log, in bytes.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The number of old records that are examined for rewriting in one round. A round with many changes examines more.
+/// The number of old records that the leader examines in one round to shorten the log. It appends the live ones again.
+/// A round with many changes examines more records, so that the log still shrinks.
 const MOVED_MAX: usize = 500;
 /// The approximate maximum size of the old records that one round rewrites.
 const MOVED_BYTES_MAX: usize = 4 << 20;
@@ -84,9 +85,9 @@ impl<S: Service> ServiceHandle<S> {
         answered.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
-    /// Like [`ServiceHandle::request`], but an immediate response needs no leadership confirmation, so a deposed leader
-    /// may return a stale one. This is meant for metrics, whose polling would otherwise wake the partition's Raft
-    /// group.
+    /// Like [`ServiceHandle::request`], but skips the leadership confirmation if the service responds immediately. A
+    /// deposed leader may therefore return a stale response. Use this to poll metrics without waking the partition's
+    /// idle Raft group.
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
@@ -97,7 +98,7 @@ impl<S: Service> ServiceHandle<S> {
     }
 
     /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
-    /// An offset is valid until the record is moved or removed.
+    /// An offset is valid until the host removes the record, or appends it again to shorten the log.
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
@@ -245,8 +246,10 @@ impl<S: Service> ServiceReplica<S> {
         }
     }
 
-    /// Returns whether the in-memory state is current. Keeps waiting for confirmation while this replica leads: a
-    /// leader without a majority steps down soon, and a merely slow one should not have to replay its log.
+    /// Returns whether this replica still leads and its in-memory state covers all committed records.
+    ///
+    /// The leadership confirmation is retried without a timeout, because giving up would force a slow leader to replay
+    /// its log. The wait still ends soon, since a leader that has no majority steps down.
     async fn is_current(&self, term: Term) -> bool {
         loop {
             match confirm_leadership(&self.partition, term).await {
@@ -364,7 +367,7 @@ impl<S: Service> ServiceReplica<S> {
                     None => return,
                 },
                 () = timer => {}
-                // Another leader has written to the log, or the partition is gone.
+                // Wake up if another leader has written to the log, or if the partition has left this node.
                 _ = self.committed.changed() => {}
             }
         }
@@ -400,13 +403,13 @@ impl<S: Service> ServiceReplica<S> {
         self.store(changes).await && (stores || !has_claims || self.is_current(term).await)
     }
 
-    /// Stores changes. If the log has grown long, also appends its oldest live records again, so that its start can be
-    /// deleted.
+    /// Stores `changes` in the log, and returns whether that succeeded. If the log has grown long, also appends the
+    /// oldest live records again, so that the beginning of the log can be deleted.
     async fn store(&mut self, mut changes: Vec<KeyChange>) -> bool {
         if self.live.needs_rewrite() {
             let wanted = MOVED_MAX.max(2 * changes.len());
-            // Append large changes separately, because together with the moved records they could exceed the size limit
-            // of an append.
+            // Append large changes separately, because together with the rewritten old records they could exceed the
+            // size limit of an append.
             let is_large = changes.iter().map(KeyChange::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
             if is_large && !self.append(std::mem::take(&mut changes)).await {
                 return false;
@@ -460,8 +463,9 @@ impl<S: Service> ServiceReplica<S> {
         true
     }
 
-    /// Adds the oldest live records to `changes`, with the current state of their keys. Examines `wanted` records,
-    /// which must be more than the round appends, so that the log shrinks.
+    /// Adds the oldest live records to `changes`, with the current state of their keys, so that the beginning of the
+    /// log can be deleted. `wanted` is the number of old records to examine. For the log to shrink, it must exceed the
+    /// number of new changes in the round.
     async fn add_rewritten_records(&mut self, changes: &mut Vec<KeyChange>, wanted: usize) -> bool {
         let changed: HashSet<Bytes> = changes.iter().map(|change| change.key.clone()).collect();
         let mut next = self.live.needed_from();
@@ -515,6 +519,8 @@ impl ServiceRecorder {
         self.0.as_ref().map(|recorder| Stamp::now(&**recorder.clock())).unwrap_or_default()
     }
 
+    /// Records in the flight recorder that the service begins to handle a message.
+    ///
     /// # Panics
     /// Panics if a test has injected a panic for this message.
     fn begin(

@@ -24,7 +24,7 @@ pub const TRACE_FILE: &str = "trace";
 /// The prefix of the last line that a launched process prints.
 const SUMMARY: &str = "simulation: ";
 
-/// Runs the calling test in a simulation, once for each seed of [`SEEDS_VARIABLE`]; by default for seed 1.
+/// Runs the calling test in a simulation, once for each seed in [`SEEDS_VARIABLE`]. The default is seed 1 only.
 ///
 /// Call it as the only statement of a `#[test]`. The test must start no other program.
 ///
@@ -65,15 +65,16 @@ pub fn launched_seed() -> Option<u64> {
     std::env::var(SEED_VARIABLE).ok()?.parse().ok()
 }
 
-/// Simulates this process from here on, runs `test`, and exits: with status 0 if it returns true.
+/// Switches this process to the simulated kernel, runs `test`, and exits. The exit status is 0 if `test` returns true.
 ///
-/// Only for a process that a [`SeedLauncher`] has started. Threads that exist already must do nothing from now on.
+/// Call this only in a process that a [`SeedLauncher`] has started. Other threads that already exist are not simulated,
+/// so they must stay idle from now on.
 pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
     let is_traced = std::env::var(TRACE_VARIABLE).is_ok_and(|it| it == "1");
     let processor = std::env::var(PROCESSOR_VARIABLE).ok().and_then(|it| it.parse().ok());
     boundary::start_simulating(Kernel::new(seed, is_traced), processor);
-    // Use a new thread, because the addresses on its stack do not depend on the length of the arguments and the
-    // environment.
+    // Run the test on a new thread to get reproducible stack addresses. On the main thread, they depend on the length
+    // of the arguments and the environment.
     let thread = std::thread::Builder::new().name("test".into()).stack_size(8 << 20).spawn(test);
     let has_passed = thread.is_ok_and(|thread| thread.join().unwrap_or(false));
     boundary::unobserved(|| {
@@ -84,7 +85,7 @@ pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
     })
 }
 
-/// A process of this test program that is about to run one seed.
+/// Configures and starts a child process of this test binary, which runs the simulation for one seed.
 #[derive(Debug)]
 pub struct SeedLauncher {
     command: Command,
@@ -126,20 +127,21 @@ impl SeedLauncher {
     /// Prepares to run the calling `#[test]`.
     ///
     /// # Panics
-    /// On a thread without a name. The test harness names each thread after its test.
+    /// Panics if the calling thread has no name. The name identifies the test, because the test harness names each
+    /// thread after its test.
     pub fn this_test(seed: u64) -> Self {
         let thread = std::thread::current();
         let name = thread.name().expect("called on the thread of a test");
         Self::new(seed, [name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
     }
 
-    /// Chooses the process's processor, so that parallel processes do not share one.
+    /// Pins the child process to the allowed CPU with index `place`, so that parallel simulations do not share a CPU.
     #[must_use]
     pub fn on_processor(self, place: usize) -> Self {
         self.env(PROCESSOR_VARIABLE, place.to_string())
     }
 
-    /// Sets an environment variable. The process inherits none.
+    /// Sets an environment variable for the child process, which does not inherit this process's environment.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
         self.command.env(name, value);

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// A machine with threads, an address, a wall clock and a disk. A thread belongs to the machine of its creator.
+/// A simulated machine with its own threads, IP address, wall clock and disk. A new thread belongs to the same machine
+/// as the thread that spawned it.
 ///
 /// All machines share the process's statics and heap. A killed thread never releases its locks, so a test must not
 /// touch any object that a killed machine has used.
@@ -45,7 +46,7 @@ impl Machine {
         (usize::from(number) < Self::COUNT).then_some(Self(number))
     }
 
-    /// Returns the directory that represents the machine's disk. It exists once the machine has had a thread.
+    /// Returns the directory that represents the machine's disk. It is created when the machine's first thread starts.
     pub fn directory(self) -> PathBuf {
         Path::new(ROOT).join(self.directory_name())
     }
@@ -75,7 +76,8 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.kill(self));
     }
 
-    /// Like [`Machine::kill`], but peers are not notified, and unsynced changes may be lost.
+    /// Simulates a power cut. This is like [`Machine::kill`], but the machine's TCP peers are not notified, and file
+    /// changes that were not synced may be lost.
     pub fn cut_power(self, cut: PowerCut) {
         with_kernel_mut(|kernel| {
             kernel.machine(self).is_off = true;
@@ -98,8 +100,8 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.machine(self).is_paused = true);
     }
 
-    /// Pauses the machine at the `count`-th sync or rename from now, inside the sync or before the rename, so that a
-    /// test can crash it at that step.
+    /// Pauses the machine at its `count`-th disk step from now, so that a test can crash it there. A disk step is a
+    /// file sync or a rename. The machine pauses during a sync, or just before a rename.
     pub fn pause_at_disk_step(self, count: u32) {
         with_kernel_mut(|kernel| kernel.machine(self).disk_steps_until_pause = count);
     }
@@ -124,12 +126,12 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.machine(self).clock_offset_ns = offset_ms * 1_000_000);
     }
 
-    /// Adds a random delay of up to `delay_max` to each of the machine's syncs.
+    /// Adds a random delay of up to `delay_max` to each of the machine's disk syncs.
     pub fn set_disk_delay(self, delay_max: Duration) {
         with_kernel_mut(|kernel| kernel.machine(self).disk_delay_max = delay_max);
     }
 
-    /// Makes all the machine's syncs hang, or lets them continue.
+    /// Makes all of the machine's disk syncs hang if `is_stalled` is true, and lets them continue otherwise.
     pub fn set_disk_stalled(self, is_stalled: bool) {
         with_kernel_mut(|kernel| kernel.machine(self).is_disk_stalled = is_stalled);
     }

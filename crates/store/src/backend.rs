@@ -1,4 +1,5 @@
-//! The traits that each kind of store implements. Keys arrive validated and include the store's prefix.
+//! The traits that each kind of object store implements. `Store` validates every key, and prepends its prefix, before
+//! it passes the key to a backend.
 
 use crate::error::BackendError;
 use crate::{Object, Patience};
@@ -9,8 +10,8 @@ use std::sync::Arc;
 
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    /// Creates the store itself, such as its directory. The default does nothing, for stores that their owner must
-    /// create.
+    /// Creates the underlying storage, such as a directory. The default implementation does nothing, which suits
+    /// storage that the user must create, such as a bucket.
     async fn create(&self) -> Result<(), BackendError> {
         Ok(())
     }
@@ -18,7 +19,8 @@ pub(crate) trait Backend: Send + Sync {
     /// Sets the retry budget. Backends that do not retry requests ignore it.
     fn set_patience(&self, _: Patience) {}
 
-    /// Returns whether a deletion has shown that the store keeps deleted objects as older versions.
+    /// Returns whether the store is known to keep deleted objects as older versions. A backend learns this only from
+    /// the response to a deletion.
     fn keeps_versions(&self) -> bool {
         false
     }
@@ -26,8 +28,8 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns a writer for a new object. Sends no request.
     fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer>;
 
-    /// Reads a range of an object, or the whole object if `range` is `None`. The range is never empty. The result may
-    /// cover only a part of it.
+    /// Reads a byte range of an object, or the whole object if `range` is `None`. Callers never pass an empty range.
+    /// The result may be shorter than the requested range.
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BackendError>;
 
     async fn size(&self, key: &str) -> Result<u64, BackendError>;
@@ -52,7 +54,7 @@ pub(crate) trait Backend: Send + Sync {
 /// An object that is being written. Dropping it discards what was written.
 #[async_trait]
 pub(crate) trait Writer: Send + Sync {
-    /// The size of every part but the last.
+    /// Returns the size of the parts in which the object must be written, in bytes. Only the last part may be smaller.
     fn part_bytes(&self) -> usize;
 
     async fn write(&mut self, part: Vec<Bytes>) -> Result<(), BackendError>;

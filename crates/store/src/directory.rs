@@ -1,8 +1,8 @@
-//! A store in a directory: one file for each object.
+//! An object store in a directory, with one file for each object.
 //!
-//! An upload is a locked file in `.uploads`, which is flushed and then renamed. A killed process loses its locks, so
-//! the next upload or deletion recognises its files and removes them. The directory backend of `object_store` would
-//! hide such files forever.
+//! An upload writes to a locked file in `.uploads`, which it then syncs and renames. If the process is killed, its
+//! locks are released, so the next upload or deletion can recognise the leftover files and remove them. The directory
+//! backend of `object_store` is not used because it would hide such files and never remove them.
 //!
 //! Only the owner may read the files, because a backup holds all records and the users' credentials.
 #![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
@@ -28,8 +28,8 @@ const PART_BYTES: usize = 1 << 20;
 const STEP_MAX: Duration = Duration::from_secs(300);
 /// An upload that has not been written to for this long counts as abandoned, even if it is locked.
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The maximum number of attempts to rename an upload. A concurrent deletion may remove an empty folder just as the
-/// upload is moved into it.
+/// The maximum number of attempts to move a finished upload to its final path. An attempt can fail because a concurrent
+/// deletion removes the destination folder while it is still empty.
 const RENAME_TRIES_MAX: usize = 5;
 
 pub(crate) struct DirectoryBackend {
@@ -157,7 +157,7 @@ impl Writer for FileWriter {
     }
 }
 
-/// A locked file in `.uploads`. Dropping the value removes the file from that folder.
+/// The locked temporary file of an upload in progress. Dropping the value removes the file from `.uploads`.
 struct UploadFile {
     file: File,
     path: PathBuf,
@@ -213,7 +213,7 @@ fn remove_abandoned_uploads(root: &Path) {
         let Ok(metadata) = entry.metadata() else { continue };
         let idle = metadata.modified().ok().and_then(|time| time.elapsed().ok());
         let open = || File::options().write(true).open(entry.path());
-        // An empty file is not treated as unlocked, because its creator may be just about to lock it.
+        // A missing lock does not prove that an empty file is abandoned, because its creator may be about to lock it.
         let is_unlocked = metadata.len() > 0 && open().is_ok_and(|file| file.try_lock().is_ok());
         if is_unlocked || idle.is_some_and(|idle| idle > UPLOAD_IDLE_MAX) {
             let _ = fs::remove_file(entry.path());
@@ -271,7 +271,7 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        // Only root may read `lost+found`, which is at the top of most volumes.
+        // Skip unfinished uploads, and `lost+found`, which is at the top of most volumes and only root may read.
         let is_ours = |name: &&str| ![UPLOADS, "lost+found"].contains(name);
         let Some(name) = name.to_str().filter(is_ours) else { continue };
         // Follow symbolic links as a read does, but skip dangling links and cycles.
@@ -302,8 +302,8 @@ fn is_link_cycle(link: &Path) -> bool {
     passed.any(|folder| folder.starts_with(&target))
 }
 
-/// Deletes an object and any folders that become empty. The deletion is durable, so that a manifest never reappears
-/// after the files that it names were deleted.
+/// Deletes an object and any folders that become empty. The deletion is synced to disk. Otherwise a backup's deleted
+/// manifest could reappear after a crash, although the files that it lists are gone.
 fn delete(root: &Path, key: &str) -> io::Result<()> {
     remove_abandoned_uploads(root);
     fs::remove_file(root.join(key))?;
@@ -350,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_file_system_without_a_sync_of_folders_is_excused_and_a_denial_names_no_keys() {
-        // Syncing a pipe fails with the same error as syncing a folder on a file system that does not support that.
+        // The pipe stands in for a folder on a file system that cannot sync folders. Both fail with the same error.
         let pipe = File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0));
         assert!(pipe.sync_all().is_err() && sync_folder(&pipe).is_ok());
         let denied = classify_io_error(Path::new("."), &ErrorKind::PermissionDenied.into());

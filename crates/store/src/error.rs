@@ -4,7 +4,7 @@ use object_store::client::{HttpError, HttpErrorKind};
 use std::error::Error;
 use std::{fmt, iter};
 
-/// A failure, with the URL of the object or store that it concerns. It contains no secret.
+/// An error from an object store, with the URL of the object or store that it concerns. It never contains credentials.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct StoreError {
     kind: StoreErrorKind,
@@ -37,13 +37,14 @@ impl StoreError {
         matches!(self.kind, StoreErrorKind::Denied | StoreErrorKind::Forbidden)
     }
 
-    /// Returns whether the object is missing or not accessible with these credentials. Amazon denies the request for a
-    /// missing object if the credentials may list only a part of the bucket.
+    /// Returns whether this error could mean that the object does not exist. That includes a missing permission,
+    /// because Amazon S3 reports a missing object as forbidden if the credentials may list only part of the bucket.
     pub fn may_be_absent(&self) -> bool {
         matches!(self.kind, StoreErrorKind::NotFound | StoreErrorKind::Forbidden)
     }
 
-    /// Returns whether the request failed without revealing anything about the object. The same call may succeed later.
+    /// Returns whether the store could not serve the request, so that the object's state is unknown. The same call may
+    /// succeed later.
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self.kind,
@@ -96,7 +97,7 @@ impl StoreError {
 pub(crate) enum StoreErrorKind {
     NotFound,
     Denied,
-    /// Denied for lack of a permission in a bucket.
+    /// The bucket denied the request because the credentials lack a permission.
     Forbidden,
     /// A transient failure. The S3 backend retries the request.
     Unavailable,

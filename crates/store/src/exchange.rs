@@ -20,7 +20,7 @@ pub(crate) struct BucketHttpService {
     pub transport: Transport,
     pub keys: AwsCredentialProvider,
     pub region: String,
-    /// Set once the response to a deletion has reported a delete marker.
+    /// Whether the bucket is known to be versioned. It is set once a response to a deletion reports a delete marker.
     pub keeps_versions: Arc<AtomicBool>,
 }
 
@@ -41,7 +41,7 @@ impl BucketHttpService {
                 }
                 return validate_response(&request, answer);
             }
-            // Amazon sends redirects during the first hours of a new bucket.
+            // Follow redirects, which Amazon S3 sends during the first hours after a bucket is created.
             let is_redirect = matches!(answer.status().as_u16(), 307 | 308);
             match header(&answer, "location") {
                 Some(location) if is_redirect => self.redirect(&mut request, location).await?,
@@ -96,8 +96,8 @@ fn redirect_target(from: &Uri, location: &str) -> Option<Uri> {
     (is_near && keeps_tls && is_valid).then_some(to)
 }
 
-/// Checks that a successful response has the expected content. Proxies may respond to any request with a page and
-/// status 200, and S3 itself sends some errors with that status.
+/// Checks that a successful response has the expected content. Status 200 is not proof of success, because a proxy may
+/// send it with its own web page, and S3 itself sends it with some errors.
 fn validate_response(
     request: &HttpRequest,
     answer: Response<Bytes>,
@@ -112,8 +112,8 @@ fn validate_response(
             return Ok(answer.map(|_| page.into()));
         }
         Method::GET => {
-            // duramen stores no HTML or XML, so such a body is probably a proxy's page. It counts as the object only
-            // with S3's headers, since someone else may have overwritten the object.
+            // duramen stores no HTML or XML, so such a body is probably a proxy's web page. However, another program
+            // may have overwritten the object, so accept the body if the response has S3's headers.
             let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
                 || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
             let is_object = if is_markup {

@@ -1,7 +1,7 @@
 //! The credentials that sign requests: either configured keys, or those of the machine's or pod's role.
 //!
-//! `object_store` fetches and caches a role's credentials. It panics on text that is invalid in a header or a URL, so
-//! this module validates everything that it gets from the environment and from servers.
+//! `object_store` fetches and caches a role's credentials, but panics on text that is invalid in a header or a URL.
+//! This module therefore validates all values from the environment and from servers before passing them on.
 
 use crate::error::{BackendError, StoreErrorKind, sources};
 use crate::rejection::{rejection, unexpected_response};
@@ -67,8 +67,8 @@ fn can_sign(keys: &AwsCredential) -> bool {
     texts.all(|text| text.chars().all(|c| c.is_ascii_graphic()))
 }
 
-/// Chooses the source of a role's credentials, in the same order as the AWS SDKs. A configured source never falls back
-/// to the next one, whose role may have different permissions.
+/// Chooses the source of a role's credentials, in the same order as the AWS SDKs. If a configured source fails, the
+/// next one is not tried, because it may provide a role with different permissions.
 fn choose_role_source(
     variables: EnvLookup<'_>,
     mut builder: AmazonS3Builder,
@@ -108,8 +108,8 @@ fn choose_role_source(
         ));
     }
     if let Some(url) = url(FULL_URI, "")? {
-        // Without a token file, `object_store` would query the metadata address instead. `CredentialHttpService` adds
-        // the real token.
+        // Configure a dummy token file, because without one `object_store` would query the instance metadata service
+        // instead of the container's endpoint. `CredentialHttpService` adds the real token.
         let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));
     }
@@ -194,8 +194,8 @@ fn credential_rejection(answer: &Response<Bytes>) -> BackendError {
     }
 }
 
-/// The credential provider for a role. Its errors name their source, so that they are not mistaken for errors of the
-/// bucket.
+/// Provides the credentials of a cloud role. Its errors say where the credentials were requested from, so that users do
+/// not mistake them for errors from the bucket.
 struct RoleCredentialProvider {
     keys: AwsCredentialProvider,
     source: &'static str,

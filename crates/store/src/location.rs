@@ -102,7 +102,8 @@ fn parse_bucket(text: &str) -> Result<LocationKind, &'static str> {
     Ok(LocationKind::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
 }
 
-/// Validates an object key. Keys also come from manifests, and must not escape the store's directory.
+/// Validates an object key. Keys can come from backup manifests, so this check keeps a crafted key from reaching files
+/// outside the store's directory.
 pub(crate) fn check_key(key: &str) -> Result<(), &'static str> {
     let is_reserved = |part| matches!(part, "" | "." | ".." | directory::UPLOADS);
     if key.len() > KEY_BYTES_MAX {

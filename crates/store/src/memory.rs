@@ -13,7 +13,7 @@ use std::time::UNIX_EPOCH;
 use std::{fmt, mem};
 use tokio::sync::watch;
 
-/// The in-memory stores of this process. A store's name is its index. Only tests add stores.
+/// The in-memory stores that tests have created in this process. The URL `memory://N` refers to the store at index N.
 static STORES: Mutex<Vec<Weak<dyn Backend>>> = Mutex::new(Vec::new());
 
 pub(crate) fn find(name: &str) -> Option<Arc<dyn Backend>> {
@@ -60,7 +60,7 @@ impl Faults {
         self.memory.is_holding.receiver_count() as u64
     }
 
-    /// Fails the `n`-th write, copy or deletion of an object from now, counted from 1; 0 fails none.
+    /// Makes the `n`-th write, copy or deletion from now fail, where 1 is the next one. Passing 0 disables the fault.
     pub fn fail_change(&self, n: u64) {
         self.memory.state.lock().changes_to_failure = n;
     }

@@ -45,8 +45,8 @@ impl StoreOptions {
         }
     }
 
-    /// Fills unset options from `fallback`. The keys and the session token belong together, so the fallback's token is
-    /// used only if both keys come from the fallback too.
+    /// Fills unset options from `fallback`. A session token is valid only with its own keys, so the fallback's token is
+    /// used only if the access key id and the secret access key also come from `fallback`.
     #[must_use]
     pub fn or(self, fallback: Self) -> Self {
         let has_key = self.access_key_id.is_some() || self.secret_access_key.is_some();

@@ -11,13 +11,15 @@ use tokio::time::{Instant, sleep};
 
 /// The idle timeout of the first attempt. It is doubled after an attempt has timed out.
 const SILENCE: Duration = Duration::from_secs(30);
-/// The time for which a node retries a failed request. It is short because a node has its own retry schedule on top of
-/// this. `COMMAND_SPAN` is the equivalent for command-line tools.
+/// The time for which a node retries a failed request within one call to the store. It is short because the node's
+/// components retry failed calls on their own schedule.
 const NODE_SPAN: Duration = Duration::from_secs(3);
+/// The time for which a command-line tool retries a failed request.
 const COMMAND_SPAN: Duration = Duration::from_secs(5 * 60);
-/// The maximum total time of all attempts while a user waits for a first result. `PROMPT_SILENCE` is the idle timeout
-/// of the first attempt in that case.
+/// The maximum total time for all attempts of a request that should fail fast, because a user is waiting for a first
+/// result.
 const PROMPT_MAX: Duration = Duration::from_secs(25);
+/// The idle timeout of the first attempt of a request that should fail fast.
 const PROMPT_SILENCE: Duration = Duration::from_secs(10);
 /// The minimum time that must be left to start an attempt. A shorter attempt could time out and hide the real cause of
 /// the failure.
@@ -28,8 +30,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
-    /// The idle timeout of the current attempt. It is task-local because `object_store` sits between the retry loop and
-    /// the transport.
+    /// The idle timeout of the current attempt. It is task-local because the retry loop calls the transport through
+    /// `object_store`, and so cannot pass the timeout as an argument.
     static CURRENT_IDLE_TIMEOUT: Duration;
 }
 
@@ -65,8 +67,10 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// Returns a budget of five minutes per request once the store has responded, and of less than 30 seconds until
-    /// then. `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
+    /// Returns a retry budget of five minutes per request. Until the store has responded for the first time, the budget
+    /// is less than 30 seconds, so that an unreachable store is reported quickly.
+    ///
+    /// `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
     pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
         let prompt = FailFastScope::UntilFirstAnswer;
         let on_retry = Some(Arc::new(on_retry) as RetryCallback);

@@ -1,7 +1,7 @@
 //! Turns an unsuccessful response into an error.
 //!
-//! S3's error documents can quote the signed request, including the session token. They do not leave this module: only
-//! their code and message are passed on.
+//! S3's error documents can quote the signed request, including the session token. To keep the token secret, this
+//! module passes on only a document's error code and message.
 
 use crate::error::{BackendError, StoreErrorKind};
 use crate::xml::element;
@@ -92,7 +92,8 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
         (401 | 403, "") => (StoreErrorKind::Denied, ENDPOINT),
         (_, "AccessDenied") => (StoreErrorKind::Forbidden, PERMISSIONS),
         (401 | 403, _) => (StoreErrorKind::Denied, PERMISSIONS),
-        // A proxy sends a 404 without an error code while its server is starting.
+        // A 404 without an S3 error code does not prove that the object is missing. A proxy sends such a response while
+        // the server behind it is starting.
         (404, "") => (StoreErrorKind::Unavailable, ENDPOINT),
         (200..=299, _) => (StoreErrorKind::Unavailable, ENDPOINT),
         _ => (StoreErrorKind::Rejected, ENDPOINT),

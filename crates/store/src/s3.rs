@@ -21,7 +21,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// S3's limit for one PUT.
+/// The maximum size of an object, which is S3's limit for a single PUT request.
 const OBJECT_BYTES_MAX: usize = if usize::BITS > 32 { (5u64 << 30) as usize } else { usize::MAX };
 /// The maximum number of pages in a listing. It also protects against a server that sends empty pages forever.
 const PAGES_MAX: usize = 100_000;
@@ -160,8 +160,8 @@ impl Backend for BucketBackend {
         Ok(self.read(key, range).await?.0)
     }
 
-    /// Returns an object's size. This uses GET rather than HEAD, because a response to HEAD says neither whether the
-    /// object or the bucket is missing, nor that the object is archived.
+    /// Returns an object's size. This uses GET rather than HEAD, because a response to HEAD has no error document. It
+    /// would not distinguish a missing object from a missing bucket, or report that the object is archived.
     async fn size(&self, key: &str) -> Result<u64, BackendError> {
         match self.read(key, Some(0..1)).await {
             Ok((_, size)) => Ok(size),
@@ -259,7 +259,8 @@ fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, BackendError> {
     let url = format!("{scheme}://{bucket}{}", rest.trim_end_matches('/'));
     let uri: Uri = url.parse().map_err(|_| wrong())?;
     let (host, authority) = uri.host().zip(uri.authority()).ok_or_else(wrong)?;
-    // The signer panics on URLs that `Uri` accepts and browsers do not, such as `http://b.10.0.0.1`.
+    // Validate the host more strictly than `Uri` does. The request signer panics on URLs that browsers would reject,
+    // such as `http://b.10.0.0.1`.
     let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),

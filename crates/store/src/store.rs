@@ -12,7 +12,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// An entry of a listing.
+/// An object's metadata, as returned by a listing of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
     /// The object's key, relative to the store that was listed.
@@ -65,14 +65,16 @@ impl Store {
         Self { backend, root: root.trim_end_matches('/').into(), prefix: "".into() }
     }
 
-    /// Sets the retry budget for requests to a bucket. It also applies to all clones and children.
+    /// Sets the retry budget for requests to a bucket. The budget is shared with all clones of this store, and with the
+    /// stores that `child` returns.
     #[must_use]
     pub fn with_patience(self, patience: Patience) -> Self {
         self.backend.set_patience(patience);
         self
     }
 
-    /// Returns whether a deletion has shown that the bucket keeps deleted objects as older versions.
+    /// Returns whether the bucket is known to keep deleted objects as older versions. The store learns this only from
+    /// the response to a deletion.
     pub fn keeps_versions(&self) -> bool {
         self.backend.keeps_versions()
     }
@@ -139,7 +141,9 @@ impl Store {
             .map_err(|cause| self.error_for_key(key, cause))
     }
 
-    /// Returns whether an object exists, archived or not. Unlike a listing, this can prove that an object is absent.
+    /// Returns whether an object exists, even if it is archived. Use this rather than a listing to check for absence,
+    /// because a listing may be incomplete. An object that a bucket reports as forbidden also counts as absent (see
+    /// `StoreError::may_be_absent`).
     pub async fn has(&self, key: &str) -> Result<bool, StoreError> {
         match self.size(key).await {
             Err(error) if error.may_be_absent() => Ok(false),
@@ -211,8 +215,8 @@ impl Store {
         Ok(full.to_string())
     }
 
-    /// Strips the store's prefix from `key`. Returns false if the key is invalid or not below the prefix, such as the
-    /// marker that a web console creates for the folder itself.
+    /// Strips the store's prefix from `key`. Returns false if the key is invalid or not below the prefix. One such key
+    /// is that of the placeholder object that an S3 web console creates to represent the prefix as a folder.
     fn make_relative(&self, key: &mut String) -> bool {
         let is_below = key.starts_with(&*self.prefix) && check_key(key).is_ok();
         if is_below {

@@ -44,9 +44,9 @@ pub(crate) fn connector(
     Ok(builder.with_tls_config(config.with_no_client_auth()))
 }
 
-/// A verifier that trusts the certificates of a file. Each certificate counts as a CA, and a server may also present
-/// one of them as its own. This is needed because `openssl req -x509` marks a self-signed certificate as a CA, which
-/// webpki rejects for a server.
+/// Verifies a server's certificate against a CA file. It also accepts a server that presents one of the file's
+/// certificates as its own. webpki alone would reject such a self-signed certificate from `openssl req -x509`, because
+/// that command marks it as a CA.
 #[derive(Debug)]
 pub struct CaFileVerifier {
     certificates: Vec<CertificateDer<'static>>,
@@ -94,8 +94,8 @@ impl ServerCertVerifier for CaFileVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self.webpki.verify_server_cert(own, intermediates, name, ocsp, now) {
-            // Accept a trusted certificate that is marked as a CA. Its validity period needs no further check, because
-            // webpki reports this error only after checking that.
+            // Accept a server certificate that is marked as a CA if it is in the CA file. It cannot have expired,
+            // because webpki checks the validity period before it reports this error.
             Err(rustls::Error::InvalidCertificate(error))
                 if is_ca(&error) && self.certificates.iter().any(|it| it[..] == own[..]) =>
             {
@@ -135,14 +135,14 @@ impl ServerCertVerifier for CaFileVerifier {
     }
 }
 
-/// Returns whether webpki rejected a server's certificate because it is a CA. The text is matched, because rustls has
-/// no variant for this error.
+/// Returns whether webpki rejected a server's certificate for being marked as a CA. This matches on the error's text,
+/// because rustls has no variant for this error.
 fn is_ca(error: &CertificateError) -> bool {
     matches!(error, CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }
 
-/// Describes a certificate defect that older tools produce and Java still accepts. The text is meant to follow the
-/// words "the certificate".
+/// Explains `error` if it is caused by an outdated kind of certificate, which older tools produce and Java still
+/// accepts. The returned text completes a sentence that begins with "the certificate".
 pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
     match error {
         // The error is matched by its text, because rustls has no variant for it.

@@ -24,8 +24,8 @@ use std::{fmt, io};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// The slowest upload rate that is assumed. Sent data may still wait in buffers, so a request's idle timeout is
-/// extended by the time that its body takes at this rate, up to twice the normal timeout.
+/// The slowest upload rate that the idle timeout allows for. An upload looks idle while its data drains from the socket
+/// buffers. The timeout is therefore extended by the time to send the body at this rate, but is at most doubled.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// The size of the pieces in which a body is sent. Progress on each piece distinguishes a slow connection from a
 /// stalled one.
@@ -39,7 +39,7 @@ const IDLE_CONNECTIONS_MAX: usize = 16;
 pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, ProgressTrackingBody>);
 
 impl Transport {
-    /// Creates a client. The machine needs trusted CAs only if `needs_tls` is set.
+    /// Creates an HTTP client. If `needs_tls` is false, this succeeds even on a machine without trusted CAs.
     pub fn new(ca_file: Option<&Path>, needs_tls: bool) -> io::Result<Self> {
         let builder = tls::connector(ca_file, needs_tls)?;
         let mut http = connect::HttpConnector::new();

@@ -12,7 +12,7 @@ pub struct Upload {
     name: String,
     part: Vec<Bytes>,
     buffered_bytes: usize,
-    /// Set if a write failed or was cancelled, so that the object would lack a part.
+    /// Whether a write failed or was cancelled. The upload then cannot be finished, because data would be missing.
     is_broken: bool,
 }
 

@@ -5,11 +5,11 @@ use crate::location::check_key;
 /// The root elements of listings. Amazon uses the first name; other servers name the root after the request.
 const LISTINGS: [&str; 3] = ["ListBucketResult", "ListBucketV2Result", "ListObjects"];
 
-/// Returns a page of a listing without the entries that duramen cannot have written, because `object_store` fails on
-/// some keys and alters others.
+/// Validates one page of a bucket listing, and removes the entries whose keys duramen cannot have written. They are
+/// removed because `object_store` fails on some such keys and alters others.
 ///
-/// Returns `None` unless the document is a complete page that either has a continuation token or ends the listing.
-/// `object_store` would treat any other document as an empty listing.
+/// A valid page is a complete XML document that either has a continuation token or ends the listing. Returns `None` for
+/// any other document, which `object_store` would mistake for an empty listing.
 #[doc(hidden)]
 pub fn listing_page(document: &str) -> Option<String> {
     let root = root(document)?;
@@ -47,7 +47,7 @@ pub(crate) fn root(document: &str) -> Option<&str> {
     is_whole.then_some(name)
 }
 
-/// Returns the document without the `name` elements whose content `keeps` rejects.
+/// Filters the XML elements called `name`, and keeps only those for whose content `keeps` returns true.
 fn retain_elements(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<String> {
     let open = format!("<{name}>");
     let close = format!("</{name}>");

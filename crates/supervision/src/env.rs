@@ -14,7 +14,7 @@ pub trait Child: Actor<Context = Context<Self>> {}
 
 impl<A: Actor<Context = Context<A>>> Child for A {}
 
-/// An actor's environment. The tree passes it to the factory at each start, and the actor keeps it.
+/// An actor's environment. The supervision tree passes it to the actor's factory at each start, for the actor to keep.
 pub struct ActorEnv<A: Child> {
     pub(super) me: ActorRef<A>,
     pub(super) generation: u64,
@@ -93,11 +93,11 @@ impl<A: Child> ActorEnv<A> {
         context.notify(Envelope::seal(message, &self.mailbox));
     }
 
-    /// Records the reason for this instance's exit. The caller must then stop its context.
+    /// Records that this actor instance has failed. The caller must then stop the actor's context.
     ///
-    /// Only the first reason is kept. With [`Disposition::Quarantine`] there is no restart: the actor and any siblings
-    /// that restart with it are taken out of service, or its supervisor escalates. Any other disposition counts as a
-    /// crash.
+    /// Only the first reason is kept. [`Disposition::Quarantine`] prevents a restart. Depending on its policy, the
+    /// supervisor then escalates the failure, or quarantines the actor and any siblings that restart with it. Any other
+    /// disposition counts as an ordinary crash.
     pub fn fail(&self, reason: impl Into<String>, disposition: Disposition) {
         self.state.set_reason(ExitReason::Failed { reason: reason.into(), disposition });
     }
@@ -114,7 +114,8 @@ impl<A: Child> ActorEnv<A> {
         });
     }
 
-    /// Reports progress during long-running work that sends no replies. Sending a reply already counts as progress.
+    /// Tells the watchdog that the actor is making progress. Call this during long-running work that sends no replies,
+    /// so that the actor is not considered hung. Sending a reply already counts as progress.
     pub fn progress(&self) {
         self.state.account.note_progress();
     }

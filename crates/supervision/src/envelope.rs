@@ -7,8 +7,9 @@ use duramen_observe::{Mail, Mailbox, MessageFault, QueuedMessageGuard, Stamp};
 use std::fmt;
 use std::sync::Arc;
 
-/// A message that is sent to one actor. Created only by senders: [`super::ActorRef`],
-/// [`super::InstanceAddr`], [`super::ActorEnv::notify`]. Opened by the code that `receives!` generates.
+/// Wraps a message to an actor, so that its delivery can be recorded for debugging. Only [`super::ActorRef`],
+/// [`super::InstanceAddr`] and [`super::ActorEnv::notify`] create envelopes. The handlers that `receives!` generates
+/// unwrap them.
 pub struct Envelope<M> {
     stamp: Stamp,
     /// Counts the message as queued in its mailbox.

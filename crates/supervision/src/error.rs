@@ -1,5 +1,5 @@
-//! The errors that callers of actors and operators of the tree get. They tell a caller whether its message may have had
-//! an effect. A message that is rejected with [`Refused`] had no effect.
+//! The errors from calling an actor, and from commands to the supervision tree. They tell a caller whether its message
+//! may have had an effect. A message that is rejected with [`Refused`] had no effect.
 
 use super::ActorPath;
 use duramen_model::{Disposition, Timestamp};
@@ -35,7 +35,7 @@ pub enum Refused {
     Restarting {
         /// The receiver of the message.
         path: ActorPath,
-        /// The suggested delay before a retry, which may still fail.
+        /// The suggested delay before a retry. The retry is not guaranteed to succeed.
         retry_after: Duration,
     },
     /// The actor has too many requests in progress.
@@ -46,7 +46,7 @@ pub enum Refused {
     Overloaded {
         /// The receiver of the message.
         path: ActorPath,
-        /// The suggested delay before a retry, which may still fail.
+        /// The suggested delay before a retry. The retry is not guaranteed to succeed.
         retry_after: Duration,
         /// The limit reached.
         what: Load,
@@ -93,7 +93,7 @@ impl Refused {
         }
     }
 
-    /// Returns how the error must be handled, which is always by the caller.
+    /// Returns how to handle this error. It is always reported to the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
@@ -127,7 +127,7 @@ impl AskError {
         matches!(self, Self::Refused(_))
     }
 
-    /// Returns how the error must be handled, which is always by the caller.
+    /// Returns how to handle this error. It is always reported to the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
@@ -164,7 +164,7 @@ pub enum TreeError {
 }
 
 impl TreeError {
-    /// Returns how the error must be handled, which is always by the caller.
+    /// Returns how to handle this error. It is always reported to the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }

@@ -63,7 +63,7 @@ impl ExitReason {
         }
     }
 
-    /// Whether a restart would not help, or would hide damage.
+    /// Returns whether the actor has asked to be quarantined, because a restart would not help or would hide damage.
     pub fn forbids_restart(&self) -> bool {
         matches!(self, Self::Failed { disposition: Disposition::Quarantine, .. })
     }
@@ -103,7 +103,7 @@ impl fmt::Display for PanicTrace {
 }
 
 impl fmt::Debug for PanicTrace {
-    /// Does not resolve the backtrace: `Debug` of an exit must be cheap.
+    /// Prints only the type's name, because resolving the backtrace would make debug output of an exit reason slow.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PanicTrace")
     }
@@ -115,7 +115,7 @@ struct PanicCapture {
 }
 
 thread_local! {
-    /// The number of supervised calls on this thread's stack.
+    /// The number of nested `contain` calls on this thread. The panic hook uses it to recognise supervised code.
     static SUPERVISED: Cell<u32> = const { Cell::new(0) };
     static LAST: RefCell<Option<PanicCapture>> = const { RefCell::new(None) };
 }
@@ -157,7 +157,7 @@ fn reason_of(payload: Box<dyn Any + Send>) -> ExitReason {
         .map(|text| (*text).to_owned())
         .or_else(|| payload.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "a panic whose payload is not text".to_owned());
-    // A payload may panic when dropped. The payload of that second panic is leaked.
+    // Dropping a panic payload can itself panic. Catch that second panic, and leak its payload to avoid a third.
     if let Err(second) = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(payload))) {
         std::mem::forget(second);
     }

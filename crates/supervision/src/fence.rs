@@ -1,4 +1,4 @@
-//! Prevents writers of earlier generations from writing to the disk.
+//! Prevents threads that are left over from before an actor's restart from writing to the disk.
 //!
 //! A hung thread cannot be killed, and may resume its work at any time. Every call that modifies the disk is therefore
 //! made while holding a [`FenceGuard`], and a restarted writer first [advances](Fence::advance) the fence. From then
@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The fence of one partition. It outlives the partition's writers.
+/// Allows only the newest generation of a partition's writer to modify the disk. It is kept across restarts.
 #[derive(Debug, Default)]
 pub struct Fence {
     state: Mutex<FenceState>,
@@ -20,8 +20,9 @@ pub struct Fence {
 struct FenceState {
     /// The newest generation that has advanced the fence. Older generations are rejected.
     current: u64,
-    /// The generation that holds guards, which `held` counts. Two generations never hold guards at the same time.
+    /// The generation that holds the outstanding guards. Two generations never hold guards at the same time.
     holder: u64,
+    /// The number of outstanding guards.
     held: usize,
 }
 
@@ -44,7 +45,7 @@ pub enum FenceError {
     Busy {
         /// The writer's generation.
         generation: u64,
-        /// The generation inside the call.
+        /// The earlier generation that is still inside a disk call.
         holder: u64,
         /// The time that the writer waited.
         waited: Duration,
@@ -110,7 +111,7 @@ impl Fence {
     }
 }
 
-/// A token that proves that a generation has advanced the fence. The writer keeps it.
+/// Proves that a generation has advanced the fence. The writer uses it to acquire a guard for each disk write.
 #[derive(Debug, Clone)]
 pub struct FenceToken {
     fence: Arc<Fence>,
@@ -143,8 +144,8 @@ impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.fence.state.lock();
         state.held -= 1;
-        // Only a newer generation can be waiting for the guards to be released. Skip the notification otherwise,
-        // because it may cost a system call even without waiters.
+        // Notify only if a newer generation has advanced the fence, because no other can be waiting for the guards. A
+        // notification may cost a system call even if there are no waiters.
         if state.held == 0 && state.current != state.holder {
             self.fence.released.notify_all();
         }

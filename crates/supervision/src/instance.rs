@@ -1,8 +1,8 @@
 //! One instance of an actor, from the factory call to the report of its exit.
 //!
 //! The actor's context is driven by our own future instead of actix's `start`. This lets us catch a panic with its
-//! reason and abort an actor. The exit is always reported, because the destructor of the future's last field reports
-//! it.
+//! reason, and abort an actor. The future owns an `ExitGuard`, whose destructor reports the exit to the supervision
+//! tree, so no exit goes unreported.
 
 use super::env::{ActorEnv, Child};
 use super::exit::contain;
@@ -36,15 +36,16 @@ pub enum Fault {
     Exit,
     /// Rejects requests for this long, as if overloaded.
     Fill {
-        /// The limit to simulate. A full mailbox still accepts one message at a time.
+        /// The limit that the actor appears to have reached. A mailbox that is simulated as full still accepts one
+        /// message at a time.
         what: Load,
         /// The duration of the overload.
         time: Duration,
     },
 }
 
-/// A control message from the tree to an instance. At most one stop, one ping and the faults that tests inject are ever
-/// queued.
+/// A control message from the supervision tree to an actor instance. The channel needs no capacity limit, because it
+/// holds at most one stop, one ping, and the faults that tests inject.
 pub(super) enum InstanceControl {
     Stop,
     Ping(u64),
@@ -59,7 +60,7 @@ pub(super) struct InstanceState {
     last: Mutex<Option<Box<FinalInstanceStats>>>,
 }
 
-/// The final statistics of an instance, saved because its exit clears them.
+/// A snapshot of an actor instance's statistics for the crash report. The live statistics are cleared when it exits.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FinalInstanceStats {
     pub(super) reading: Reading,
@@ -133,7 +134,7 @@ pub(super) struct InstanceHandle {
 pub(super) trait ChildRunner: Send {
     /// Starts an instance of the child. The instance's exit is reported to `inbox`.
     fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle;
-    /// Makes an instance unreachable.
+    /// Stops routing messages from the actor's references to the instance with this generation.
     fn retract(&self, generation: u64);
 }
 
@@ -165,7 +166,7 @@ impl<A: Child> ChildRunner for TypedRunner<A> {
         });
         let progress =
             Arc::new(ProgressCounters { thread_polls: polls, ..ProgressCounters::default() });
-        // tokio's channel preallocates room for 32 messages, which would be wasted on a thousand idle actors.
+        // Avoid tokio's channel here. It preallocates room for 32 messages, which wastes memory with many idle actors.
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
         let init = Box::new(InstanceInit {
@@ -191,7 +192,7 @@ impl<A: Child> ChildRunner for TypedRunner<A> {
                 None
             }
             Some((shard, (thread, handle))) => {
-                // A dead thread drops the closure and the exit guard in it, which reports the exit.
+                // The exit is reported even if the thread has died, because dropping the closure drops the exit guard.
                 handle.spawn_fn(move || {
                     actix_rt::spawn(init.run());
                 });
@@ -240,8 +241,8 @@ struct InstanceInit<A: Child> {
 }
 
 impl<A: Child> InstanceInit<A> {
-    /// Runs the instance. `self` is boxed and consumed first because a task reserves space for its arguments until it
-    /// completes.
+    /// Runs the actor instance. To save memory, `self` is boxed and consumed before the first `await`. The future of an
+    /// `async fn` reserves space for its arguments for as long as it exists.
     async fn run(self: Box<Self>) {
         // Use `let ... else` rather than `if let`. With `if let`, the compiler would reserve space for two `Instance`
         // values in this future, which wastes memory for every actor.

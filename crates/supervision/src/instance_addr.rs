@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 /// An address that does *not* follow an actor's restarts. Messages to an instance that has exited are dropped.
 ///
-/// Use it for completions of work that the instance started. For example, a flush that began before a log was recovered
-/// says nothing about the recovered log. The address is cheap to clone and can be used from any thread.
+/// Use it to report the completion of work that the instance started. For example, a disk flush that began before a
+/// restart must not be reported to the new instance, because it proves nothing about the recovered log. The address is
+/// cheap to clone and can be used from any thread.
 pub struct InstanceAddr<A: Child> {
     addr: Addr<A>,
     mailbox: Arc<Mailbox>,

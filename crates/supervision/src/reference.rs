@@ -62,8 +62,8 @@ impl<A: Child> ActorRef<A> {
         Ok(Reply::new(self.admit(bytes)?, self.slot.state.path.clone()))
     }
 
-    /// Puts a message into the mailbox without waiting. The message should contain its permit, or else only the mailbox
-    /// capacity limits it.
+    /// Puts a message into the mailbox without waiting. The message should contain a permit from `admit`. Messages
+    /// without a permit bypass the admission limits, and are bounded only by the mailbox capacity.
     ///
     /// # Errors
     /// Fails if the actor is not running or its mailbox is full. The message was then not delivered.

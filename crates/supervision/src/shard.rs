@@ -1,4 +1,5 @@
-//! The threads that actors run on: the control thread, and shards, whose threads can be abandoned and replaced.
+//! The threads that actors run on. Besides the control thread there are *shards*: event loops whose thread is abandoned
+//! and replaced if it hangs.
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use parking_lot::Mutex;
@@ -20,16 +21,16 @@ thread_local! {
     static FENCE: OnceCell<Arc<AtomicBool>> = const { OnceCell::new() };
 }
 
-/// Returns whether the calling thread has been abandoned by its shard. Nothing that such a thread does may reach other
-/// threads.
+/// Returns whether the calling thread was abandoned because it hung. If such a thread resumes, its messages and replies
+/// must not be delivered.
 pub(super) fn thread_is_abandoned() -> bool {
     FENCE.with(|fence| fence.get().is_some_and(|fence| fence.load(Ordering::Acquire)))
 }
 
 /// An event loop on a thread that several actors share. The thread is replaced when it hangs.
 ///
-/// A hung thread cannot be killed, only abandoned. It is never joined and receives no more messages. References to its
-/// actors reject calls, and its writers are fenced off ([`super::Fence`]).
+/// A hung thread cannot be killed, only abandoned. It is never joined and receives no more messages. Calls to its
+/// actors are rejected until they restart, and [`super::Fence`] keeps it from writing to the disk.
 pub struct Shard {
     name: String,
     number: u32,
@@ -76,7 +77,7 @@ impl Shard {
         self.number
     }
 
-    /// Returns the generation and handle of the current thread. If there is no thread, blocks while one is started.
+    /// Returns the generation and handle of the shard's thread. If the shard has no thread, blocks while one starts.
     ///
     /// # Panics
     /// Panics if the calling thread belongs to no actix system, or if a thread cannot be spawned.
@@ -95,7 +96,7 @@ impl Shard {
         (generation, thread.arbiter.handle())
     }
 
-    /// Returns the poll counter of the current thread.
+    /// Returns the counter of task polls on the shard's thread, which shows the watchdog that the thread is not hung.
     pub(super) fn polls(&self) -> Arc<AtomicU64> {
         let current = self.current.lock();
         current.thread.as_ref().map(|thread| Arc::clone(&thread.polls)).unwrap_or_default()
@@ -217,6 +218,6 @@ fn system_id() -> Option<u32> {
 #[allow(clippy::disallowed_methods, reason = "procfs, not a file of the log")]
 fn name_thread(name: &str) {
     let short: String = name.chars().filter(char::is_ascii).take(15).collect();
-    // Without procfs the threads keep actix's names; nothing depends on this.
+    // Ignore a failure, such as a missing procfs. The thread then keeps the name that actix gave it, which is harmless.
     drop(std::fs::write("/proc/thread-self/comm", short));
 }

@@ -28,7 +28,7 @@ thread_local! {
     static RUNNING: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Marks the instance that this thread runs, until the guard is dropped.
+/// Records that the calling thread is running the actor instance `instance_id`, until the returned guard is dropped.
 pub(super) fn run_as(instance_id: u64) -> RunningGuard {
     RunningGuard { before: RUNNING.replace(instance_id) }
 }
@@ -85,7 +85,7 @@ impl InFlightAccount {
         Ok(Permit { account: Arc::clone(self), bytes })
     }
 
-    /// Adds to the requests in progress until the returned value is dropped.
+    /// Simulates load by counting extra `messages` and `bytes` as in progress, until the returned guard is dropped.
     pub(super) fn inject_load(self: &Arc<Self>, messages: usize, bytes: usize) -> InjectedLoad {
         self.messages.fetch_add(messages, Ordering::AcqRel);
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
@@ -124,7 +124,8 @@ impl InFlightAccount {
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
-    /// Registers a waiter, or renews its waker. Returns its key.
+    /// Registers the waker of a caller that awaits a reply, so that `end` can wake it. Returns a key, which the caller
+    /// passes in later calls to replace its waker.
     pub(super) fn wait(&self, key: Option<usize>, waker: &Waker) -> usize {
         self.waiters.lock().put(key, waker)
     }
@@ -196,8 +197,8 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        // Only permits that the actor itself drops count as progress, because a caller also drops a permit when its
-        // message is rejected.
+        // Count this as progress for the watchdog only if the actor itself drops the permit. A caller also drops a
+        // permit when its message is rejected, which can happen while the actor is hung.
         if RUNNING.get() == self.account.instance_id {
             self.account.note_progress();
         }
@@ -337,8 +338,8 @@ impl<A: Child> Slot<A> {
             Some(known) if known.generation > generation => Some(Arc::clone(known)),
             _ => Some(Arc::clone(&live)),
         });
-        // The tree abandons an instance by marking its `InFlightAccount` as ended and then retracting the instance.
-        // Checking that flag after publishing leaves an abandoned instance unreachable, whichever thread runs last.
+        // The tree may be abandoning this instance concurrently. It first marks the account as ended, and then retracts
+        // the instance. Checking the mark after publishing ensures that one of the two threads retracts the instance.
         if account.has_ended() {
             self.retract(generation);
         } else if self.live.load().as_ref().is_some_and(|live| live.generation == generation) {
@@ -351,7 +352,8 @@ impl<A: Child> Slot<A> {
         self.live.rcu(|live| live.clone().filter(|live| live.generation != generation));
     }
 
-    /// Calls `with` on the current instance. If `completing` is set, this includes an instance that is about to stop.
+    /// Calls `with` on the actor's current instance. An instance that is about to stop rejects the call, unless
+    /// `completing` says that the call delivers the result of the actor's own background work.
     pub(super) fn with_instance<T>(
         &self,
         completing: bool,

@@ -36,7 +36,7 @@ pub enum Order {
     Together,
 }
 
-/// The restart limit, which is exceeded by more than `restarts_max` crashes within `window`.
+/// The restart limit. A supervisor gives up if more than `restarts_max` crashes happen within `window`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Intensity {
     /// Restarts allowed within the window.
@@ -155,7 +155,7 @@ impl SupervisorSpec {
         }
     }
 
-    /// Whether its children depend on one another, and so are quarantined together.
+    /// Returns whether the supervisor's children depend on one another, and are therefore quarantined together.
     pub fn is_one_domain(&self) -> bool {
         self.strategy != Strategy::OneForOne
     }

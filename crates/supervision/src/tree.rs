@@ -126,8 +126,8 @@ impl SharedTreeState {
         let now = self.environment.clock.monotonic();
         let registry = self.registry.lock();
         let mut below: HashMap<u64, Vec<TreeStatus>> = HashMap::new();
-        // Children have greater ids than their parents. In descending
-        // order, all children of a member are complete when it is reached.
+        // Build the status from the leaves up. Children have greater ids than their parents, so descending order visits
+        // every child before its parent.
         for (id, member) in registry.members.iter().rev() {
             let lifecycle = member.slot_state.lifecycle().clone();
             let mut children = below.remove(id).unwrap_or_default();
@@ -277,15 +277,15 @@ impl TreeHandle {
         self.command(path, |id, done| Command::Release { id, done }).await
     }
 
-    /// Returns named weak references for leak checks. Each must be freed once the tree has stopped and its handles are
-    /// dropped.
+    /// Returns named weak references to the tree's resources, for leak checks. Each resource must be freed once the
+    /// tree has stopped and its handles are dropped.
     pub fn traces(&self) -> Vec<(&'static str, Weak<dyn Any + Send + Sync>)> {
         let shared = Arc::downgrade(&self.shared);
         let watchdog = self.shared.watchdog.lock().clone();
         vec![("the supervision tree", shared), ("the watchdog's thread", watchdog)]
     }
 
-    /// Waits until every member that was added before the start has started once or is quarantined.
+    /// Waits until each of the tree's initial actors and supervisors has either started once or been quarantined.
     ///
     /// # Errors
     /// Fails if the root supervisor gives up first.

@@ -1,9 +1,9 @@
 //! Detects hung actors from their progress counters. The control thread checks the actors, and a dedicated thread
 //! checks the control thread.
 //!
-//! Each actor is pinged periodically through its own context. The reply may be late, because its mailbox and those of
-//! other actors on its thread are drained first. An actor therefore counts as hung only if it also finished no request
-//! in that time, and one of the following holds:
+//! Each actor is pinged periodically. A late reply does not prove a hang, because the ping waits behind the messages of
+//! all actors on that thread. An actor counts as hung only if it has neither replied nor finished a request for
+//! `hang_after`, and one of the following holds:
 //!
 //! - It has been inside a single call all that time.
 //! - It was polled but could not reply, because it is waiting for itself.
@@ -20,8 +20,8 @@ use std::time::Duration;
 /// watchdog itself may have been delayed.
 pub(super) const CHECKS: u32 = 4;
 
-/// An idle actor is pinged only once in this many watchdog checks. That is enough because an idle actor can only hang
-/// if its thread is blocked, which the staggered pings of the thread's other actors also detect.
+/// An idle actor is pinged only once in this many watchdog checks. That is enough because an idle actor can hang only
+/// if its thread is blocked. The other actors on that thread are pinged in different checks, and reveal that too.
 const IDLE_CHECKS: u64 = 8;
 /// The number of polls that an actor's task needs to reply to a ping.
 const PING_POLLS: u64 = 2;
@@ -157,8 +157,8 @@ const CONTROL_SILENT_MAX: Duration = Duration::from_secs(10);
 /// The interval between the control thread's heartbeats.
 pub(super) const CONTROL_BEAT: Duration = Duration::from_secs(1);
 
-/// Watches the control thread from a dedicated thread. It can only report a hang, because the supervisors hang with the
-/// control thread and only a process manager can help.
+/// Detects a hang of the control thread, from a dedicated thread. It can only log the hang, because the supervisors run
+/// on the control thread themselves. To recover, a process manager has to restart the process.
 pub(super) struct ControlThreadWatchdog {
     beats: Arc<AtomicU64>,
     /// The sender whose drop stops the watchdog thread.

@@ -26,15 +26,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-/// The maximum number of changes in progress on a node.
+/// The maximum number of catalogue changes that a node may have in progress.
 const UNDER_WAY_MAX: usize = 1_000;
-/// The maximum number of outcomes that are kept for callers to collect.
+/// The maximum number of results of applied catalogue commands that are kept for their callers to collect.
 const OUTCOMES_MAX: usize = 4_096;
 /// The polling interval while waiting for a leader.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The interval and number of quick polls right after startup, when a single node catches up almost at once.
+/// The interval and the number of the first attempts to catch up with the controller after startup. These attempts are
+/// frequent because a single-node cluster is ready almost immediately.
 const LOOK_AT_START: (Duration, u32) = (Duration::from_millis(1), 100);
-/// The delay before retrying a change that no leader could make.
+/// The delay before retrying a catalogue change that failed because the controller was unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 type CommandApplyResult = Result<Outcome, Rejection>;
@@ -53,7 +54,7 @@ pub struct ControlParts {
     pub presence: PresenceBoard,
     /// The client for calls to other nodes.
     pub calls: Arc<dyn PeerCalls>,
-    /// Sends requests to the groups of this node.
+    /// Sends requests to the Raft replicas on this node.
     pub acts: Arc<dyn ReplicaControl>,
     /// The clock for timestamps and timeouts.
     pub clock: Arc<dyn Clock>,
@@ -71,7 +72,7 @@ struct ControllerHandleState {
     /// The offset after the last applied record.
     applied: watch::Sender<Offset>,
     outcomes: Mutex<BTreeMap<Offset, CommandApplyResult>>,
-    /// Whether this node has applied everything that was committed when it started.
+    /// Whether this node has applied all catalogue changes that were committed before the node started.
     is_current: AtomicBool,
     /// Whether a member reported that this node was removed.
     is_removed: AtomicBool,
@@ -123,8 +124,8 @@ impl Control {
         *self.0.joining.lock() = joining;
     }
 
-    /// Resolves once this node has applied everything that was committed at the time of the call. Queries the leader of
-    /// group 0, and retries until there is a leader.
+    /// Waits until this node has applied all catalogue changes that were committed before the call. It requests the
+    /// commit position from the controller's leader, and keeps retrying while there is no leader.
     pub(super) async fn catch_up(self) {
         let (quick, quick_looks) = LOOK_AT_START;
         for look in 0_u32.. {
@@ -142,7 +143,8 @@ impl Control {
         }
     }
 
-    /// Makes one attempt to catch up. Fails with [`ControlError::Unavailable`] if there is no leader.
+    /// Makes one attempt to bring this node's catalogue up to date. Fails with [`ControlError::Unavailable`] if the
+    /// controller has no leader.
     async fn try_catch_up(&self) -> Result<(), ControlError> {
         let end = self.group().await.read_index().await;
         let end = end.map_err(|error| unavailable(with_causes(&error)))?;
@@ -173,7 +175,8 @@ impl Control {
         self.0.applied.subscribe()
     }
 
-    /// Publishes the applied state. The outcomes go first, because callers read them when `applied` changes.
+    /// Publishes the replayed catalogue and the outcomes of the commands just applied. The outcomes are stored first,
+    /// because callers look them up as soon as the `applied` offset changes.
     pub(super) fn publish(
         &self,
         replay: &CatalogueReplay,
@@ -185,7 +188,7 @@ impl Control {
             kept.pop_first();
         }
         drop(kept);
-        // After a restart the actor reads all records again. The newer state stays published meanwhile.
+        // Never publish an older catalogue. After a restart, the actor replays the log from its beginning.
         if replay.next() < *self.0.applied.borrow() {
             return;
         }
@@ -236,7 +239,7 @@ impl Control {
         updated
     }
 
-    /// Records why no more records are applied.
+    /// Records why this node has stopped applying the controller's log.
     pub(super) fn halt(&self, reason: String) {
         *self.0.halted.lock() = Some(reason);
         self.0.applied.send_modify(|_| {});
@@ -246,8 +249,8 @@ impl Control {
         debug!(self.0.parts.logger, "the catalogue's log cannot be read"; "error" => %error);
     }
 
-    /// Proposes a snapshot record with the whole catalogue, without waiting for the result. If the record is lost, or
-    /// another record takes the offset that it was made for, a later snapshot replaces it.
+    /// Proposes a record with a snapshot of the whole catalogue, without waiting for the result. The snapshot is valid
+    /// only at the offset for which it was made. If it is lost or lands at another offset, a new one is proposed later.
     pub(super) fn propose_snapshot(&self, record: Bytes) {
         let Some((_, handle)) = self.0.replica.borrow().clone() else { return };
         let bytes = record.len();
@@ -275,7 +278,7 @@ impl Control {
         handle.propose_records(records).map_err(not_proposed)
     }
 
-    /// Proposes commands in this order, and waits until they are applied here.
+    /// Proposes `commands` to the controller in order, and waits until this node has applied them to its catalogue.
     ///
     /// # Errors
     /// [`ControlError::Unavailable`] if nothing was changed. After any other error, the outcome is unknown.
@@ -296,7 +299,7 @@ impl Control {
         self.commit(records.collect()).await
     }
 
-    /// Proposes encoded records, and waits until they are applied here.
+    /// Proposes encoded records to the controller, and waits until this node has applied them to its catalogue.
     pub(super) async fn commit(
         &self,
         records: Vec<Bytes>,
@@ -338,8 +341,9 @@ impl Control {
         gone.chain(self.never_replicated_nodes()).take(UNDER_WAY_MAX).collect()
     }
 
-    /// Returns the nodes that belong in group 0 but have stored none of its entries, including those that are not yet
-    /// learners. Gossip may still see such a node, for example if its `--peer-addr` is wrong.
+    /// Returns the nodes that should be in the controller's Raft group but have never stored one of its entries. This
+    /// includes nodes that are not learners yet. Gossip may report such a node as alive although Raft cannot reach it,
+    /// for example if its `--peer-addr` is wrong.
     fn never_replicated_nodes(&self) -> Vec<NodeId> {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };

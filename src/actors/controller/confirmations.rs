@@ -1,5 +1,5 @@
-//! Lets concurrent requests share a confirmation that this node's catalogue is up to date. Every read of a table needs
-//! a confirmation, and each confirmation costs a round trip to a majority.
+//! Lets concurrent requests share one confirmation that this node's catalogue is up to date. Every read by key needs
+//! such a confirmation, and each one costs a round trip to a majority of the controller's Raft group.
 
 use duramen_api::control::{Answering, ControlError};
 use futures_util::FutureExt;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 type ConfirmationRound = Shared<Answering<()>>;
 
-/// Runs one confirmation at a time. A caller never joins a round that has begun, because that round may miss a
-/// change which was committed just before the call.
+/// Batches requests to confirm that the catalogue is current. One confirmation, called a round, runs at a time. A new
+/// caller waits for the next round, because the running one may miss a change that was committed just before the call.
 ///
-/// The callers poll the rounds. There is no background task, so a round is dropped with its last caller.
+/// A round is a shared future that its callers drive, so it is cancelled when its last caller stops waiting.
 #[derive(Clone, Default)]
 pub(super) struct ConfirmationBatcher(Arc<Mutex<ConfirmationRounds>>);
 
@@ -24,8 +24,8 @@ struct ConfirmationRounds {
 }
 
 impl ConfirmationBatcher {
-    /// Returns the result of a confirmation that begins after this call. `confirm` is dropped unpolled if another
-    /// caller has already queued one.
+    /// Returns a future for a confirmation that begins after this call. If another caller has already queued the next
+    /// confirmation, that one is shared, and `confirm` is dropped without being run.
     pub fn join(
         &self,
         confirm: impl Future<Output = Result<(), ControlError>> + Send + 'static,

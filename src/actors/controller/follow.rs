@@ -9,14 +9,14 @@ use std::time::Duration;
 
 /// The maximum number of records that are read before the catalogue is published again.
 const RECORDS_MAX: usize = 1_000;
-/// The approximate maximum size of one read.
+/// The approximate maximum size of one read from the controller's log, in bytes.
 const BYTES_MAX: usize = 1 << 20;
 /// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The polling interval while waiting for log recovery.
 const RECOVERED_LOOK: Duration = Duration::from_millis(1);
-/// The number of records after which a catalogue snapshot is proposed again. A snapshot is made for one particular
-/// offset, so it must be repeated if another record takes that offset.
+/// The number of records to wait before retrying a catalogue snapshot. A snapshot is valid only at the offset for which
+/// it was made, so it fails if another record is appended first.
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
 
 /// Applies committed records to the catalogue. Returns only if a record cannot be replayed.
@@ -91,7 +91,7 @@ fn apply_records(
     stopped
 }
 
-/// Waits until the log is recovered, because its bounds are not known before.
+/// Waits until the log has been recovered. Its start and end offsets are unknown until then.
 async fn wait_readable(handle: &PartitionHandle) {
     while handle.readable().is_err() {
         tokio::time::sleep(RECOVERED_LOOK).await;

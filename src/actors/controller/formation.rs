@@ -16,12 +16,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of addresses that are contacted in one round.
+/// The maximum number of addresses that a node contacts in one round of join requests.
 const ASKED_MAX: usize = 64;
-/// The maximum number of hops from node to node in search of the leader.
+/// The maximum number of hops that a join request makes from node to node to find the controller's leader.
 const HOPS_MAX: usize = 3;
-/// The time that a founder waits for each earlier founder to join. The order of node ids is only a convenience, so a
-/// founder that cannot join must not keep the others out.
+/// The time that a founder delays its join for each founder listed before it, so that node ids follow the order of
+/// `cluster.founders`. That order is only a convenience, so a founder that cannot join must not block the others.
 const FOUNDER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Gives formation access to the node's data directory and supervision tree. Called on the control thread.
@@ -42,8 +42,8 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     /// replica with existing files resumes from them, regardless of `formation`.
     fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
 
-    /// Returns the changes to make to a newly bootstrapped cluster before other nodes can join it. They are repeated
-    /// after a crash.
+    /// Returns the catalogue changes to make in a newly bootstrapped cluster before other nodes can join it. They may
+    /// be applied again if the node crashes while bootstrapping.
     fn first_changes(&self) -> Vec<Command> {
         Vec::new()
     }
@@ -60,7 +60,7 @@ pub enum Formation {
     Known,
 }
 
-/// The settings of formation.
+/// The settings for bootstrapping or joining a cluster.
 #[derive(Debug, Clone)]
 pub struct FormationOptions {
     /// The information that this node reports about itself.
@@ -75,11 +75,11 @@ pub struct FormationOptions {
     pub cluster_id: String,
     /// The initial pause between two rounds of join requests.
     pub pause_min: Duration,
-    /// The maximum pause between two rounds. The pause doubles until it reaches this value.
+    /// The maximum pause between two rounds of join requests. The pause doubles until it reaches this value.
     pub pause_max: Duration,
-    /// The timeout of one call.
+    /// The timeout of one request to another node.
     pub call_max: Duration,
-    /// The interval at which the reason for waiting is logged.
+    /// The interval at which the node logs why it has not become a cluster member yet.
     pub told_every: Duration,
 }
 
@@ -116,7 +116,7 @@ pub enum FormationError {
 }
 
 impl FormationError {
-    /// Returns how the supervisor treats the error. It always needs an operator.
+    /// Returns how the supervisor treats the error. It always quarantines the actor, because only an operator can help.
     pub fn disposition(&self) -> Disposition {
         Disposition::Quarantine
     }
@@ -201,8 +201,8 @@ impl FormationTask {
         Ok(())
     }
 
-    /// Joins a cluster. The membership is saved last, and until then the replica of group 0 receives no messages from
-    /// peers. A node that is killed in between repeats its request, and gets the same id.
+    /// Joins a cluster. The cluster id and node id are saved last, and until then the controller's replica receives no
+    /// messages from peers. A node that is killed before saving them repeats its join request, and gets the same id.
     async fn join(&mut self) -> Result<(), FormationError> {
         let Some(Joined { cluster_id, node, members }) = self.join_until_accepted().await else {
             return self.found_cluster().await;
@@ -216,7 +216,8 @@ impl FormationTask {
         Ok(())
     }
 
-    /// Retries until the membership is saved, because the disk may be full for a while.
+    /// Saves the cluster id and the node id in the data directory. Retries until that succeeds, because the disk may be
+    /// full for a while.
     async fn save_membership(&mut self, cluster_id: &str, node: NodeId) {
         while let Err(reason) = self.host.set_cluster(cluster_id, node) {
             self.log_waiting(&format!("its data directory, which cannot be written: {reason}"));
@@ -274,9 +275,11 @@ impl FormationTask {
         }
     }
 
-    /// Returns the founders that this node is still waiting for, or `None` if it must not bootstrap a cluster. All
-    /// founders must be present: if this node has lost its disk, any of them may be the last that knows of the existing
-    /// cluster.
+    /// Returns the founders that must still appear in gossip before this node may bootstrap a cluster. Returns `None`
+    /// if this node must not bootstrap one at all.
+    ///
+    /// Waiting for all founders prevents a second cluster. If this node has lost its disk, any one of them may be the
+    /// only node that still knows of the existing cluster.
     fn founders_missing(&self) -> Option<Vec<String>> {
         let (first, others) = self.options.founders.split_first()?;
         let presence = self.control.parts().presence.now();
@@ -329,7 +332,7 @@ impl FormationTask {
 
     async fn request_join(&self, mut addr: String) -> Result<Joined, String> {
         for _ in 0..HOPS_MAX {
-            // Only a node without a cluster asks to join.
+            // The cluster id is empty, because a node sends join requests only while it belongs to no cluster.
             let asked =
                 NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
             let asking = self.control.parts().calls.join(addr, asked);
@@ -380,8 +383,8 @@ impl FormationTask {
     }
 }
 
-/// Returns the first of the `earlier` founders that may still join, unless the cluster has already assigned as many ids
-/// as there are earlier founders.
+/// Returns the founder to wait for, which is the first one in `earlier` that may still join. Returns `None` once the
+/// cluster has assigned `earlier.len()` node ids, because waiting can then no longer keep the ids in order.
 fn next_to_join<'a>(earlier: &'a [String], presence: &Presence) -> Option<&'a String> {
     let highest = presence.values().filter_map(|present| present.node).max()?;
     if highest.0 as usize >= earlier.len() {

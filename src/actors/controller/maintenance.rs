@@ -1,5 +1,5 @@
-//! Background maintenance of the cluster. A node reports the members of every group that it leads. If it leads the
-//! controller, it also plans the placement of replicas, and sets the members of group 0.
+//! Background maintenance of the cluster. Each node reports to the controller the members of the Raft groups that it
+//! leads. The controller's leader also plans the placement of replicas, and sets the members of its own Raft group.
 
 use super::change::Control;
 use crate::raft::Membership;
@@ -24,11 +24,11 @@ pub struct MaintenanceOptions {
     pub settle: Duration,
     /// A node that is silent for this long is no longer preferred as a leader.
     pub absent_after: Duration,
-    /// A node that is silent for this long is removed, if its groups
-    /// can go on without it. `None`: only operators remove nodes.
+    /// A node that is silent for this long is removed from the cluster, provided that its Raft groups can continue
+    /// without it. If this is `None`, only operators remove nodes.
     pub remove_dead_after: Option<Duration>,
-    /// The delay between all members supporting a newer protocol and the cluster switching to it. Until then, each node
-    /// can still be downgraded. `duramen cluster finish-upgrade` skips the delay.
+    /// The time that the cluster waits before it switches to a newer protocol that all members support. During this
+    /// time, each node can still be downgraded. `duramen cluster finish-upgrade` skips the wait.
     pub finish_upgrade_after: Duration,
 }
 
@@ -44,15 +44,15 @@ impl Default for MaintenanceOptions {
     }
 }
 
-/// The maximum number of placement steps in one proposal.
+/// The maximum number of replica placement commands that the controller proposes at once.
 const STEPS_MAX: usize = 64;
-/// The maximum number of groups in one membership report.
+/// The maximum number of Raft groups whose members a node reports to the controller at once.
 const REPORTS_MAX: usize = 512;
 /// The timeout for one proposal of placement steps.
 const STEPS_WAIT: Duration = Duration::from_secs(10);
-/// The timeout for collecting the partitions' usage. Balancing works without it, but makes worse choices.
+/// The timeout for collecting the partitions' usage statistics. Balancing works without them, but makes worse choices.
 const USAGE_WAIT: Duration = Duration::from_secs(3);
-/// The age after which the usage is collected again.
+/// The age at which the partitions' usage statistics count as stale and are collected again.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Runs the maintenance loop until the actor stops.
@@ -103,8 +103,8 @@ struct Maintenance {
     upgrade: UpgradeWait,
     /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
     desired: Option<(Term, Vec<ReplicaId>)>,
-    /// The catalogue and node liveness for which the last plan had no steps. Planning is skipped while both are
-    /// unchanged.
+    /// The catalogue and node liveness for which replica placement last needed no changes. Planning is skipped until
+    /// one of them changes.
     settled: Option<(Arc<Catalogue>, NodeLiveness)>,
     balancer: Balancer,
     balance: BalanceParameters,
@@ -202,7 +202,7 @@ impl Maintenance {
         if let Ok(Ok(usage)) = tokio::time::timeout(USAGE_WAIT, usage).await {
             self.balance.usage = usage;
         }
-        // The catalogue may have changed meanwhile.
+        // Plan with the latest catalogue, because it may have changed while the usage statistics were being collected.
         plan_with(&self.control.catalogue_with_restoring(), sight, &self.balance, STEPS_MAX)
     }
 
@@ -210,8 +210,8 @@ impl Maintenance {
         debug!(self.logger, "maintenance failed; will retry"; "what" => what, "error" => %error);
     }
 
-    /// Determines which members are alive. If gossip shows no other member at all, it is ignored, and all members count
-    /// as alive.
+    /// Determines from gossip which cluster members are alive. If gossip shows no other member at all, its view is not
+    /// trusted, and all members count as alive.
     fn assess_liveness(
         &mut self,
         catalogue: &Catalogue,
@@ -266,10 +266,11 @@ impl Maintenance {
         }
     }
 
-    /// Reports the groups that this node leads and whose members differ from the catalogue.
+    /// Sends the controller the actual members of each Raft group that this node leads, if the catalogue differs.
     async fn report(&self, catalogue: &Catalogue) {
         let led = self.control.parts().leadership.led_here();
-        // `led` is sorted by group. Looking each group up in the catalogue would take quadratic time.
+        // Walk the catalogue once, and binary-search `led`, which is sorted by group id. Searching the catalogue for
+        // each Raft group instead would take quadratic time.
         let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
         let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
         let news = all.filter_map(|(group, placement)| {
@@ -309,8 +310,8 @@ impl UpgradeWait {
     }
 }
 
-/// Returns the report about a group, or `None` if it would not change the catalogue. The controller's group has no
-/// placement.
+/// Returns the membership report for a Raft group, or `None` if the report would not change the catalogue. `placement`
+/// is `None` for the controller's own Raft group.
 fn changed_group_report(
     catalogue: &Catalogue,
     group: GroupId,
@@ -318,8 +319,8 @@ fn changed_group_report(
     term: Term,
     members: &Membership,
 ) -> Option<GroupReport> {
-    // During a joint change, the group still needs a majority of its old voters. If the new voters were reported now,
-    // they would be shown as members, and the group would seem to survive failures that it does not survive yet.
+    // Report nothing during joint consensus, while the Raft group still needs a majority of its old voters. Showing the
+    // new voters as members now would overstate the failures that the group can survive.
     if members.is_joint() {
         return None;
     }

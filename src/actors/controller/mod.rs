@@ -29,9 +29,9 @@ use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Returns the catalogue actor's restart policy: always restart. All of the actor's state is in the controller's log,
-/// which it replays from the beginning. An unreadable record takes the actor out of service, and the catalogue stays as
-/// it is.
+/// Returns the catalogue actor's restart policy, which is to always restart. A restart loses nothing, because the actor
+/// rebuilds its state from the controller's log. An unreadable record quarantines the actor instead, and the node keeps
+/// the last catalogue that it applied.
 pub fn spec() -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,

@@ -12,9 +12,9 @@ use duramen_model::{NodeId, Offset};
 use slog::{debug, warn};
 use std::time::Duration;
 
-/// The timeout of a change, including any elections.
+/// The timeout of a catalogue change, including any wait for the controller to elect a leader.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
-/// The maximum number of hops from node to node in search of the leader.
+/// The maximum number of hops that a catalogue change makes from node to node to find the controller's leader.
 const HOPS_MAX: usize = 2;
 
 /// Returns the topic and its replication factor, if the record sets one.
@@ -77,8 +77,8 @@ impl Control {
         Err(unavailable(format!("{reason}; nothing was changed: check `duramen cluster status`")))
     }
 
-    /// Waits until this node has applied the records before `end`. Returns `false` on timeout, or if the disk has
-    /// stalled, because nothing is applied then.
+    /// Waits until this node has applied the controller's records before `end`. Returns `false` on timeout. Also
+    /// returns `false` as soon as this node's disk stalls, because no records can be applied during a stall.
     async fn wait_until_applied(&self, end: Offset) -> bool {
         let mut condition = self.parts().leadership.conditions().watch_own();
         let stalled = async {
@@ -113,7 +113,8 @@ impl Control {
             let catalogue = self.catalogue();
             (catalogue.cluster_id.clone(), catalogue.protocol)
         };
-        // Check locally, because an older leader could not give a useful error for users, quotas or Kafka ACLs.
+        // Check on this node that the cluster protocol supports the command. A leader with an older release does not
+        // know the commands for users, quotas or Kafka ACLs, and could not return a useful error.
         let record = match record {
             CatalogueRecord::Command { command, by, .. } => {
                 if matches!(command, Command::Access(_)) {
@@ -175,7 +176,7 @@ impl Control {
     fn leader_addr(&self) -> Result<String, ControlError> {
         let leader = self.leader().filter(|leader| Some(*leader) != self.node());
         let leader = leader.ok_or_else(|| unavailable("the controller has no known leader"))?;
-        // Gossip learns a new address before the catalogue does.
+        // Prefer the address from gossip, which learns of an address change before the catalogue does.
         let present = self.parts().presence.of(leader).map(|present| present.rpc_addr);
         let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
         present.filter(|addr| !addr.is_empty()).or_else(known).ok_or_else(|| {

@@ -1,5 +1,5 @@
-//! Executes an append: writes the vote, the log reset and the entries in this order, makes them durable, and reports
-//! the result.
+//! Executes an append for the raft actor. It saves the Raft hard state, resets the log if a snapshot is installed, and
+//! writes the entries, in that order. It then makes the writes durable and reports the result.
 
 use super::background::Work;
 use super::measured::FlushMeasurement;
@@ -35,8 +35,8 @@ pub(super) struct UnreportedAppend {
 pub(super) struct StagedAppend(UnreportedAppend, Appended);
 
 impl OpenLog {
-    /// Executes an append and reports the result, unless the append is left in `self.staged` to wait for a journal
-    /// round. It may use the journal only if `counted` is set.
+    /// Executes an append, and reports the result to the raft actor. If `counted` is set, the append may use the
+    /// journal. It then waits in `self.staged` for the journal's next sync round, and `finish_staged` reports it.
     pub(super) fn append(
         &mut self,
         job: Append,
@@ -65,8 +65,8 @@ impl OpenLog {
                     AppendResult { durability: self.config.durability, entries: Vec::new() };
                 return self.report(append, Ok(nothing));
             }
-            // The log has already been reset, so the error is fatal: rejecting the append would imply that the old log
-            // is intact.
+            // The log has already been reset for a snapshot, so treat the error as fatal. Merely rejecting the append
+            // would make the raft actor assume that the old log is intact.
             Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
             Err(error) => return self.report(append, Err(error)),
         };
@@ -92,7 +92,8 @@ impl OpenLog {
         self.finish(append, appended, receipt)
     }
 
-    /// Reports the append that was waiting for a journal sync round. Blocks only if that round has failed.
+    /// Completes the append that was waiting for a journal sync round, and reports its result to the raft actor. This
+    /// blocks on the disk only if that round has failed.
     pub fn finish_staged(&mut self) -> Result<(), LogWorkerFailure> {
         let Some(StagedAppend(append, appended)) = self.staged.take() else { return Ok(()) };
         let fence = self.fence.clone();
@@ -161,8 +162,8 @@ impl OpenLog {
         UnreportedAppend { number, measured, counted }: UnreportedAppend,
         outcome: Result<AppendResult, LogError>,
     ) -> Result<(), LogWorkerFailure> {
-        // Drop the count before reporting, or this log's next append would look like a concurrent append of another
-        // log.
+        // Stop counting this append as pending before reporting it. Otherwise it could overlap with this log's next
+        // append, and the node would wrongly conclude that several logs are busy.
         drop(counted);
         measured.end(&self.plan, self.config.durability, &outcome);
         let outcome = match outcome {
@@ -196,7 +197,8 @@ fn to_append_rejection(error: &LogError) -> AppendRejection {
     AppendRejection { reason: with_causes(error), needed_bytes }
 }
 
-/// The durability that the log has confirmed. An [`AppendResult`] with entries can be made only from this.
+/// Proof of the durability level that the log has reached for an append. An [`AppendResult`] with entries can be built
+/// only from a receipt, so that it cannot claim more durability than the log has confirmed.
 struct DurabilityReceipt {
     durability: Durability,
 }

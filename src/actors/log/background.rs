@@ -12,14 +12,13 @@ use std::time::{Duration, Instant};
 pub(super) const STALL: Duration = Duration::from_millis(50);
 /// The time for which the slowest flush is remembered.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// The number of non-overlapping slow flushes within `REMEMBERED` at which they are no longer outliers.
+/// The disk counts as repeatedly slow once it has had this many non-overlapping slow flushes within `REMEMBERED`.
 const REPEATED_MIN: usize = 3;
-/// Background work is blamed for a slow flush if it overlapped the flush for at least the flush's duration divided by
-/// this value.
+/// Background work is blamed for a slow flush only if it ran during at least `1 / OVERLAP_DIVISOR` of that flush.
 const OVERLAP_DIVISOR: u32 = 4;
 
-/// A kind of background work. If several kinds ran during a flush, the one listed first is blamed, because the later
-/// ones are long-running or only read.
+/// A kind of background disk work. If several kinds ran during a slow flush, the one listed first is blamed. The later
+/// kinds are less likely causes, because they only read, or run long enough to overlap a flush by chance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
     NewSegment,
@@ -138,8 +137,8 @@ impl Background {
         Running(Arc::clone(self), work)
     }
 
-    /// Records that `work` began `ago` in the past and lasts `ahead` into the future. Use this where no guard can be
-    /// held: for work that is known only afterwards, or that continues in another process.
+    /// Records that `work` runs from `now - ago` until `now + ahead`. Use this instead of a `Running` guard for work
+    /// that is known only afterwards, or that continues in another process.
     pub fn note(&self, work: Work, ago: Duration, ahead: Duration) {
         let now = timers::now();
         self.0.lock().busy[work as usize].extend(now.checked_sub(ago).unwrap_or(now), now + ahead);
@@ -155,7 +154,7 @@ impl Background {
         self.0.lock().slowest(timers::now())
     }
 
-    /// Returns the number of slow flushes for each label of work.
+    /// Returns the metric label of each kind of background work, with the number of slow flushes blamed on that kind.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         KINDS.iter().map(|(_, label, _)| *label).chain(["nothing"]).zip(self.0.lock().counts)
     }

@@ -1,7 +1,8 @@
 //! The part of a log's configuration that a topic's settings can change, and how a change reaches a running log.
 //!
-//! The node stores each new version in the [`LogPlan`]. The log actor adopts it, and passes it on to the open log as a
-//! job. Every append and every housekeeping run therefore uses the version under which the actor scheduled it.
+//! The node stores each new configuration in the [`LogPlan`]. The log actor picks it up, and sends it to the open log
+//! through the same job queue as other work. Every append and housekeeping run therefore uses the configuration that
+//! was in effect when the actor scheduled it.
 
 use super::jobs::LogJob;
 use super::open_log::OpenLog;
@@ -21,9 +22,9 @@ use std::sync::Arc;
 pub(crate) struct LogConfig {
     /// The log's options. In a tiered replica, the retention limits are the local ones.
     pub options: LogOptions,
-    /// The frame size limit that replaces the limit in `options` once the log is open. Replicas learn of a new segment
-    /// size at different times, so only the leader's raft actor may reject an entry as too large; every log must store
-    /// what was proposed.
+    /// The frame size limit of the open log, which overrides the one in `options`. A log must be able to store any
+    /// entry that the leader has accepted, although replicas learn of a new segment size at different times. Only the
+    /// leader's raft actor may therefore reject an entry as too large.
     pub frame_bytes_max: u64,
     pub durability: Durability,
     /// The size at which new segments are rolled early in order to enforce `retention_bytes`.
@@ -55,8 +56,9 @@ impl LogConfig {
         Some(TierSettings { retention: tier.retention, has_store: tier.access.is_some() })
     }
 
-    /// Whether an idle log may have work under this version that it did not have under `old`. This is always true for a
-    /// tiered log, because the controller confirms the settings only if the log has adopted all of them.
+    /// Returns whether switching from `old` to this configuration requires housekeeping, even if the log is idle. A
+    /// tiered log always requires it, because tiering can confirm the topic's settings with the controller only after
+    /// the log has adopted all of them.
     pub fn needs_housekeeping_after(&self, old: &Self) -> bool {
         self.tier.is_some()
             || self.durability != old.durability
@@ -97,7 +99,7 @@ impl LogPlan {
 }
 
 impl LogActor {
-    /// Switches to the newest configuration, once the log is open. Housekeeping is due afterwards.
+    /// Switches to the newest configuration, and marks housekeeping as due. Does nothing if the log is not open yet.
     pub(super) fn adopt_config(&mut self, context: &mut Context<Self>) {
         if self.plan.is_newest(&self.config) || !self.history.is_open() {
             return;
@@ -125,8 +127,8 @@ impl OpenLog {
     /// Switches the log to another version of its configuration. This also works on a full disk.
     pub(super) fn configure(&mut self, config: Arc<LogConfig>) -> Result<(), LogWorkerFailure> {
         if config.durability != self.config.durability {
-            // A copy in the journal makes an entry durable only if all earlier entries are durable, so the segment is
-            // synced first.
+            // Sync the segment before the durability level changes. Later appends may use the journal, and a copy in
+            // the journal makes an entry durable only if all earlier entries are already durable.
             self.sync_segment()?;
         }
         let fence = self.fence.clone();

@@ -18,8 +18,8 @@ pub struct SizeLimitExcess {
     pub closes_for_store: bool,
     /// Whether new segments are closed at a fraction of `retention_bytes`.
     pub rolls_early: bool,
-    /// The size of the oldest cold file, if retention keeps that file because removing it would leave less than the
-    /// limit.
+    /// The size of the oldest cold file. It is set only if retention keeps that file because the replica would be
+    /// smaller than its size limit without it.
     pub kept_file_bytes: Option<u64>,
 }
 
@@ -40,7 +40,8 @@ impl LogPlan {
             is_local_limit: limit_bytes < total_bytes,
             open_bytes,
             open_bytes_max,
-            // Uploading a segment larger than `retention_bytes` would make the store expire all its records at once.
+            // A segment larger than `retention_bytes` is not closed early for upload, because retention would then
+            // delete all of its records from the object store at once.
             closes_for_store: limit_bytes < open_bytes && open_bytes <= total_bytes,
             rolls_early: config.early_roll_bytes.is_some(),
             kept_file_bytes: self.kept_file_bytes(limit_bytes),

@@ -17,14 +17,14 @@ const PREPARE_AFTER: Duration = Duration::from_millis(200);
 const REST_AFTER: Duration = Duration::from_secs(2);
 /// The interval at which a full disk is checked for free space.
 const SPACE_POLL: Duration = Duration::from_millis(250);
-/// The interval at which a write is retried if the file system does not report its free space.
+/// The interval between write attempts on a full disk whose file system does not report its free space.
 const SPACE_TRY: Duration = Duration::from_secs(5);
 /// The minimum log size for preallocating blocks.
 const PREPARE_FROM_BYTES: u64 = 64 << 10;
 /// The maximum number of bytes that one preallocation step writes.
 const PREPARE_BYTES: u64 = 1 << 20;
 
-/// The next step of a log if no records arrive.
+/// The next thing that a log does if it stays idle: preallocate disk blocks, or free its buffers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IdleStep {
     Prepare,
@@ -32,7 +32,7 @@ pub(super) enum IdleStep {
 }
 
 impl OpenLog {
-    /// Returns how long the log may stay parked without a job, or `None` if there is no limit.
+    /// Returns how long the log may wait for a job before `run_idle_work` is due, or `None` if it has no idle work.
     pub fn idle_timeout(&self) -> Option<Duration> {
         let sync_in = self.sync_due_in();
         match (self.awaiting_space, &self.in_use) {
@@ -44,7 +44,7 @@ impl OpenLog {
         }
     }
 
-    /// Does the work that is due once [`OpenLog::idle_timeout`] has elapsed. Blocks.
+    /// Does the work that is due once [`OpenLog::idle_timeout`] has elapsed. This may block on the disk.
     pub fn run_idle_work(&mut self) -> Result<(), LogWorkerFailure> {
         if let Some((enough, _)) = self.awaiting_space {
             self.poll_free_space(enough);
@@ -62,7 +62,8 @@ impl OpenLog {
 
     /// Marks the log as recently written, and chooses what it does when it next becomes idle.
     pub fn mark_used(&mut self) {
-        // Preallocated blocks make a segment sync faster. A log that uses the journal seldom syncs, so it skips them.
+        // Preallocating blocks speeds up segment syncs. Skip it if the log uses the journal, because such a log seldom
+        // syncs its segment.
         let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };
         let counted =
             self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, counted)| counted);
@@ -103,7 +104,8 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Syncs entries that were already acknowledged, either with a weaker durability or after a journal round.
+    /// Syncs the open segment to disk. Its entries have already been acknowledged, either because their durability
+    /// level needs no sync or because the journal holds a durable copy.
     pub fn sync_segment(&mut self) -> Result<(), LogWorkerFailure> {
         self.dirty_since = None;
         let fence = self.fence.clone();
@@ -119,7 +121,8 @@ impl OpenLog {
     fn poll_free_space(&mut self, enough: u64) {
         let waited = self.awaiting_space.map(|(_, since)| self.plan.clock.monotonic() - since);
         match self.plan.disk.free_bytes(&self.plan.directory) {
-            // The file system does not report its free space: only another write can show it.
+            // The file system does not report its free space, so only a write can show whether there is room again.
+            // Wait for `SPACE_TRY` before allowing one.
             Ok(u64::MAX) if waited.is_some_and(|waited| waited < SPACE_TRY) => {}
             Ok(free) if free >= enough => {
                 self.awaiting_space = None;

@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 pub(crate) enum LogJob {
     Append(Append),
     Wait(Duration),
-    /// Sync the segment, so that the journal can drop its copies.
+    /// Sync the open segment, so that the journal can drop its copies of this log's entries.
     Sync,
     AwaitSpace {
         needed_bytes: u64,
@@ -79,7 +79,7 @@ mail!(Report);
 mail_named!("Tended", RetentionDone { first_index });
 
 impl LogJob {
-    /// Returns the job's name in the `flush` recorder.
+    /// Returns the name under which the job appears in the log's message history, the `flush` recorder.
     const fn name(&self) -> &'static str {
         match self {
             Self::Append(_) => "Write",
@@ -114,7 +114,7 @@ pub(super) struct QueuedJob {
     job: LogJob,
     /// A guard that counts the job as queued in the mailbox statistics.
     posted: QueuedMessageGuard,
-    /// The deadline of a `Wait` job.
+    /// For a `Wait` job, the time at which the wait ends, unless another job is queued sooner.
     pub not_before: Option<Instant>,
     /// A guard that includes an append in the node's count of pending appends that could use the journal.
     pub counted: Option<CounterGuard>,
@@ -128,7 +128,7 @@ impl QueuedJob {
         Self { stamp, job, posted: mailbox.post(), not_before, counted }
     }
 
-    /// Records the job as begun, until the guard is dropped.
+    /// Unwraps the job, and records it in `recorder` as being handled until the returned guard is dropped.
     ///
     /// # Panics
     /// If a test injected a panic.
@@ -171,7 +171,7 @@ impl QueuedJob {
     }
 }
 
-/// Records work that is done without a job.
+/// Adds an entry to the message history for work that the log starts by itself, without a queued job.
 pub(super) fn record_internal_work<'a>(name: &'static str, recorder: &'a Recorder) -> Handled<'a> {
     let stamp = Stamp::now(&**recorder.clock());
     recorder.begin(&stamp, name, MailLoad::default(), || name.to_owned())

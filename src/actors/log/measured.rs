@@ -1,4 +1,4 @@
-//! Measures a flush: its metrics, and its span in the traces of the requests that share it.
+//! Measures a log flush. It updates the flush metrics, and adds a span to the trace of each request in the flush.
 
 use super::background::STALL;
 use super::plan::LogPlan;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 pub(super) struct FlushMeasurement {
     pub since: Duration,
-    /// The time at which the append was queued. It may have waited for other work of its log since then.
+    /// The time at which the append was queued, before any wait behind other jobs of the same log.
     queued_at: Duration,
     records: u64,
     bytes: u64,
@@ -34,8 +34,8 @@ impl FlushMeasurement {
         self.records > 0
     }
 
-    /// Ends the measurement after the write and its sync, if there is one. Writes
-    /// without records (a vote, the first entry of a term) do not count as flushes.
+    /// Ends the measurement. Call this after the write and any disk sync have completed. A write without records, such
+    /// as a vote or the first entry of a term, does not count as a flush.
     pub fn end(
         self,
         plan: &LogPlan,

@@ -1,6 +1,6 @@
-//! The log actor. All changes to a partition's log go through it. It queues each message as a job for the node's thread
-//! pool, which does all blocking work and reports completed writes to the raft actor. It also runs the state machine
-//! for the partition's old records (`history/`).
+//! The log actor, through which all changes to a partition's log go. It queues each message as a job for the node's log
+//! pool. The pool's threads do all blocking work, and report completed writes directly to the raft actor. The log actor
+//! also runs the state machine for the partition's old records (`history/`).
 
 mod append;
 mod background;
@@ -56,11 +56,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use worker::ReportRecipients;
 
-/// The interval at which a requested compaction run that cannot start yet is reconsidered.
+/// The interval at which the actor checks again whether a requested compaction run can start.
 const REQUEST_POLL: Duration = Duration::from_millis(250);
 
-/// Restart policy of the log actor: always, after a short wait, from the state on disk. If
-/// the log cannot be trusted, the actor asks for quarantine instead; see [`Disposition`].
+/// Returns the log actor's restart policy. The actor always restarts after a short backoff, and recovers the log from
+/// disk. If the log's files cannot be trusted, the actor requests quarantine instead; see [`Disposition`].
 pub fn spec() -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,
@@ -73,8 +73,8 @@ pub fn spec() -> ChildSpec {
     }
 }
 
-/// Subscribes the partition's raft actor to the log's completions. The reply is [`LogReady`], once the log is
-/// recovered.
+/// Registers the partition's raft actor as the recipient of the log's write results. The log actor replies with
+/// [`LogReady`] once the log is recovered.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Attach {
@@ -85,7 +85,7 @@ pub struct Attach {
 /// The attached raft actor. The open log reports to it directly.
 pub(super) type AttachedRaftAddr = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 
-/// Makes a hard state and entries durable, in this order. The reply is [`super::raft::Persisted`].
+/// Requests that the Raft hard state and then the entries are persisted. The reply is [`super::raft::Persisted`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Append {
@@ -95,27 +95,28 @@ pub struct Append {
     pub hard_state: Option<HardState>,
     /// A snapshot that resets the log before the entries are written.
     pub install: Option<Box<SnapshotInstall>>,
-    /// Contiguous entries. If the log already has the first index, it is truncated there first.
+    /// The consecutive entries to append. They replace any entries in the log at or after the first one's index.
     pub entries: Vec<Entry>,
     /// The trace spans that the flush belongs to, if any.
     pub traces: Vec<TraceContext>,
 }
 
-/// A new start for the log of a follower that lacks entries which its leader no longer has.
+/// A Raft snapshot that resets a follower's log. It is needed when the leader has already removed entries that the
+/// follower lacks.
 #[derive(Debug)]
 pub struct SnapshotInstall {
     /// The new start of the log.
     pub start: ResetTo,
-    /// The state of idempotent producers at the log's new start, or later.
+    /// The producer table. It covers at least all entries before the log's new start.
     pub producers: ProducerTable,
     /// The cold files with the records before the log's new start. They are already in the log's directory.
     pub cold: ColdList,
-    /// Whether a copy of other cold files is still running. Set by the log actor.
+    /// Whether this replica is still copying a different set of cold files. The log actor sets this field.
     pub is_copying: bool,
 }
 
-/// Requests [`super::raft::WaitOver`] after a short delay. This is needed because the runtime has no timer finer than a
-/// millisecond.
+/// Requests [`super::raft::WaitOver`] after `wait`. The raft actor uses this to wait briefly for more proposals,
+/// because the async runtime has no timer finer than a millisecond.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct WaitAwhile {
@@ -160,12 +161,12 @@ pub struct LogActor {
     ready: Option<Box<LogReady>>,
     /// Housekeeping is in progress.
     is_retaining: bool,
-    /// Whether housekeeping was requested again during the current run, which may have missed the change behind the
-    /// request.
+    /// Whether another housekeeping run must start as soon as possible. A request that arrives during a run sets this,
+    /// because that run may have missed the change that prompted the request.
     is_retention_due: bool,
     /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,
-    /// Cancels this incarnation's compaction run or copy of cold files.
+    /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
     pub(crate) is_over: Arc<AtomicBool>,
     pub(crate) history: HistoryRunner,
 }
@@ -196,9 +197,10 @@ impl LogActor {
         }
     }
 
-    /// Starts housekeeping. Only one run is active at a time, or reminders would pile up while a disk call hangs. No
-    /// run starts before the log is open and the raft actor is attached, because the state machine depends on the state
-    /// that they publish.
+    /// Starts a housekeeping run, or marks one as due if it cannot start now.
+    ///
+    /// Only one run is active at a time, so that jobs do not pile up while a disk call hangs. A run also needs an open
+    /// log and an attached raft actor, because they publish the state that determines which records may be removed.
     pub(crate) fn run_retention(&mut self) {
         let raft = self.raft.load();
         let may_start = !self.is_retaining && self.history.is_open();
@@ -210,7 +212,7 @@ impl LogActor {
         }
     }
 
-    /// Starts serving, once the log is open and the raft actor is attached.
+    /// Tells the raft actor that the log is ready, and starts any housekeeping that was waiting for that.
     fn serve(&mut self, raft: &InstanceAddr<RaftActor>, ready: LogReady) {
         raft.complete(ready);
         if self.is_retention_due {
@@ -251,7 +253,7 @@ impl LogActor {
 }
 
 impl Drop for LogActor {
-    /// Sets `is_over` before the queue is dropped, which closes the log.
+    /// Cancels the actor's background work before the log is closed. The log closes when the `jobs` field is dropped.
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::SeqCst);
     }

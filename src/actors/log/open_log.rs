@@ -1,7 +1,7 @@
-//! An open log, and all operations that block on its disk. It executes jobs and sends reports.
+//! An open log, which executes the log actor's jobs and reports their results. Its operations may block on the disk.
 //!
-//! Only one thread of the pool ([`super::IoPool`]) owns the log at a time, and executes its jobs in order. In between,
-//! the log is parked in its queue, or waits for a journal round.
+//! Only one thread of the pool ([`super::IoPool`]) owns the log at a time, and executes its jobs in order. While no
+//! thread owns the log, it is either *parked* in its job queue or waiting for the journal's next sync round.
 //!
 //! Every disk write is made while holding the log's write fence. A restarted actor invalidates the old fence token, so
 //! a hung thread of the previous incarnation can no longer write.
@@ -30,8 +30,8 @@ use std::time::Duration;
 
 /// The maximum time that a restarted log actor waits for the writes of its previous incarnation to finish.
 const FENCE_WAIT: Duration = Duration::from_secs(5);
-/// The extra free space required before appends resume after a full disk, for a log that may use the whole disk
-/// reserve.
+/// The free space, beyond what its rejected append needed, that a log with `Priority::Freeing` waits for on a full
+/// disk. The margin is small because such a log may use the whole disk reserve.
 const FREEING_RESUME_BYTES: u64 = 64 << 10;
 
 /// An open log and its state.
@@ -43,14 +43,14 @@ pub(crate) struct OpenLog {
     pub fence: FenceToken,
     pub log: Log,
     pub cold: Arc<HistorySession>,
-    /// The append that waits for a round of the journal. No other job begins before it is reported.
+    /// The append that is waiting for the journal's next sync round. No other job begins until its result is reported.
     pub(super) staged: Option<StagedAppend>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
     pub dirty_since: Option<Duration>,
-    /// Set while the disk is full: the free bytes that appends need, and the time at which the wait began.
+    /// While the disk is full, the number of free bytes at which appends resume, and the time at which the wait began.
     pub awaiting_space: Option<(u64, Duration)>,
-    /// The log's next idle step and the guard that counts it as in use. Set from an append of records until the log has
-    /// been idle for a while.
+    /// The work to do when the log next becomes idle, and a guard that counts the log as recently written. An append of
+    /// records sets this field, and it is cleared once the log has been idle for a while.
     pub(super) in_use: Option<(IdleStep, CounterGuard)>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
@@ -58,7 +58,8 @@ pub(crate) struct OpenLog {
 }
 
 impl OpenLog {
-    /// Resumes a parked log. `is_idle` means that its idle alarm woke it.
+    /// Resumes work on a parked log, on the calling pool thread. `is_idle` means that the log was woken by its idle
+    /// timeout rather than by a job.
     pub(super) fn resume(
         mut self: Box<Self>,
         queue: &Arc<LogJobQueue>,
@@ -142,13 +143,13 @@ impl OpenLog {
         Self::recover(worker, fence.clone())
     }
 
-    /// Closes a log whose actor is gone. If that fails, the next start recovers it.
+    /// Closes the log after its actor has stopped. If closing fails, crash recovery runs when the log is next opened.
     fn close(self: Box<Self>) {
         let Self { fence, mut log, plan, _open, .. } = *self;
         let close = || -> Result<(), LogWorkerFailure> {
             let _fenced = fence.enter()?;
-            // Closing writes a checkpoint, so it is skipped when space is short: the first checkpoints of thousands of
-            // logs would fill the disk reserve, and recovery works without them.
+            // When disk space is short, only sync the log, because closing it would write a checkpoint. The first
+            // checkpoints of thousands of logs would use up the disk reserve, and recovery works without them.
             let has_room = log.space().has_room(Priority::Upkeep);
             let closed = if has_room { log.close() } else { log.sync().map(drop) };
             Ok(closed?)
@@ -220,7 +221,8 @@ impl OpenLog {
         self.plan.published.flush_wait().set(wait, &*self.plan.clock);
     }
 
-    /// Executes a job. `is_overtaken` means that an append is queued next, in which case a `Wait` job needs no reply.
+    /// Executes a job. `is_overtaken` means that the next job is an append. The raft actor has then stopped waiting for
+    /// more proposals, so a `Wait` job needs no reply.
     fn execute_job(
         &mut self,
         mut queued: QueuedJob,

@@ -13,7 +13,8 @@ use duramen_supervision::{ActorEnv, FenceToken};
 use slog::warn;
 use std::sync::Arc;
 
-/// The reason shown for a log that waits for file descriptors. The limit itself is logged once, at startup.
+/// The reason shown to operators for a log that cannot be opened for lack of file descriptors. It omits the value of
+/// the open file limit, which the node logs at startup.
 const OUT_OF_FILES: &str = "the process has reached its open file limit: the log is opened when files are \
     closed; raise the limit (ulimit -n, LimitNOFILE=), or lower rpc.connections_max";
 
@@ -45,7 +46,8 @@ pub(super) struct OpenLogTask {
     at_work: CounterGuard,
     worker: Worker,
     jobs: Arc<LogJobQueue>,
-    /// An incarnation obtains its fence token only once, so the token is kept for the next attempt.
+    /// The fence token from an earlier attempt to open the log. It is kept because each instance of the log actor can
+    /// obtain a token only once.
     fence: Option<FenceToken>,
     /// The resource that the last attempt lacked.
     shortage: Option<ResourceShortage>,
@@ -62,8 +64,8 @@ impl OpenLogTask {
         self.shortage == Some(ResourceShortage::Files)
     }
 
-    /// Opens the log, does its jobs and parks it. Returns `self` for another attempt if the process has too many files
-    /// open, or the disk is full.
+    /// Opens the log and executes its queued jobs. If the process has too many files open or the disk is full, returns
+    /// the task so that the pool can retry it.
     pub fn run(self, files: &OpenFiles, slot: &mut PoolSlot<'_>) -> Option<Self> {
         if self.jobs.is_closed() {
             return None;

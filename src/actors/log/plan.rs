@@ -30,7 +30,7 @@ pub struct LogPlan {
     pub directory: PathBuf,
     /// The log's options when its replica started. Topic settings can later change the segment and retention limits.
     pub options: LogOptions,
-    /// The log's durability when its replica started. Topic settings can change this too.
+    /// The log's durability level when its replica started. A change to the topic's settings can override it later.
     pub durability: Durability,
     /// The interval at which [`Durability::Interval`] syncs.
     pub sync_interval: Duration,
@@ -48,7 +48,7 @@ pub struct LogPlan {
     pub shared: SharedLogState,
 }
 
-/// State that outlives an incarnation of the log.
+/// The state of a log that survives restarts of its log actor.
 #[derive(Debug, Default)]
 pub struct SharedLogState {
     /// Keeps threads of earlier incarnations from writing.
@@ -57,7 +57,7 @@ pub struct SharedLogState {
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// Determines how much of the disk reserve the log's records may use.
     pub(super) priority: Priority,
-    /// Records the log's jobs.
+    /// The flight recorder that keeps the log's recent jobs for debugging.
     recorder: OnceLock<Arc<Recorder>>,
     threads: Arc<AtomicUsize>,
     open: Arc<AtomicUsize>,
@@ -75,7 +75,7 @@ impl SharedLogState {
         Self { history, journal_key, ..Self::default() }
     }
 
-    /// Makes the log share the node's account of free space.
+    /// Makes the log claim disk space from the node's shared `space` account, with the given `priority`.
     pub(crate) fn with_space(mut self, space: &Arc<SpaceAccount>, priority: Priority) -> Self {
         self.space = Some(Arc::clone(space));
         self.priority = priority;
@@ -83,7 +83,7 @@ impl SharedLogState {
     }
 }
 
-/// Counts something, such as an open log, until it is dropped.
+/// A guard that increments a shared counter, and decrements it again when dropped.
 #[derive(Debug)]
 pub(crate) struct CounterGuard(Arc<AtomicUsize>);
 
@@ -106,8 +106,8 @@ impl LogPlan {
         Arc::clone(self.shared.recorder.get_or_init(|| above.below("flush")))
     }
 
-    /// Counts a thread as working on the log until the returned guard is dropped. Drop the guard after everything else
-    /// that belongs to the log.
+    /// Counts a thread as working on the log until the returned guard is dropped. Drop the guard only after the thread
+    /// has released the log's resources, because `is_closed` relies on this count.
     pub(super) fn count_thread(&self) -> CounterGuard {
         CounterGuard::increment(&self.shared.threads)
     }
@@ -140,7 +140,8 @@ impl LogPlan {
 
     /// True when no thread works on the log and it is closed.
     pub fn is_closed(&self) -> bool {
-        // Check in this order, because a thread that finishes may leave the log open.
+        // Check the thread count first. In the other order, a thread could open the log and finish between the two
+        // checks, and the log would appear closed.
         self.has_no_thread() && self.shared.open.load(Ordering::Acquire) == 0
     }
 }

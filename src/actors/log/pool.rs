@@ -1,6 +1,7 @@
-//! The threads that do the disk work of all logs of a node: up to 32, and none while there is nothing to do.
+//! The thread pool that does the disk I/O for all logs of a node. It starts up to 32 threads on demand, and idle
+//! threads exit.
 //!
-//! [`Scheduler`] decides what each of them does.
+//! [`Scheduler`] decides what each thread does.
 
 use super::background::Background;
 use super::opening::OpenLogTask;
@@ -33,7 +34,7 @@ pub struct IoPool {
 /// A task for one of the threads.
 pub(super) enum IoTask {
     Open(Box<OpenLogTask>),
-    /// Do the jobs of a parked log, or close it.
+    /// Execute the queued jobs of an open log, or close the log if its actor has stopped.
     Run {
         queue: Arc<LogJobQueue>,
         rank: IoTaskPriority,
@@ -58,12 +59,12 @@ pub(super) struct PoolSlot<'a> {
 }
 
 impl PoolSlot<'_> {
-    /// Declares that this thread may block on the disk, so that other logs do not wait for it.
+    /// Declares that this thread is about to block on the disk, so that the pool hands other logs to another thread.
     pub fn may_block(&mut self) {
         if self.counted.is_running() {
             let mut state = self.pool.state.lock();
             let action = state.may_block(&mut self.counted, timers::now());
-            // The action cannot fail, because the pool has at least the current thread.
+            // `act` fails only if the pool has no thread at all, and this code runs on a pool thread.
             let _ = self.pool.act(state, action);
         }
     }
@@ -83,18 +84,18 @@ impl Drop for IoPool {
 }
 
 impl IoPool {
-    /// Creates a pool that opens logs only while the process may open more files.
+    /// Creates a pool. It uses `files` to postpone opening logs while the process is at its open file limit.
     pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>) -> Self {
         let (state, background, timers) = Default::default();
         Self { state, files, background, timers, rounds: JournalRounds::of(journal) }
     }
 
-    /// The background work on the node's disk.
+    /// Returns the tracker of the node's background disk work.
     pub fn background(&self) -> &Arc<Background> {
         &self.background
     }
 
-    /// Counts the open files of the process.
+    /// Returns the tracker of the process's open files.
     pub fn files(&self) -> &Arc<OpenFiles> {
         &self.files
     }
@@ -104,7 +105,8 @@ impl IoPool {
         self.rounds.journal.as_ref()
     }
 
-    /// Sets the host that records journal rounds. The journal actor removes it when it stops.
+    /// Connects the journal actor to the pool, which records the journal's sync rounds and reports to the actor through
+    /// `host`. The actor disconnects itself when it stops.
     pub(crate) fn set_journal_host(&self, host: &Arc<JournalHost>) {
         self.rounds.host.store(Some(Arc::clone(host)));
         self.rounds.resume();
@@ -128,7 +130,7 @@ impl IoPool {
     /// Queues a task. Each log has at most one queued task per priority, which bounds the queue.
     ///
     /// # Errors
-    /// No thread runs, and none can be started. The task waits for the next attempt.
+    /// Fails if the pool has no thread and cannot start one. The task stays queued, and the pool retries later.
     pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
         let rank = task.rank();
         let now = timers::now();
@@ -214,7 +216,7 @@ impl IoPool {
         loop {
             let mut now = timers::now();
             if let Some((work, action)) = state.next(counted, std::thread::current, now) {
-                // The action cannot fail, because the pool has at least the current thread.
+                // `act` fails only if the pool has no thread at all, and this code runs on a pool thread.
                 let _ = self.act(state, action);
                 return Some(work);
             }

@@ -1,4 +1,5 @@
-//! The queue between a log actor and the pool. It also holds the open log while no thread works on it.
+//! The job queue between a log actor and the I/O pool. While no thread works on the open log, the log is stored, or
+//! *parked*, in this queue.
 
 use super::jobs::{LogJob, QueuedJob};
 use super::open_log::OpenLog;
@@ -14,7 +15,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The sending end of the queue. Bounded by construction: one job of each kind is in progress at a time.
+/// The log actor's end of the job queue. The queue needs no capacity limit, because only one job of each kind is in
+/// progress at a time.
 #[derive(Debug)]
 pub(super) struct LogJobSender {
     queue: Arc<LogJobQueue>,
@@ -37,22 +39,23 @@ struct LogJobQueueState {
     is_over: bool,
     /// The open log, while no thread is working on it and it is not waiting for a journal sync.
     parked: Option<Box<OpenLog>>,
-    /// Whether the pool already has a task for the log, for [`IoTaskPriority::Awaited`] and [`IoTaskPriority::Other`]
-    /// respectively.
+    /// Whether a pool task for this log is already queued. The first element is for [`IoTaskPriority::Awaited`], and
+    /// the second for [`IoTaskPriority::Other`].
     is_called: [bool; 2],
     /// The time at which the parked log needs a thread for its idle work.
     idle_until: Option<Instant>,
-    /// The earliest pending alarm. Alarms are never cancelled: if one fires too early, the next one is set.
+    /// The time of this log's earliest pending alarm. Alarms cannot be cancelled, so one may fire before any work is
+    /// due. The queue then sets a new alarm.
     alarm_at: Option<Instant>,
 }
 
-/// The next step of a log.
+/// The next thing that a pool thread should do for a log.
 #[allow(
     clippy::large_enum_variant,
     reason = "it is never stored, and a box would cost each append an allocation"
 )]
 pub(super) enum NextLogStep {
-    /// The next job, and whether an append follows it, in which case a `Wait` job needs no reply.
+    /// Execute this job. The flag says whether an append is queued next, which makes a reply to a `Wait` job needless.
     Job(QueuedJob, bool),
     Nothing,
     /// The actor is gone, and all its jobs are done.
@@ -66,7 +69,7 @@ impl fmt::Debug for LogJobQueue {
     }
 }
 
-/// Creates both ends of a queue for a log with this recorder.
+/// Creates both ends of a log's job queue. `recorder` records the jobs for debugging.
 pub(super) fn channel(
     recorder: &Arc<Recorder>,
     plan: &LogPlan,
@@ -82,7 +85,7 @@ pub(super) fn channel(
 }
 
 impl LogJobQueueState {
-    /// Returns the deadline of the queued `Wait` job, unless another job has been queued after it.
+    /// Returns the deadline of a `Wait` job that is still waiting. Queueing any other job ends the wait early.
     fn waits_until(&self) -> Option<Instant> {
         if self.jobs.len() != 1 || self.is_over {
             return None;
@@ -114,7 +117,8 @@ impl LogJobQueue {
         self.state.lock().is_over
     }
 
-    /// Resumes the parked log, unless a task of another priority has already done all of the log's work.
+    /// Does the parked log's pending work on the calling pool thread. There may be none left, because a pool task of
+    /// another priority may have run first.
     pub fn run(self: Arc<Self>, rank: IoTaskPriority, slot: &mut PoolSlot<'_>) {
         let mut state = self.state.lock();
         state.is_called[usize::from(rank == IoTaskPriority::Other)] = false;
@@ -125,12 +129,13 @@ impl LogJobQueue {
                 drop(state);
                 parked.resume(&self, is_idle, slot);
             }
-            // Scheduling cannot fail, because the pool has at least the current thread.
+            // Scheduling fails only if the pool has no thread at all, and this code runs on a pool thread.
             None => _ = self.schedule(state, false),
         }
     }
 
-    /// Parks the log until its next job, or for `idle` at most.
+    /// Stores the log in the queue, which frees the calling thread. The log is resumed when its next job arrives, or
+    /// when the timeout `idle` expires.
     pub fn park(self: &Arc<Self>, log: Box<OpenLog>, idle: Option<Duration>) {
         let mut state = self.state.lock();
         if idle.is_none() && state.jobs.is_empty() {
@@ -138,7 +143,7 @@ impl LogJobQueue {
         }
         state.parked = Some(log);
         state.idle_until = idle.map(|idle| timers::now() + idle);
-        // Scheduling cannot fail, because the pool has at least the current thread.
+        // Scheduling fails only if the pool has no thread at all, and this code runs on a pool thread.
         let _ = self.schedule(state, false);
     }
 
@@ -151,7 +156,7 @@ impl LogJobQueue {
         let _ = self.schedule(state, is_due);
     }
 
-    /// Gives the pool a task for the parked log if it has work, or else sets an alarm.
+    /// Submits a pool task if the parked log has work to do now. If its work is due later, sets an alarm instead.
     fn schedule(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, LogJobQueueState>,
@@ -206,7 +211,7 @@ impl LogJobSender {
         let counted = is_counted.then(|| self.queue.io_pool.rounds.count_append());
         let queued = QueuedJob::new(job, &self.mailbox, counted);
         let mut state = self.queue.state.lock();
-        // If the log has failed, the job is lost, but then the failure report stops this actor.
+        // A failed log never executes this job. That is harmless, because the failure also stops the log actor.
         state.jobs.push_back(queued);
         if let Err(error) = self.queue.schedule(state, false) {
             // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
@@ -219,7 +224,7 @@ impl Drop for LogJobSender {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
         state.is_over = true;
-        // If no thread can be started, the log stays unclosed, and the next start recovers it.
+        // If no thread can be started to close the log, crash recovery runs when the log is next opened.
         let _ = self.queue.schedule(state, false);
     }
 }

@@ -1,7 +1,7 @@
-//! Decides which writes of a log may use the disk's reserve.
+//! Decides which writes of a log may use the disk *reserve*, the space kept free to recover from a full disk.
 //!
-//! Retention removes only committed records, and after a restart a group knows what is committed only once it has
-//! elected a leader. So elections must go on when records are refused.
+//! Elections must keep working even while a full disk rejects client records. Retention removes only committed records,
+//! and after a restart a Raft group learns what is committed only by electing a leader.
 
 use super::open_log::OpenLog;
 use crate::log::producers::ProducerTable;
@@ -12,13 +12,15 @@ use duramen_model::RaftIndex;
 use std::sync::Arc;
 
 impl OpenLog {
-    /// Appends entries. On a full disk, uses the reserve if the entries help to free space.
+    /// Appends entries. If the disk is full, retries with the disk reserve for entries that are needed to commit or to
+    /// free space.
     pub fn append_entries(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
         let appended = self.log.append(entries);
         if !appended.as_ref().is_err_and(LogError::is_disk_full) {
             return appended;
         }
-        // A replica that is known to be full gets records only if its leader cannot commit without them.
+        // Once the replica is known to be full, client records may use the reserve too. The raft actor then passes them
+        // on only if the leader cannot commit without them.
         let is_known_full = matches!(*self.plan.published.phase(), Phase::Full { .. });
         let priority = match self.plan.shared.priority {
             _ if !entries.iter().any(has_client_records) => self.priority_of_commits(),
@@ -29,7 +31,8 @@ impl OpenLog {
         self.log.append_as(priority, entries)
     }
 
-    /// Replaces the file with the replica's term and vote. That needs space only for a moment.
+    /// Replaces the file that holds the replica's term and vote. This may use the disk reserve, because the extra space
+    /// is needed only until the new file has replaced the old one.
     pub fn write_hard_state(&self, state: &HardState) -> Result<(), LogError> {
         let path = self.plan.directory.join(HARD_STATE_FILE);
         let disk = self.plan.disk.as_ref();
@@ -43,8 +46,8 @@ impl OpenLog {
         }
     }
 
-    /// Saves the table of producers. When the reserve runs low, only a log that is about to remove records does so.
-    /// Returns whether it was saved.
+    /// Saves the producer table, and returns whether it did so. When the disk reserve runs low, the table is saved only
+    /// if the log is about to free space by removing records.
     pub fn save_producers_if_room(
         &mut self,
         upto: RaftIndex,
@@ -58,8 +61,8 @@ impl OpenLog {
         space.using_ballast(priority, || self.save_producers(upto, table)).map(|()| true)
     }
 
-    /// Returns the space priority of writes that are needed to commit. Partitions that can free space come first, so
-    /// that they make progress however many other partitions there are.
+    /// Returns the priority with which votes, Raft's own entries and transaction markers may use the disk reserve. A
+    /// partition that can free space gets a higher priority, so that other partitions cannot use up the space it needs.
     fn priority_of_commits(&self) -> Priority {
         let settled = self.plan.published.settled();
         let has_open_transaction = settled.stable < settled.high_watermark;
@@ -69,7 +72,7 @@ impl OpenLog {
         if frees { Priority::Freeing } else { Priority::Commit }
     }
 
-    /// Whether housekeeping would remove records if all were committed. Blocks.
+    /// Returns whether housekeeping would remove any records once the whole log is committed. May block on the disk.
     fn can_free_space(&self) -> bool {
         let published = &self.plan.published;
         published.needed_from().max(published.deleted_before()) > self.log.view().start()
@@ -78,8 +81,8 @@ impl OpenLog {
     }
 }
 
-/// Returns `false` for Raft's own entries and for transaction markers. Markers are exempt because an open transaction
-/// holds back retention.
+/// Returns whether an entry has records from clients, as opposed to Raft's own data or transaction markers. Markers
+/// must be writable on a full disk, because an open transaction keeps retention from freeing space.
 fn has_client_records(entry: &Entry) -> bool {
     match &entry.payload {
         EntryPayload::Internal(_) => false,

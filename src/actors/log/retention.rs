@@ -1,4 +1,4 @@
-//! An open log's housekeeping: saves the table of producers, removes old records, writes a checkpoint.
+//! Housekeeping of an open log, which saves the producer table, removes old records and writes a checkpoint.
 
 use super::background::Work;
 use super::jobs::{Report, RetentionDone};
@@ -12,8 +12,8 @@ use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
 use duramen_observe::Wait;
 use slog::{info, warn};
 
-/// The minimum number of records at which a log is emptied completely once its service needs none of them. Otherwise
-/// its open segment would be read again at each startup.
+/// If a service needs none of the records in its log, and there are at least this many, housekeeping also removes the
+/// open segment. Otherwise the node would read those records again at each startup.
 const UNNEEDED_RECORDS_MIN: u64 = 1_000;
 
 impl OpenLog {
@@ -46,7 +46,7 @@ impl OpenLog {
             done.is_held = true;
         }
         if self.log.needs_journal() {
-            // A checkpoint covers only what is synced in the segment.
+            // Sync entries that are durable only in the journal, because a checkpoint covers only synced segments.
             self.log.release_copies()?;
         }
         if self.log.space().has_room(Priority::Upkeep) {
@@ -64,12 +64,14 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Removes old records. In a tiered replica, returns the offset up to which retention would remove records if the
-    /// store had them.
+    /// Removes old records. A tiered replica keeps expired records until the object store has them, so for such a
+    /// replica this returns the offset up to which retention wants to remove records.
     fn remove_old(&mut self, mut removal: RemovalConstraints) -> Result<Option<Offset>, LogError> {
-        // A node with a full disk may be unable to learn newer settings until retention has made room.
+        // When disk space is short, apply the retention limits even if they may be out of date. A node with a full disk
+        // may be unable to learn newer settings until retention has made room.
         removal.applies_limits = removal.applies_limits || self.is_short_of_space();
-        // Newer settings may have raised the limits. Another housekeeping follows once they are adopted.
+        // Do not apply the limits if a newer configuration is waiting, because it may have raised them. Housekeeping
+        // runs again once the log has adopted that configuration.
         removal.applies_limits = removal.applies_limits && self.plan.is_newest(&self.config);
         let published = &self.plan.published;
         let committed = published.removable();
@@ -87,7 +89,7 @@ impl OpenLog {
             let closed = self.log.close_segment();
             self.unless_fatal(closed, "records that no service needs stay on disk")?;
         }
-        // With cold files, `Log::retain` would leave a gap between them and the log.
+        // Avoid `Log::retain` if there are cold files, because it would leave a gap between them and the segments.
         let has_cold = removal.is_passing || !self.cold.store.view().is_empty();
         let retained = match needed_from.min(committed) {
             _ if has_cold => self.release_to_cold(committed),
@@ -114,13 +116,15 @@ impl OpenLog {
         Ok(wanted)
     }
 
-    /// Whether less than twice the reserve is free. A backup's hold is released at the same threshold.
+    /// Returns whether the free disk space is at most twice the reserve. At the same threshold, a running backup stops
+    /// suspending the removal of records.
     fn is_short_of_space(&self) -> bool {
         let free_bytes_min = self.plan.options.reserve_free_bytes.saturating_mul(2);
         self.plan.disk.free_bytes(&self.plan.directory).is_ok_and(|free| free <= free_bytes_min)
     }
 
-    /// Like `Log::retain`, but a tiered replica removes only records that the store is known to have.
+    /// Removes the segments that exceed the retention limits. A tiered replica removes only records before `granted`,
+    /// which the object store is known to have. It sets `wanted` to the offset at which the expired records end.
     fn retain_segments(
         &mut self,
         committed: Offset,
@@ -136,8 +140,8 @@ impl OpenLog {
         Ok(removed)
     }
 
-    /// Logs a harmless housekeeping failure and returns `None`, so that the next run retries. Other errors are passed
-    /// on.
+    /// Tolerates a non-fatal error of a housekeeping step, which the next housekeeping run retries. Such an error is
+    /// logged with `message` and becomes `Ok(None)`. Fatal errors are returned.
     pub fn unless_fatal<T>(
         &self,
         outcome: Result<T, LogError>,

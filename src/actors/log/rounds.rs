@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The size limit for appends that use the journal. A larger append syncs its segment, because writing it twice would
-/// cost more than the sync.
+/// The maximum size of an append that uses the journal. A larger append syncs its own segment instead, because copying
+/// it into the journal would cost more than that sync.
 pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
-/// The number of further appends that use the journal, even without concurrency, after two logs have appended at the
-/// same time. A segment's first sync after a period in the journal is slow.
+/// The number of appends that keep using the journal after two logs last appended concurrently. This avoids switching
+/// back and forth, which is costly because a segment's first sync after a period of using the journal is slow.
 const STAY_APPENDS: u32 = 32;
 
-/// The recorder for journal rounds, and the actor that tells logs to sync their segments.
+/// The pool's link to the journal actor: the actor's address, and the flight recorder for the journal's sync rounds.
 #[derive(Debug)]
 pub(crate) struct JournalHost {
     pub actor: InstanceAddr<JournalActor>,
@@ -51,12 +51,13 @@ impl JournalRounds {
         self.has_panicked.store(false, Ordering::SeqCst);
     }
 
-    /// Counts an append that could use the journal, until the result is dropped.
+    /// Counts a pending append that could use the journal, until the returned guard is dropped.
     pub fn count_append(&self) -> CounterGuard {
         CounterGuard::increment(&self.appends)
     }
 
-    /// Whether an append should use the journal. A partition that is the only busy one never uses it.
+    /// Returns whether an append should use the journal. Sharing a sync pays off only while several logs are busy, so
+    /// this is true for concurrent appends, and for `STAY_APPENDS` appends afterwards.
     pub fn is_worthwhile(&self) -> bool {
         if self.has_panicked.load(Ordering::Relaxed) {
             return false;
@@ -69,7 +70,7 @@ impl JournalRounds {
         self.stay.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
-    /// Writes and syncs the round that these logs wait for. Blocks.
+    /// Writes the staged appends of `logs` to the journal, and makes them durable with one sync. Blocks on the disk.
     pub fn sync(&self, logs: &[JournalRoundWaiter], background: &Background) {
         let (Some(journal), host) = (&self.journal, self.host.load_full()) else { return };
         let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
@@ -83,7 +84,7 @@ impl JournalRounds {
         let files = journal.files_begun();
         let due = match duramen_supervision::contain(|| journal.sync()) {
             Ok(due) => due,
-            // The round has made no append durable, so each log syncs its own segment.
+            // The sync round panicked, so no append counts as durable. Each log falls back to syncing its own segment.
             Err(exit) => return self.report_panic(exit, logs),
         };
         if journal.files_begun() != files {
@@ -97,7 +98,8 @@ impl JournalRounds {
         }
     }
 
-    /// Makes the journal actor crash with the panic of a round. If the actor is down, the panic is only logged.
+    /// Reports a panic in a journal sync round to the journal actor, which then crashes. If the actor is not running,
+    /// the panic is only logged.
     fn report_panic(&self, exit: ExitReason, logs: &[JournalRoundWaiter]) {
         self.has_panicked.store(true, Ordering::SeqCst);
         if let Some(host) = self.host.load_full() {
@@ -118,7 +120,8 @@ pub(super) struct JournalRoundWaiter {
 }
 
 impl JournalRoundWaiter {
-    /// Reports the append if the round has made it durable. Otherwise the log gets a thread to sync its segment.
+    /// Completes the log's append after the journal's sync round. If the round made the append durable, reports that to
+    /// the raft actor. Otherwise schedules the log on a pool thread, to sync its own segment.
     pub fn finish(self) {
         let Self { mut log, queue, at_work } = self;
         Arc::clone(&log.worker).run(move || {

@@ -10,11 +10,13 @@ use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardSta
 use duramen_model::{Disposition, with_causes};
 use slog::warn;
 
-/// The limits for one read of the entries after the saved producer table.
+/// The maximum number of entries in one read while replaying the log to update the saved producer table.
 const CATCH_UP_ENTRIES: u64 = 4096;
+/// The size limit of one such read, in bytes.
 const CATCH_UP_BYTES: u64 = 4 << 20;
 
-/// Recovers the state of idempotent producers from the saved table and the batches in the entries after it.
+/// Recovers the state of idempotent producers. Starts from the saved producer table, and reads the log entries that the
+/// table does not cover.
 pub(super) fn recover_producers(
     plan: &LogPlan,
     view: &LogView,
@@ -40,7 +42,8 @@ pub(super) fn recover_producers(
                     }
                 }
             }
-            // Readers of this entry get the same error. Later entries are still served.
+            // Skip the corrupt entry, so that the rest of the log stays available. Clients that read this entry get the
+            // same error.
             Err(error @ LogError::Corrupt { .. }) => {
                 plan.published.damage().note(&error);
                 warn!(plan.logger, "the batches of idempotent producers in an entry are lost";
@@ -52,8 +55,8 @@ pub(super) fn recover_producers(
         }
     }
     match damage {
-        // The damaged entry may have opened or aborted a transaction. Without the entry, that transaction's records
-        // would be read as committed.
+        // Quarantine the replica, because the damaged entry may have opened or aborted a transaction. Without the
+        // entry, consumers would see that transaction's records as committed.
         Some(error) if has_transactions => {
             let reason =
                 format!("the outcome of transactions cannot be read: {}", with_causes(&error));
@@ -63,7 +66,7 @@ pub(super) fn recover_producers(
     }
 }
 
-/// Reads the vote file; `None` if there never was one.
+/// Reads the file that holds the replica's Raft term and vote. Returns `None` if the file does not exist.
 pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, LogWorkerFailure> {
     let path = plan.directory.join(HARD_STATE_FILE);
     match stable::read(plan.disk.as_ref(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {

@@ -1,9 +1,10 @@
 //! Decides which work a pool thread takes, and when a thread is woken, started or stopped. Does no I/O.
 //!
-//! One thread works through log after log without sleeping. Small appends only reach the page cache and the journal's
-//! next round. When no log is left, the same thread syncs that round. A thread that is about to block on the disk
-//! declares that, and another thread takes over. Another thread also takes over when a task has waited for
-//! [`WAIT_MAX`], so a log that hangs delays only itself.
+//! The pool uses as few threads as it can. A small append only writes to the page cache and joins the journal's next
+//! sync round, so one thread can serve many logs in turn. When no log has work left, that thread syncs the journal.
+//!
+//! Another thread takes over the queued tasks when a thread declares that it is about to block on the disk, or when a
+//! task has waited for [`WAIT_MAX`]. A log that hangs therefore does not hold up the other logs.
 
 use duramen_metadata::injected;
 use std::collections::VecDeque;
@@ -15,18 +16,18 @@ pub(super) const THREADS_MAX: usize = 32;
 pub(super) const LINGER: Duration = Duration::from_millis(250);
 /// The maximum time that a task waits for a busy thread before another thread is added.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
-/// The number of waiting logs at which a round is synced even though other tasks are queued.
+/// Once this many logs are waiting for the journal's next sync round, the round starts even if other tasks are queued.
 const ROUND_LOGS_ENOUGH: usize = 256;
 
-/// The order in which tasks are done.
+/// The priority of a pool task, from highest to lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum IoTaskPriority {
     /// Work for the controller's log, which comes first because the whole cluster waits for it.
     Controller,
-    /// A raft actor is waiting for the task. This lets open partitions elect leaders while others are still being
-    /// opened.
+    /// Work that a raft actor is waiting for. It comes before opening logs, so that partitions that are already open
+    /// can elect their leaders during startup.
     Awaited,
-    /// Opening, closing and housekeeping, which come for hundreds of logs at once.
+    /// Opening, closing and housekeeping. These tasks come last, because hundreds of logs may queue them at once.
     Other,
 }
 
@@ -38,22 +39,24 @@ pub(super) struct Scheduler<T, L, W> {
     /// The logs that could not be opened. They are retried at `retry_at`.
     put_off: Vec<(IoTaskPriority, T)>,
     retry_at: Option<Instant>,
-    /// The logs that wait for the journal's next round. The first has waited since `round_since`.
+    /// The logs that are waiting for the journal's next sync round.
     round: Vec<L>,
+    /// The time at which the first log in `round` began to wait.
     round_since: Option<Instant>,
     is_round_running: bool,
     threads: usize,
-    /// The sleeping threads. The last to fall asleep is woken first, so that spare threads exit.
+    /// The sleeping threads. The last to fall asleep is woken first, so that surplus threads stay idle and exit.
     idle: Vec<W>,
     /// The number of threads that are awake and expected to take a task soon.
     running: usize,
-    /// A counter that is incremented when the running threads have taken too long. Threads of earlier epochs no longer
-    /// count as running.
+    /// Distinguishes responsive threads from those that may be stuck. It is incremented when work has waited for
+    /// `WAIT_MAX`, and threads that were counted in an earlier epoch are then no longer included in `running`.
     epoch: u64,
     has_alarm: bool,
 }
 
-/// The epoch in which a thread counts as running.
+/// The scheduler epoch in which a thread was counted as running, or `None` if it is not counted. The thread stops
+/// counting as running when the scheduler begins a new epoch.
 #[derive(Debug)]
 pub(super) struct RunningEpoch(Option<u64>);
 
@@ -67,7 +70,7 @@ pub(super) enum PoolWorkItem<T, L> {
 pub(super) enum SchedulerAction<W> {
     Nothing,
     Wake(W),
-    /// Start a thread, or call [`Scheduler::on_spawn_failed`].
+    /// Start a new thread. If that fails, call [`Scheduler::on_spawn_failed`].
     Start(RunningEpoch),
     /// Call [`Scheduler::alarm`] at this time.
     Alarm(Instant),
@@ -123,7 +126,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// Takes back a task from a thread, to be retried after [`LINGER`].
+    /// Schedules a task that could not complete for a retry within [`LINGER`].
     pub fn defer(&mut self, rank: IoTaskPriority, task: T, now: Instant) {
         self.put_off.push((rank, task));
         self.retry_at.get_or_insert(now + LINGER);
@@ -142,7 +145,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.check();
     }
 
-    /// Records that a thread may block on the disk.
+    /// Records that a thread may block on the disk, and returns the action that hands waiting work to another thread.
     pub fn may_block(&mut self, thread: &mut RunningEpoch, now: Instant) -> SchedulerAction<W> {
         self.leave(thread);
         self.dispatch(now)
@@ -158,7 +161,8 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// Records that the thread of a [`SchedulerAction::Start`] could not be spawned. Call this before any other method.
+    /// Records that the thread requested by [`SchedulerAction::Start`] could not be spawned. No other scheduler method
+    /// may be called between that action and this call.
     pub fn on_spawn_failed(&mut self, now: Instant) -> SchedulerAction<W> {
         self.threads -= 1;
         self.running = 0;
@@ -189,8 +193,8 @@ impl<T, L, W> Scheduler<T, L, W> {
         Some((work, self.dispatch(now)))
     }
 
-    /// Handles the wakeup, possibly spurious, of a thread that counts as asleep. `has_lingered` means that it slept for
-    /// [`LINGER`].
+    /// Decides whether a thread that has woken up should work, sleep again or exit. The wakeup may be spurious.
+    /// `has_lingered` means that the thread has been idle for [`LINGER`].
     pub fn on_wakeup(
         &mut self,
         thread: &mut RunningEpoch,

@@ -1,4 +1,4 @@
-//! The pool's scheduler under seeded schedules of threads that work, hang, sleep, and fail to start.
+//! Randomised tests of the pool's scheduler, with simulated threads that work, hang, sleep, and fail to start.
 
 use super::scheduler::*;
 use duramen_model::Chance;
@@ -69,7 +69,7 @@ impl PoolModel {
         self.act(action);
     }
 
-    /// Lets time pass, and one thread take a step.
+    /// Advances the time by a random amount, and lets one simulated thread take a step.
     fn step(&mut self) {
         self.now += Duration::from_micros(self.chance.below(2_000));
         if self.alarm.take_if(|at| *at <= self.now).is_some() {

@@ -1,5 +1,5 @@
-//! One thread that serves as the timer of all logs. The runtime's timers are no finer than a millisecond, and a
-//! wait for more proposals lasts a millisecond at most.
+//! A timer thread that all logs share. The async runtime's timers have only millisecond resolution. That is too coarse
+//! for a raft actor's wait for more proposals, which lasts a millisecond at most.
 
 use super::pool::IoPool;
 use super::queue::LogJobQueue;
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 /// The time after which the thread exits if no alarm is set.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// Returns the real time. The pool's timers affect no decisions, and must expire even if a test has stopped the node's
-/// clock.
+/// Returns the real monotonic time, bypassing the node's clock. The pool's timers only schedule work, and must expire
+/// even if a test has stopped the node's clock.
 #[allow(clippy::disallowed_methods, reason = "threads wait in real time")]
 pub(super) fn now() -> Instant {
     Instant::now()

@@ -18,7 +18,7 @@ impl Worker {
         let _scope = duramen_observe::enter(WorkScope::of_actor(self.recorder.path()));
         let ended = duramen_supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("thread of the pool {exit}");
-            // The report below carries only text, so the panic's location and backtrace are noted here.
+            // Pass the panic's location and backtrace to the supervisor now, because the report below has only text.
             self.env.worker_died("thread of the pool", exit);
             Err(LogWorkerFailure { reason, disposition: Disposition::RebuildActor, shortage: None })
         });
@@ -47,7 +47,7 @@ pub(crate) enum ResourceShortage {
 impl From<LogError> for LogWorkerFailure {
     fn from(error: LogError) -> Self {
         let disposition = match error.disposition() {
-            // No caller waits for a response here, so the log itself cannot continue.
+            // There is no caller to return the error to at this point, so restart the log actor instead.
             Disposition::TellCaller => Disposition::RebuildActor,
             other => other,
         };

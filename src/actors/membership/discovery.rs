@@ -1,5 +1,6 @@
-//! Finds a first peer without knowing an address: a node that sees no other announces itself to a multicast group.
-//! An announcement can give only the address of its sender. Gossip then decides whether to accept that node.
+//! Discovers peers on the local network without configured addresses. A node that sees no other node announces itself
+//! to a multicast group. Receivers accept an announcement only if it names its sender's own address, and gossip then
+//! decides whether to admit that node.
 
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io;
@@ -50,7 +51,7 @@ pub fn open(group: SocketAddr, gossip_addr: SocketAddr) -> io::Result<UdpSocket>
         IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
     };
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
-    // Several nodes on one machine hear the same group.
+    // Allow several nodes on one machine to listen to the same multicast group.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&SockAddr::from(group))?;

@@ -1,7 +1,7 @@
-//! Finds nodes that run twice, on a data directory and on a copy of it.
+//! Detects two processes that run as the same node, because one uses a copy of the other's data directory.
 //!
-//! Gossip also reports a node at two addresses when it has restarted at a new one. So a conflict counts only once the
-//! node responds to probes at both.
+//! Gossip then reports the node at two addresses, which is called a *conflict*. A restart at a new address also causes
+//! a conflict, so a node counts as a duplicate only once it responds to probes at both addresses.
 
 use super::gossip::Gossip;
 use duramen_api::presence::{Duplicate, PresenceBoard};
@@ -12,11 +12,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of conflicts that are probed at a time. Gossip reports any others again later.
+/// The maximum number of address conflicts that are probed at a time. Gossip reports any others again later.
 pub const CONFLICTS_MAX: usize = 16;
-/// The number of consecutive rounds with an unreachable address after which a conflict is dropped.
+/// An address conflict is dropped after this many consecutive probe rounds in which one of its addresses is silent.
 const MISSES_MAX: u32 = 10;
-/// The number of rounds with both addresses reachable after which a duplicate is logged again.
+/// A duplicate node is logged again after this many further probe rounds in which both of its addresses respond.
 const REPEAT_AFTER: u32 = 60;
 
 /// A node that gossip has reported at two addresses.
@@ -34,7 +34,8 @@ struct ConflictProbeCounts {
     missed_in_a_row: u32,
 }
 
-/// Probes the conflicts with a pause between rounds, and logs and publishes the duplicates.
+/// Probes the nodes that gossip reports at two addresses, with `pause` between rounds. A node that responds at both is
+/// logged, and published on `board`, as a duplicate.
 pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, logger: Logger) {
     let mut conflicts: BTreeMap<AddressConflict, ConflictProbeCounts> = BTreeMap::new();
     let duplicate = |AddressConflict { uuid, gossip_addrs }: &AddressConflict| {
@@ -84,8 +85,8 @@ async fn both_respond(
         == (true, true)
 }
 
-/// If this node is one of the two copies, notifies the other copy, because other nodes do not pass on the second
-/// address.
+/// If this process is one of two that run as the same node, tells the other process about the conflict. It would not
+/// find out otherwise, because the other nodes do not gossip a node's second address.
 async fn notify_duplicate(gossip: &Gossip, conflict: &AddressConflict) {
     let me = gossip.addr();
     let duplicate = match conflict.gossip_addrs {

@@ -1,8 +1,8 @@
-//! Reads the length of a message on a gossip connection from its first bytes, without any I/O. memberlist's own reader
-//! would allocate the claimed length at once, up to 4 GiB.
+//! Determines the length of a gossip message on a TCP connection from its first bytes, so that an oversized message can
+//! be rejected early. memberlist's own reader would allocate the claimed length at once, up to 4 GiB.
 //!
-//! A message is a label with an encrypted or a plain message in it. Compressed
-//! and compound messages are for packets; no node sends them on a connection.
+//! A message consists of a label, followed by an encrypted or a plain message. Compressed and compound messages are not
+//! supported, because nodes send them only in UDP packets.
 
 use memberlist::proto::EncryptionAlgorithm;
 
@@ -10,7 +10,7 @@ const LABELED: u8 = 12;
 const ENCRYPTED: u8 = 15;
 /// The tags of plain messages, from a ping to an error response.
 const PLAIN: std::ops::RangeInclusive<u8> = 2..=11;
-/// The length of the header: tag, algorithm and length.
+/// The length of an encrypted message's header, which holds the tag, the algorithm and the payload length.
 const ENCRYPTED_HEADER: usize = 6;
 
 /// The reason why a message is rejected.

@@ -1,9 +1,11 @@
-//! A wrapper around memberlist: its settings with their reasons, and the few operations that duramen needs.
+//! Configures the memberlist library, and wraps the few gossip operations that duramen needs.
 //!
-//! It contains three workarounds. Entries of dead nodes are kept for a day, because purging them leaves memberlist with
-//! a wrong index, on which it panics. The name of a dead node can be reclaimed at once, because otherwise a node that
-//! comes back on another port would be refused for half a minute. And panics in memberlist's tasks would go unnoticed,
-//! so [`super::panics`] counts them.
+//! The wrapper contains three workarounds:
+//!
+//! - Entries of dead nodes are kept for a day. Purging them leaves memberlist with a wrong index, which makes it panic.
+//! - The name of a dead node can be reclaimed at once. Otherwise a node that restarts on another port would be rejected
+//!   for half a minute.
+//! - [`super::panics`] counts panics in memberlist's tasks, which would otherwise go unnoticed.
 
 use super::MembershipOptions;
 use super::duplicates::{AddressConflict, CONFLICTS_MAX};
@@ -30,7 +32,7 @@ const KEEP_THE_DEAD: Duration = Duration::from_secs(24 * 3600);
 const RECLAIM_AFTER: Duration = Duration::from_millis(1);
 /// The number of probe intervals between full state exchanges with another node, which make up for lost messages.
 const EXCHANGE_EVERY: u32 = 10;
-/// The timeout for sending a change.
+/// The timeout for broadcasting a change to this node's gossip metadata.
 const SEND_WITHIN: Duration = Duration::from_secs(2);
 const REACH_WITHIN: Duration = Duration::from_secs(3);
 const LEAVE_WITHIN: Duration = Duration::from_millis(500);
@@ -38,7 +40,7 @@ const LEAVE_WITHIN: Duration = Duration::from_millis(500);
 /// The timing of gossip, which determines how soon a node notices that another one is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GossipIntervals {
-    /// The time between two probes, each of one node.
+    /// The interval between liveness probes. Each probe checks one other node.
     pub probe: Duration,
     /// The timeout of a probe.
     pub probe_timeout: Duration,
@@ -78,13 +80,13 @@ struct Callbacks(Arc<SharedGossipState>);
 struct SharedGossipState {
     uuid: String,
     gate: Arc<GossipFilter>,
-    /// This node's report about itself, encoded.
+    /// This node's encoded gossip metadata.
     meta: Mutex<Vec<u8>>,
-    /// The newest generation of this node that others know, perhaps from before this start.
+    /// The highest generation of this node's metadata that peers have reported. It may date from before a restart.
     generation_heard: AtomicU64,
-    /// The conflicts reported since they were last taken.
+    /// The nodes that were reported at two addresses since the last call of `take_conflicts`.
     conflicts: Mutex<BTreeSet<AddressConflict>>,
-    /// Called when anything has changed.
+    /// The callback that tells the membership actor that the gossip state has changed.
     noticed: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -141,8 +143,8 @@ impl MergeDelegate for Callbacks {
     type Id = GossipNodeId;
     type Address = SocketAddr;
 
-    /// Records the newest generation of this node that peers know. This start must appear newer than that, even if the
-    /// clock was set back.
+    /// Records the highest generation of this node's metadata that peers know. After a restart, the node must use a
+    /// higher generation than that, even if its clock was set back. Otherwise its new metadata would look outdated.
     async fn notify_merge(&self, peers: Arc<[GossipNodeState]>) -> Result<(), Infallible> {
         for peer in peers.iter().filter(|peer| peer.id().as_str() == self.0.uuid) {
             if let Ok(meta) = GossipMetadata::decode_checked(peer.meta().as_bytes()) {
@@ -172,7 +174,7 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Opens the ports and starts. `noticed` is called whenever anything has changed.
+    /// Opens the gossip ports and starts memberlist. `noticed` is called whenever the gossip state changes.
     pub async fn start(
         options: &MembershipOptions,
         uuid: String,
@@ -207,7 +209,7 @@ impl Gossip {
         *self.list.advertise_address()
     }
 
-    /// The newest generation of this node that others have reported; 0 for none.
+    /// Returns the highest generation of this node's metadata that peers have reported, or 0 if they reported none.
     pub fn reported_generation(&self) -> u64 {
         self.shared.generation_heard.load(Ordering::Relaxed)
     }
@@ -226,7 +228,7 @@ impl Gossip {
 
     /// All nodes that are known, including this one.
     pub async fn known_members(&self) -> Vec<GossipMember> {
-        // memberlist lists the nodes online and the nodes known, but does not give the state of a single one.
+        // memberlist does not expose the state of a single node, so look each known node up among the online nodes.
         let online: BTreeSet<GossipNodeId> =
             self.list.online_members().await.iter().map(|node| node.id().clone()).collect();
         let of = |node: &Arc<GossipNodeState>| GossipMember {
@@ -255,13 +257,13 @@ impl Gossip {
         tokio::time::timeout(REACH_WITHIN, reached).await.unwrap_or(late)
     }
 
-    /// Sends this node's new report about itself to others.
+    /// Replaces this node's gossip metadata, and broadcasts it to the other nodes.
     pub async fn broadcast_metadata(&self, meta: Vec<u8>) -> Result<(), String> {
         *self.shared.meta.lock() = meta;
         self.list.update_node(SEND_WITHIN).await.map_err(|error| error.to_string())
     }
 
-    /// Announces that this node leaves, together with its last report. Takes at most a second.
+    /// Broadcasts this node's final metadata, `last`, and announces that the node is leaving. Takes at most a second.
     pub async fn leave(&self, last: Vec<u8>) -> Result<(), String> {
         // If no other node is alive, memberlist does not wait and reports no error.
         let announced = tokio::time::timeout(LEAVE_WITHIN, self.broadcast_metadata(last)).await;
@@ -281,9 +283,11 @@ impl fmt::Debug for Gossip {
     }
 }
 
-/// memberlist is kept alive by its own tasks and, while it suspects a node, by itself. It releases the port only when
-/// it is told to shut down. The runtime may be shutting down too, so nothing could await the rest of the shutdown. The
-/// request itself needs no waiting.
+/// Shuts memberlist down to release its port. Dropping memberlist is not enough, because its background tasks keep it
+/// alive, and it holds a reference to itself while it suspects a node.
+///
+/// The shutdown future is polled only once, which is enough to request the shutdown. It cannot be awaited, because the
+/// runtime may be shutting down too.
 impl Drop for Gossip {
     fn drop(&mut self) {
         // During a drop there is nobody to report a failure to.

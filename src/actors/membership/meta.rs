@@ -1,5 +1,5 @@
-//! A node's report about itself in gossip: at most 512 bytes, of which the first is
-//! the version. It is checked on arrival, because without a key anybody can gossip.
+//! The metadata that a node gossips about itself, also called its *report*. The encoding has at most 512 bytes, and
+//! begins with a format version. Received metadata is validated, because anybody can send it if no gossip key is set.
 
 use duramen_api::presence::ReportVersion;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ pub const META_BYTES_MAX: usize = 512;
 const FORMAT: u8 = 1;
 const TEXT_BYTES_MAX: usize = 255;
 
-/// A node's report about itself. Unknown fields are skipped, because a newer node may report more.
+/// The metadata that a node gossips about itself. Unknown fields are skipped, so that newer releases can add some.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GossipMetadata {
     /// The id of the node's cluster, or an empty string if the node is not a member of a cluster.
@@ -40,7 +40,7 @@ pub struct GossipMetadata {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The reason why a node's report about itself is ignored.
+/// The reason why a node's gossip metadata is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GossipMetadataError {
     /// The bytes are not a report, or have a newer format.
@@ -49,13 +49,13 @@ pub enum GossipMetadataError {
     /// The report cannot be decoded.
     #[error("it cannot be read")]
     Unreadable,
-    /// A text is empty, too long, or has characters that a name or an address cannot have.
+    /// The named field is empty, is too long, or has characters that are not allowed in a name or an address.
     #[error("its {0} is invalid")]
     Text(&'static str),
 }
 
 impl GossipMetadata {
-    /// Whether the node is in another cluster. One that is in no cluster yet is not foreign.
+    /// Returns whether the node belongs to a cluster other than `own`. Returns false if either side has no cluster yet.
     pub fn is_foreign_to(&self, own: &str) -> bool {
         !own.is_empty() && !self.cluster_id.is_empty() && self.cluster_id != own
     }
@@ -70,7 +70,7 @@ impl GossipMetadata {
         )
     }
 
-    /// Encodes the report. If it does not fit, the labels are omitted and the name is truncated.
+    /// Encodes the metadata. If it exceeds `META_BYTES_MAX`, the labels are omitted and the name is truncated.
     pub fn encode_bounded(&self) -> Vec<u8> {
         let encode = |meta: &Self| {
             let mut bytes = vec![FORMAT];
@@ -87,10 +87,10 @@ impl GossipMetadata {
         bare
     }
 
-    /// Decodes and checks a report.
+    /// Decodes and validates the gossip metadata that a node has sent.
     ///
     /// # Errors
-    /// Returns the reason why the report must be ignored.
+    /// Returns the reason why the metadata must be ignored.
     pub fn decode_checked(bytes: &[u8]) -> Result<Self, GossipMetadataError> {
         let Some((&FORMAT, rest)) = bytes.split_first() else {
             return Err(GossipMetadataError::Format);

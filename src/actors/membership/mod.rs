@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The delay before gossip starts, so that it does not slow down the first records.
+/// The delay before gossip starts, so that it does not slow down the first client requests after node startup.
 const BEGIN_AFTER: Duration = Duration::from_millis(20);
 const FOUND_MAX: usize = 8;
 
@@ -78,14 +78,14 @@ pub struct MembershipActor {
     board: PresenceBoard,
     catalogue: watch::Receiver<Arc<Catalogue>>,
     gossip: Option<Arc<Gossip>>,
-    /// The last report of this node about itself.
+    /// The latest gossip metadata of this node.
     own_meta: GossipMetadata,
     is_noticed: Arc<AtomicBool>,
     /// Whether no other node is seen. Read by the task that announces this node.
     is_alone: Arc<AtomicBool>,
     found: Vec<DiscoveredNode>,
     attempt: ContactAttempts,
-    /// The nodes whose ignored reports have already been logged.
+    /// The nodes whose gossip metadata is ignored, and about which a message has already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
     ending: LeavePhase,
@@ -111,7 +111,8 @@ enum LeavePhase {
 }
 
 impl MembershipActor {
-    /// Creates the actor. Its generation is the wall clock time, or higher if other nodes know of a later generation.
+    /// Creates the actor. The generation in this node's gossip metadata starts as the wall clock time. It is raised
+    /// later if other nodes report a higher generation for this node.
     pub fn new(
         env: ActorEnv<Self>,
         options: Arc<MembershipOptions>,
@@ -150,7 +151,8 @@ impl MembershipActor {
         self.env.clock().monotonic()
     }
 
-    /// Returns the callback for changes, which coalesces any number of changes into one message.
+    /// Returns the callback through which gossip notifies this actor of changes. It coalesces a burst of changes into
+    /// one `Noticed` message.
     fn change_callback(&self, context: &Context<Self>) -> Box<dyn Fn() + Send + Sync> {
         let to_me = self.env.addr(context);
         let is_noticed = Arc::clone(&self.is_noticed);
@@ -161,7 +163,7 @@ impl MembershipActor {
         })
     }
 
-    /// Updates this node's report about itself. Returns `true` if it has changed.
+    /// Updates this node's gossip metadata. Returns `true` if it has changed.
     fn update_own_metadata(&mut self) -> bool {
         let heard = self.gossip.as_ref().map_or(0, |gossip| gossip.reported_generation());
         let catalogue = self.catalogue.borrow_and_update().clone();
@@ -170,8 +172,8 @@ impl MembershipActor {
             .iter()
             .find(|(_, node)| node.uuid == self.me.uuid && node.state != NodeState::Removed);
         let mine = mine.map(|(number, _)| (catalogue.cluster_id.clone(), *number));
-        // The other nodes must see this node as a member before it can get the catalogue from them. Its local prefix of
-        // the catalogue may end before its own entry.
+        // Use the ids from the data directory if this node's copy of the catalogue does not list the node yet. The
+        // other nodes must see it as a member before it can get the rest of the catalogue from them.
         let known = self.me.known.clone().filter(|(_, node)| !catalogue.nodes.contains_key(node));
         let mut new = self.own_meta.clone();
         let (cluster_id, node) =
@@ -234,7 +236,7 @@ impl MembershipActor {
         self.poll_members(context);
     }
 
-    /// Sends this node's report if it has changed, and reads those of others.
+    /// Broadcasts this node's gossip metadata if it has changed, and reads the metadata of the other nodes.
     fn refresh(&mut self, context: &mut Context<Self>) {
         self.is_noticed.store(false, Ordering::Release);
         let is_here = self.gossip.is_some() && self.ending == LeavePhase::Not;
@@ -244,7 +246,7 @@ impl MembershipActor {
             let sending = async move { gossip.broadcast_metadata(meta).await };
             context.spawn(sending.into_actor(self).map(|sent, actor, context| {
                 if let Err(error) = sent {
-                    // Other nodes get the change with the next full exchange.
+                    // No retry is needed, because the next full state exchange also carries the change.
                     debug!(actor.env.logger(), "a change was not sent at once"; "error" => error);
                 }
                 actor.poll_members(context);

@@ -15,7 +15,7 @@ pub struct MembershipOptions {
     pub addr: SocketAddr,
     /// The address advertised to other nodes, or `None` to use the listen address.
     pub advertise: Option<SocketAddr>,
-    /// `host:port` of nodes that may know others.
+    /// The seed nodes to contact in order to find the cluster, each as `host:port`.
     pub join: Vec<String>,
     /// Encrypts gossip, and keeps out nodes without the key.
     pub key: Option<[u8; 32]>,
@@ -25,13 +25,14 @@ pub struct MembershipOptions {
     pub multicast_rounds: Option<SocketAddr>,
     /// The timing of gossip.
     pub pace: GossipIntervals,
-    /// The maximum number of connections being read, and separately of those being responded to.
+    /// The limit on concurrent gossip connections. It applies separately to those whose message is being read, and to
+    /// those that are being sent a response.
     pub connections_max: usize,
     /// The maximum size of a message on a connection, in bytes.
     pub message_bytes_max: usize,
     /// The timeout for a message on a connection.
     pub message_timeout: Duration,
-    /// The metrics that count refusals.
+    /// The metrics in which rejected gossip messages are counted.
     pub metrics: Arc<Metrics>,
     /// Returns the number of panics in memberlist's own tasks. An increase restarts this actor.
     pub panics: fn() -> u64,
@@ -45,8 +46,8 @@ impl std::fmt::Debug for MembershipOptions {
     }
 }
 
-/// The part of a node's report about itself that does not change while it runs. Its node id and cluster id come from
-/// the catalogue.
+/// The part of this node's gossip metadata that does not change while the node runs. The current node id and cluster id
+/// come from the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalNodeInfo {
     /// The identity of the node's data directory.

@@ -1,5 +1,5 @@
-//! Counts panics in memberlist's own tasks. The runtime hides
-//! them, and afterwards memberlist's state cannot be trusted.
+//! Counts panics in memberlist's background tasks, so that the membership actor can restart gossip. The async runtime
+//! swallows such panics, but memberlist's state cannot be trusted after one.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};

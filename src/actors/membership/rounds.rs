@@ -1,6 +1,6 @@
-//! Sends each gossip round as one multicast datagram. A round carries only news about nodes, which is the same for
-//! every receiver. Probes and full exchanges still go to individual nodes, so a network that drops multicast only slows
-//! down news, and makes no node appear dead.
+//! Sends each gossip round as one multicast datagram. A round carries only membership updates, which are the same for
+//! every receiver. Probes and full state exchanges still go to individual nodes. A network that drops multicast
+//! therefore only delays the updates, and does not make any node appear dead.
 
 use super::discovery;
 use super::gate::PACKET_BYTES_MAX;
@@ -22,7 +22,7 @@ pub struct MulticastSocket {
 }
 
 impl MulticastSocket {
-    /// Joins the group on the interface of `gossip_addr`.
+    /// Joins the multicast group on the network interface of `gossip_addr`.
     pub fn open(group: SocketAddr, gossip_addr: SocketAddr) -> io::Result<Self> {
         let socket = discovery::open(group, gossip_addr).map_err(|error| {
             io::Error::new(error.kind(), format!("gossip.multicast_rounds {group}: {error}"))
@@ -30,7 +30,7 @@ impl MulticastSocket {
         Ok(Self { socket, group })
     }
 
-    /// Sends a round to all nodes.
+    /// Sends a gossip packet to all nodes in the multicast group.
     pub async fn send(&self, packet: &[u8]) -> io::Result<usize> {
         self.socket.send_to(packet, self.group).await
     }

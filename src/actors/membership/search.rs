@@ -18,7 +18,7 @@ use std::time::Duration;
 const TRIED_AT_ONCE: usize = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
-/// The pause between two announcements that are read, because anybody on the network can send them without a limit.
+/// The pause after reading a discovery announcement. It limits the load, because anybody on the network can send them.
 const HEARD_PAUSE: Duration = Duration::from_millis(20);
 
 impl MembershipActor {
@@ -55,7 +55,7 @@ impl MembershipActor {
                         let found = heard.ok()
                             .and_then(|(len, from)| discovery::parse_announcement(&buffer[..len], from))
                             .filter(|found| found.uuid != me.uuid);
-                        // A full mailbox refuses the message, and counts that.
+                        // If the mailbox is full, the announcement is dropped and counted as a rejected message.
                         if let Some(Err(refused)) = found.map(|found| to_me.tell(Announced(found)))
                         {
                             debug!(logger, "an announcement was missed"; "refused" => %refused);
@@ -68,7 +68,7 @@ impl MembershipActor {
         context.spawn(looking.into_actor(self));
     }
 
-    /// Returns the addresses to try, without duplicates.
+    /// Returns the addresses at which to search for nodes that gossip does not see, without duplicates.
     fn missing_addresses(&self) -> Vec<String> {
         let presence = self.board.now();
         let is_here = |uuid: &str| presence.get(uuid).is_some_and(|p| p.seen == Seen::Alive);
@@ -101,7 +101,7 @@ impl MembershipActor {
     /// Starts gossip if it is not running, and tries to reach missing nodes.
     pub(super) fn contact_missing_nodes(&mut self, context: &mut Context<Self>) {
         if (self.options.panics)() != self.panics_before {
-            // The library's own state may be wrong after a panic, so this node cannot even leave properly.
+            // Restart the actor without announcing a departure, because memberlist may be inconsistent after a panic.
             self.env.fail("gossip has panicked within its library", Disposition::RebuildActor);
             self.ending = LeavePhase::Gone;
             return context.stop();

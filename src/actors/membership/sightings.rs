@@ -1,4 +1,4 @@
-//! Publishes the nodes that gossip sees, with their reports.
+//! Publishes the nodes that gossip sees, with their metadata, on the `PresenceBoard`.
 
 use super::gossip::GossipMember;
 use super::meta::GossipMetadata;
@@ -14,7 +14,7 @@ use std::time::Duration;
 const PRESENT_MAX: usize = 1024;
 
 impl MembershipActor {
-    /// Reads which nodes gossip sees, and their reports.
+    /// Reads the known nodes and their metadata from gossip, and publishes them.
     pub(super) fn poll_members(&mut self, context: &mut Context<Self>) {
         // Skip this while leaving, because the other nodes then appear to be leaving too.
         if self.ending != LeavePhase::Not {
@@ -100,7 +100,7 @@ fn updated_presence(
         (false, false) => Seen::Dead,
     };
     let claim: ReportVersion = meta.report_version();
-    // An older report can arrive late, through other nodes. Keep the newer report while its node is alive.
+    // Outdated metadata can arrive late through other nodes. Ignore it if newer metadata is known for a live node.
     if let Some(old) = old.filter(|old| old.seen == Seen::Alive && !old.told.yields_to(claim)) {
         return Present { seen, ..old.clone() };
     }

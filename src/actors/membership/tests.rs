@@ -1,5 +1,5 @@
-//! Tests of gossip with real sockets on the loopback interface. Each node has a
-//! tree and a thread of its own, so that it can be killed without leaving the cluster.
+//! Tests of gossip with real sockets on the loopback interface. Each node has its own supervision tree and thread, so
+//! that a test can kill it without the node announcing its departure.
 
 #[path = "../../../tests/harness/skip.rs"]
 mod skip;
@@ -107,7 +107,7 @@ struct RunningGossipNode {
     board: PresenceBoard,
     catalogue: watch::Sender<Arc<Catalogue>>,
     lines: LoggedMessages,
-    /// Sending makes the node announce that it leaves. Dropping stops it without an announcement.
+    /// Stops the node. After a send, the node announces its departure. If the sender is dropped, it stops silently.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -236,7 +236,7 @@ async fn a_member_without_its_catalogue_is_found_by_what_its_directory_says_of_i
     member.catalogue.send_replace(Arc::new(beginning));
     let listed = || other.board.now().get("b").map(|b| (b.cluster_id.clone(), b.node));
     until("it is found", || listed() == Some(("c0ffee".into(), Some(NodeId(7))))).await;
-    // The catalogue takes precedence over the directory.
+    // The membership in the catalogue takes precedence over the one saved in the data directory.
     let removed = Node { state: NodeState::Removed, ..node("b", String::new()) };
     let nodes = [(NodeId(7), removed)].into_iter().collect();
     let founded = Catalogue { cluster_id: "c0ffee".into(), nodes, ..Catalogue::default() };
@@ -458,7 +458,7 @@ async fn new_nodes_that_see_only_each_other_keep_looking_for_their_cluster() {
     [one, two, late].into_iter().for_each(RunningGossipNode::kill);
 }
 
-/// Whether one socket hears another on the loopback interface.
+/// Checks that multicast packets reach another socket on the loopback interface.
 async fn multicast_works(group: SocketAddr) -> Result<(), String> {
     let local: SocketAddr = "127.0.0.1:1".parse().unwrap();
     let open = || discovery::open(group, local).map_err(|error| error.to_string());

@@ -1,8 +1,9 @@
-//! Wraps memberlist's UDP and TCP transport with the gossip filter. A packet is passed on once it has been checked, and
-//! a connection once its only message has arrived completely.
+//! Wraps memberlist's UDP and TCP transport with the gossip filter. A packet reaches memberlist only after the filter
+//! has checked it. A connection carries one incoming message, and reaches memberlist only after all of it has arrived.
 //!
-//! Reading is limited in bytes, time and connections. At the limit the oldest connection is closed. That
-//! harms no real node: it sends its message within milliseconds, however many other connections are idle.
+//! The message size, the read time and the number of connections are limited. At the connection limit, the oldest
+//! connection is closed. Idle connections therefore cannot lock out a real node, which sends its message within
+//! milliseconds.
 
 use super::MembershipOptions;
 use super::gate::{GossipChannel, GossipFilter, GossipNodeId};
@@ -281,7 +282,7 @@ impl From<GossipRefused> for GossipReadError {
     }
 }
 
-/// A connection: it receives one message, and sends one or none.
+/// A gossip TCP connection, which receives one message and sends at most one.
 pub struct FilteredStream {
     reader: Reader,
     writer: Writer,
@@ -358,7 +359,7 @@ impl ProtoReader for Reader {
     }
 }
 
-/// The write half of a connection. It counts against the limit of connections being responded to until it is closed or
+/// The write half of a gossip connection. It counts against the limit on concurrent responses until it is closed or
 /// dropped.
 pub struct Writer {
     inner: <InnerStream as Connection>::Writer,

@@ -1,4 +1,4 @@
-//! Takes the records of one request through the plugins of its topic, in their order.
+//! Passes the records of a produce request through each of the topic's plugins, in the configured order.
 
 use super::{Plugin, Plugins};
 use crate::actors::raft::{BatchTransactionContext, ProposalBody};
@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time after a plugin failure during which queued and new requests do not call the plugin. This keeps each of them
-/// from waiting for a hung plugin, and from overtaking the failed request, which its producer will retry.
+/// After a plugin call fails, queued requests and those that arrive within this time get the same error without a call.
+/// They then neither wait for a hung plugin one by one, nor overtake the failed request before its producer retries it.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-/// The time for which `explain` reports a failure, unless a call succeeds in the meantime.
+/// The time for which `duramen explain` reports a plugin failure, unless a call to that plugin succeeds sooner.
 const FAILURE_RECENT: Duration = Duration::from_secs(60);
-/// The maximum number of records in a request. A record can take a few bytes in a batch, and hundreds once it is
-/// decoded.
+/// The maximum number of records in a request that goes through plugins. This bounds memory use, because a record that
+/// takes a few bytes in a batch can take hundreds once it is decoded.
 const RECORDS_MAX: u32 = 200_000;
 
 /// The plugins of one partition.
@@ -43,12 +43,12 @@ pub struct Chain {
     pub failures: Mutex<BTreeMap<String, Failure>>,
 }
 
-/// A call that has failed.
+/// A failed call to a plugin.
 #[derive(Debug)]
 pub struct Failure {
     at: Instant,
     error: PluginError,
-    /// Whether this failure starts a [`PAUSE`].
+    /// Whether this failure suspends calls to the plugin for [`PAUSE`].
     pauses: bool,
 }
 
@@ -148,8 +148,8 @@ impl Chain {
         match &verdict {
             Ok(_) => self.failures().remove(name),
             Err(error) => {
-                // If unavailable plugins are skipped, only a timeout starts a pause. Otherwise an error in one request
-                // would let other producers' requests pass unchecked.
+                // If the topic skips unavailable plugins, records are stored unchecked while calls are paused. Pause
+                // only after a timeout in that case, so that one bad request cannot disable the plugin for others.
                 let pauses = !self.skips || began.elapsed() >= self.deadline;
                 self.failures().insert(
                     name.into(),
@@ -182,8 +182,8 @@ fn count(plugin: &Plugin, verdict: &Result<Verdict, PluginError>) {
     }
 }
 
-/// Rebuilds the batches with other records. Each batch keeps its codec, transaction, producer and sequence, so a retry
-/// is still recognised.
+/// Rebuilds `batches` with the `records` that the plugins returned. Each batch keeps its codec, transaction, producer
+/// and sequence number, so that a producer's retry is still recognised as a duplicate.
 fn rebuild(
     batches: &ValidBatches,
     records: &[Record],

@@ -1,5 +1,6 @@
-//! Plugins: programs that serve `duramen.plugin.v1`. An actor for each one runs its [`PluginProgram`]. A partition whose
-//! topic names plugins has a further actor, which takes requests from a [`PluginQueue`] through a [`Chain`].
+//! Plugins are external programs that serve `duramen.plugin.v1`. Each has an actor that runs its [`PluginProgram`].
+//! Each partition of a topic with plugins also has an actor, which takes produce requests from a [`PluginQueue`] and
+//! passes them through the topic's [`Chain`] of plugins.
 
 mod chain;
 mod program;
@@ -22,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// The maximum time that an operator's call waits for a plugin that is starting.
 const START_WAIT: Duration = Duration::from_secs(3);
 
-/// One plugin. It outlives the processes that serve it.
+/// A handle for calling one plugin. It stays valid when the plugin's process restarts.
 #[derive(Debug)]
 pub struct Plugin {
     name: String,
@@ -51,7 +52,8 @@ impl Drop for Attachment<'_> {
 }
 
 impl Plugin {
-    /// Sends calls to `address`, over a connection of the current runtime.
+    /// Routes the plugin's calls to `address` until the returned guard is dropped. The connection runs on the current
+    /// async runtime.
     ///
     /// # Errors
     /// The address is not valid.
@@ -61,7 +63,8 @@ impl Plugin {
         Ok(Attachment(self))
     }
 
-    /// Makes one call within `deadline`, of which it waits at most `start_wait` for the plugin to run.
+    /// Calls the plugin. If it is not running, first waits up to `start_wait` for it to start. The timeout `deadline`
+    /// includes that wait.
     async fn call<T, F: Future<Output = Result<T, String>>>(
         &self,
         start_wait: Duration,

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 /// Time between SIGTERM and SIGKILL.
 const STOP_GRACE: Duration = Duration::from_secs(2);
-/// Longer lines of output are logged in parts.
+/// The maximum length of a logged line of plugin output, in bytes. Longer lines are split.
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// The configuration for running a plugin's process.
@@ -59,7 +59,7 @@ impl Drop for ProcessGroup {
 }
 
 impl PluginProgram {
-    /// Restart policy of a plugin: always, as for a front end.
+    /// Returns the restart policy of a plugin's actor, which is to always restart.
     pub fn spec(name: &str) -> ChildSpec {
         task_actor::spec("", 2 * STOP_GRACE).named(name.to_owned())
     }

@@ -1,4 +1,4 @@
-//! The requests of a partition that wait for its plugins. They reach the raft actor in the order of their arrival.
+//! Queues a partition's produce requests for the topic's plugins. The requests reach the raft actor in arrival order.
 
 use super::chain::{Chain, PAUSE};
 use crate::actors::raft::ProposalBody;
@@ -46,8 +46,8 @@ impl PluginQueue {
         }
     }
 
-    /// Starts accepting requests before the actor has started, so that a partition that is already serving rejects
-    /// none.
+    /// Starts accepting requests before the queue's actor has started. Otherwise, adding plugins to a running partition
+    /// would briefly reject its producers.
     pub(crate) fn open_early(&self) {
         *self.early_requests.lock() = Some(self.open());
     }
@@ -58,7 +58,7 @@ impl PluginQueue {
         requests
     }
 
-    /// Sets the plugins for all requests that have not been begun yet.
+    /// Replaces the chain of plugins. A request that is already being processed finishes with the old chain.
     pub(crate) fn replace_chain(&self, chain: Chain) {
         self.replacement.store(Some(Arc::new(chain)));
     }

@@ -1,5 +1,5 @@
-//! Handles the requests that append nothing, such as linearizable reads. No commit proves that this replica is still
-//! the leader, so their responses wait until a majority has confirmed that it is.
+//! Confirms leadership for requests that append nothing, such as linearizable reads. Such a request has no commit to
+//! prove that this replica is still the leader, so its response waits until a majority has confirmed that.
 
 use super::reads::ReadIndexSender;
 use super::{RaftActor, ReadIndex};
@@ -8,7 +8,7 @@ use duramen_api::partition::ProduceError;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 
-/// The timeout of a confirmation, in election timeouts.
+/// The time to wait for a majority to confirm leadership, as a multiple of the election timeout.
 const PATIENCE_ELECTIONS: usize = 4;
 
 impl RaftActor {
@@ -17,7 +17,8 @@ impl RaftActor {
         let is_trusted =
             is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();
         if self.is_alone() || is_trusted {
-            // No other replica can have acknowledged anything. The reader may be gone, which is not an error.
+            // The only replica needs no confirmation, because no other can have acknowledged a write. A failed send
+            // only means that the caller has stopped waiting.
             let _ = answer.send(Ok(self.plan.published.high_watermark()));
             return;
         }
@@ -30,7 +31,7 @@ impl RaftActor {
         self.drive();
     }
 
-    /// Responds to reads whose entry is committed on this replica.
+    /// Responds to the pending linearizable reads whose read index this replica has applied.
     pub(super) fn respond_to_reads(&mut self) {
         if self.reads.is_empty() {
             return;
@@ -38,8 +39,9 @@ impl RaftActor {
         self.reads.respond_to_committed(self.applied, self.plan.published.high_watermark());
     }
 
-    /// Rejects the batches that were found out of sequence. That error is fatal for most producers, and a leader that
-    /// was deposed without knowing it lacks their latest batches, so leadership is confirmed first.
+    /// Rejects the batches whose producer sequence number is out of order, but only after confirming leadership. A
+    /// leader that was deposed without noticing may lack a producer's latest batches. It would then report this error
+    /// wrongly, and the error is fatal for most producers.
     pub(super) fn reject_out_of_sequence(&mut self, context: &mut Context<Self>) {
         let rejected = self.proposals.take_out_of_sequence();
         if rejected.is_empty() {

@@ -8,9 +8,9 @@ use crate::raft::Role;
 use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
 use slog::info;
 
-/// The factor by which a full replica's election timeout is longer than that of the others.
+/// The factor by which a replica's election timeout is extended while its disk is full, so that other replicas win.
 const ELECTION_SLOWDOWN: u64 = 4;
-/// The interval between a full leader's attempts to transfer leadership, in election timeouts.
+/// The interval at which a leader with a full disk tries to transfer leadership, in election timeouts.
 const HAND_OVER_ELECTIONS: u64 = 2;
 
 impl RaftActor {
@@ -24,8 +24,8 @@ impl RaftActor {
         !self.needs_rebuild && (leads || self.ticks.is_multiple_of(ELECTION_SLOWDOWN))
     }
 
-    /// On the leader, returns the reason why no record can be committed if too many followers have a full disk. Such
-    /// followers drop entries that they cannot store, so producers would otherwise just time out.
+    /// Returns an error message if this replica leads but cannot commit, because too many followers have a full disk.
+    /// Such followers drop the entries that they cannot store, so without this error producers would just time out.
     pub(super) fn why_no_majority_has_room(&self) -> Option<String> {
         let conditions = self.plan.leadership.conditions();
         if !conditions.is_any_disk_full() || self.plan.published.uses_reserve() {
@@ -47,8 +47,8 @@ impl RaftActor {
         ))
     }
 
-    /// Transfers leadership from a full leader to a replica that has all entries and room for more. Called at each
-    /// tick.
+    /// If this replica leads and its disk is full, transfers leadership to a replica that has all entries and free disk
+    /// space. Called at each tick.
     pub(super) fn hand_over_if_full(&mut self) {
         let pause_ticks = HAND_OVER_ELECTIONS * self.plan.options.election_ticks as u64;
         if self.full.is_none() || !self.ticks.is_multiple_of(pause_ticks) {
@@ -73,8 +73,9 @@ impl RaftActor {
     }
 }
 
-/// Returns the part of a message that a replica with a full disk handles. It accepts only transaction markers and the
-/// entries that a new leader needs in order to commit. The leader resends the rest later.
+/// Filters a peer's Raft message for a replica whose disk is full. Of its entries, only transaction markers and those
+/// that a new leader needs in order to commit are kept. The leader resends the rest later. Returns `None` if the whole
+/// message must be dropped.
 pub(super) fn admit_while_full(mut message: PeerMessage) -> Option<PeerMessage> {
     if message.entries.is_empty() {
         return (message.kind != PeerKind::TimeoutNow).then_some(message);

@@ -37,7 +37,8 @@ impl actix::Handler<Propose> for RaftActor {
 impl RaftActor {
     /// Reacts to a newly queued proposal.
     pub(super) fn on_proposal_queued(&mut self, context: &mut actix::Context<Self>) {
-        // The log checks for room only a few times a second, and a client may already have seen the space come free.
+        // Check for free disk space before rejecting the proposal. The log polls only a few times a second, so a client
+        // may know that space was freed before the log does.
         if self.full.is_some() && self.plan.published.has_awaited_space() {
             self.resume_after_full_disk(context);
         }
@@ -55,8 +56,8 @@ impl RaftActor {
                 self.proposals.reject_pending(&ProduceError::Restarting { message, retry_after });
             return self.record_outcomes(answers);
         }
-        // Draining the rest of the mailbox first saves no sync when the journal already shares one sync among many
-        // partitions.
+        // Normally the mailbox is drained first, so that more proposals share one disk sync. Skip that if the log uses
+        // the journal, which already shares one sync among many partitions.
         if self.plan.published.shares_syncs() && !self.pump_queued {
             self.pump_now(context)
         } else {
@@ -78,7 +79,8 @@ impl RaftActor {
     pub(super) fn pump_now(&mut self, context: &mut actix::Context<Self>) {
         let conditions = self.proposals.conditional_count();
         let result = self.pump();
-        // Some conditional writes were deferred for an entry that was never created.
+        // Pump again if only some conditional writes were handled and no append has started. The others were deferred
+        // to follow an entry that was never created, so no completed append would trigger them.
         if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditional_count())
         {
             self.queue_pump(context);
@@ -167,7 +169,7 @@ impl actix::Handler<WaitOver> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, _: WaitOver, context: &mut Self::Context) {
-        // A wait that expires during a flush does not count for the proposals that are pending now.
+        // If the batching delay expires during a flush, do not count it for the proposals that are pending now.
         self.waited = self.appending.is_none();
         self.wait_asked = false;
         self.queue_pump(context);

@@ -1,5 +1,5 @@
-//! Reacts to peers that are lost or found. On the leader, moves the group towards its target replicas and its preferred
-//! leader.
+//! Reacts to peers that become unreachable or reachable. On the leader, also changes the Raft group's members to match
+//! its target replicas, and transfers leadership to the preferred leader.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
@@ -9,19 +9,22 @@ use slog::{debug, info, warn};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
-/// The time, in election timeouts, for which the preferred leader must have been able to lead before leadership returns
-/// to it. After a restart it may still be reading its log, or fail again soon.
+/// The delay before leadership returns to the preferred leader once it is able to lead, in election timeouts. The delay
+/// is needed because a replica that has just restarted may still be reading its log, or may fail again soon.
 const HAND_BACK_AFTER_ELECTIONS: u64 = 2;
-/// The number of waves in which a topic's partitions return to their preferred leader, and the ticks between waves. A
-/// client's first request to a restarted node fails on its old connection, and franz-go's consumer then waits for a
-/// second, or until its next partition moves.
+/// The number of waves in which a topic's partitions return to their preferred leader.
+///
+/// The waves shorten a pause in franz-go's consumer. Its first request to a restarted node fails on the old connection.
+/// It then waits for a second, unless another of its partitions changes leader sooner, as happens in the next wave.
 const HAND_BACK_TURNS: u32 = 7;
+/// The number of ticks between two waves of transfers to the preferred leader.
 const HAND_BACK_APART_TICKS: u64 = 2;
 
 impl RaftActor {
-    /// Whether it is time to hand leadership over to the preferred replica, which is able to lead.
+    /// Returns whether it is time to transfer leadership to the preferred replica `to`. The caller has already found
+    /// that replica able to lead.
     fn may_hand_back(&mut self, to: ReplicaId) -> bool {
-        // For up to an election timeout, a replica whose node has stopped still counts as active.
+        // Check the connection too, because Raft still counts a stopped replica as active for an election timeout.
         if !self.plan.post.reaches(to.node()) {
             return false;
         }
@@ -53,7 +56,8 @@ impl RaftActor {
         wanted.iter().chain(rest).filter(may_stand).copied().collect()
     }
 
-    /// On the leader, returns the next step towards the group's target replicas, if one is possible now.
+    /// Returns the next membership change or leadership transfer that brings the Raft group closer to its target
+    /// replicas. Returns `None` if this replica is not the leader, or if no step is possible now.
     pub(super) fn next_step(&self) -> Option<MembershipReconcileAction> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         // This node's catalogue may be stale, for example after a restart. A member that the catalogue does not list
@@ -69,7 +73,7 @@ impl RaftActor {
         let wanted = self.plan.wanted.load();
         let mut progress = raft.progress();
         for member in &mut progress {
-            // A replica on a stalled disk responds to heartbeats, but no majority can count on it.
+            // Treat a replica with a stalled disk as inactive. It responds to heartbeats, but cannot store entries.
             member.is_active =
                 member.is_active && !self.condition_of(member.replica).is_disk_stalled;
         }
@@ -89,7 +93,7 @@ impl RaftActor {
         self.condition_of(other).why_not_successor_of(&own, self.plan.group).is_some()
     }
 
-    /// Takes the [`Self::next_step`].
+    /// Carries out the membership change or leadership transfer that [`Self::next_step`] returns, if any.
     pub(super) fn reconcile(&mut self) {
         let step = self.next_step();
         if let Some(MembershipReconcileAction::Transfer(to)) = step
@@ -110,7 +114,7 @@ impl RaftActor {
                     info!(self.env.logger(), "membership change"; "change" => ?change,
                         "nodes" => nodes.join(", "));
                 }
-                // Only one change can be in progress at a time. A later tick retries.
+                // Raft allows only one membership change at a time. A later tick retries this one.
                 Err(error) => debug!(self.env.logger(), "change deferred"; "reason" => %error),
             },
             Some(MembershipReconcileAction::Transfer(to)) => {
@@ -133,7 +137,7 @@ impl actix::Handler<PeerLost> for RaftActor {
         let at_once = candidates.first() == Some(&self.plan.me) && self.request_election_permit();
         let Some(raft) = &mut self.raft else { return };
         if raft.leader().is_some_and(|leader| leader.node() == node) {
-            // The leader may be dead, which only a ticking replica notices.
+            // Resume ticking if the replica was idle, so that its election timeout can expire if the leader is dead.
             self.is_quiet = false;
             debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
                 "leader_node" => self.plan.name_of(node), "candidates" => ?candidates);
@@ -145,7 +149,7 @@ impl actix::Handler<PeerLost> for RaftActor {
         for replica in there {
             raft.report_unreachable(replica);
         }
-        // Only a leader that ticks notices that it has lost its majority, and steps down.
+        // Wake an idle leader that can no longer reach a majority. It has to tick to notice that and step down.
         let is_there = |replica: ReplicaId| {
             replica == self.plan.me
                 || replica.node() != node && self.plan.post.reaches(replica.node())

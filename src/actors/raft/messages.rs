@@ -24,9 +24,10 @@ pub enum ProposalBody {
     Records(Vec<Record>),
     /// Whole batches, kept as they are.
     Batches(ValidBatches),
-    /// Whole batches from an idempotent producer that may resume at any sequence number if it is unknown.
+    /// Whole batches from an idempotent producer. If the partition does not know the producer, it accepts any starting
+    /// sequence number.
     Resumed(ValidBatches),
-    /// Whole batches of another cluster, which has already checked the sequences of idempotent producers.
+    /// Whole batches copied from another cluster, which has already checked their producer sequence numbers.
     Copied(ValidBatches),
     /// One batch of a transaction.
     Transactional(ValidBatches, BatchTransactionContext),
@@ -34,7 +35,7 @@ pub enum ProposalBody {
     Marker(ValidBatches),
 }
 
-/// A request to append.
+/// A request to append records to the partition.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Propose {
@@ -48,7 +49,7 @@ pub struct Propose {
     pub permit: Permit,
 }
 
-/// A request to append one record to a table, if a condition holds.
+/// A conditional write to a key-value table. The record is appended only if its key satisfies the precondition.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct ProposeIf {
@@ -68,7 +69,7 @@ pub(crate) struct Precondition {
 /// yet that this replica is still the leader.
 #[derive(Debug)]
 pub(crate) struct UnmetPrecondition {
-    /// The state of the key, or `None` if there is no index.
+    /// The current state of the key, or `None` if the partition has no key index.
     pub found: Option<KeyLookupResult>,
     pub term: Term,
 }
@@ -112,7 +113,7 @@ pub struct TargetMembersChanged;
 #[rtype(result = "()")]
 pub(crate) struct ConditionsChanged;
 
-/// Asks the leader to hand leadership over. A follower forwards the request if it names the new leader.
+/// Requests a leadership transfer. A follower forwards the request to the leader only if `to` is set.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Transfer {
@@ -166,7 +167,7 @@ pub struct FlushOutcome {
     pub outcome: Result<AppendResult, AppendRejection>,
 }
 
-/// The reason why nothing of an append was stored.
+/// The reason why the log rejected an append without storing any of its entries.
 #[derive(Debug)]
 pub struct AppendRejection {
     /// The human-readable reason.
@@ -184,7 +185,7 @@ pub struct AppendResult {
     pub entries: Vec<Placed>,
 }
 
-/// From the log actor: the requested wait has elapsed.
+/// From the log actor: the short wait for more proposals, requested with `WaitAwhile`, has elapsed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct WaitOver;

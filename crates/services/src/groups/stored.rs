@@ -1,5 +1,6 @@
-//! The stored records of groups. `docs/formats/groups.md` specifies the byte layout. A key begins with its kind, and a
-//! value with its version. Anything unknown is an error, so a change to any field needs a new version.
+//! The stored records of consumer groups. `docs/formats/groups.md` specifies the byte layout. A key begins with its
+//! kind, and a value with its format version. The decoder rejects any data that it does not know, so a change to any
+//! field needs a new version.
 
 use super::group::Group;
 use super::member::{ClassicMemberState, Subscription};
@@ -43,7 +44,7 @@ pub(super) enum GroupRecordKey {
     Group(String),
     /// One of a group's committed offsets.
     Position(String, TopicPartition),
-    /// A member of a group whose coordinator assigns the partitions: the group's name and the member's id.
+    /// A member of a KIP-848 consumer group. The fields are the group's name and the member's id.
     Member(String, String),
 }
 

@@ -10,12 +10,12 @@ use duramen_model::{TopicId, TopicName};
 use std::fmt;
 use std::sync::Arc;
 
-/// The cluster's topics, as far as this node has applied the catalogue.
+/// Looks up the cluster's topics in this node's copy of the catalogue, which may be stale.
 pub trait TopicLookup: Send + Sync + fmt::Debug {
     /// Returns the id of the topic with this name.
     fn number(&self, name: &TopicName) -> Option<TopicId>;
 
-    /// Returns a version that differs after every change that affects committed offsets.
+    /// Returns the catalogue's version, which changes with every catalogue update that affects committed offsets.
     fn version(&self) -> TopicsVersion;
 
     /// Returns all topics, or `None` if `known` is still current.
@@ -36,9 +36,10 @@ pub struct TopicsVersion {
 }
 
 impl Group {
-    /// Removes the committed offsets of deleted topics. An offset that was stored without a topic id is attributed to
-    /// the current topic of that name, but only once the catalogue is confirmed, because a stale catalogue may lack
-    /// that topic.
+    /// Removes the committed offsets of deleted topics.
+    ///
+    /// An offset that was stored without a topic id is attributed to the current topic of that name. This waits until
+    /// the catalogue is confirmed as current, because a stale catalogue may lack that topic.
     pub fn reconcile(&mut self, turn: &mut GroupStep) {
         self.update_topic_list(turn);
         let topics = Arc::clone(&turn.topics);
@@ -48,7 +49,8 @@ impl Group {
             return;
         }
         self.remove_offsets(
-            // An earlier coordinator may have known topics that this node has not learned of yet.
+            // Keep offsets whose topic id is newer than this node's catalogue. An earlier coordinator may have known
+            // topics that this node has not learned of yet.
             |at, committed| match (committed.topic, topics.number(&at.topic)) {
                 (Some(own), Some(now)) => own < now && !is_injected(InjectedBug::PositionsByName),
                 (Some(own), None) => own <= version.newest,
@@ -72,7 +74,8 @@ impl Group {
         let mut left = all.filter(|(_, known)| !known.stores_topic && known.topic.is_some());
         for (at, committed) in left.by_ref().take(count) {
             committed.stores_topic = true;
-            // Older releases did not refresh the timestamp of an offset that members kept recommitting.
+            // Refresh the timestamp if the group has members, so that the offset does not expire early. Older releases
+            // did not refresh it when members committed the same offset again.
             if !self.members.is_empty() {
                 committed.at = turn.now.wall;
             }

@@ -9,8 +9,8 @@ use duramen_api::groups::{GroupError, GroupResponse};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The size of changes, in bytes, after which share groups defer their remaining work to another step. A step's changes
-/// form one append.
+/// The total size of a step's changes, in bytes, at which share groups defer their remaining work to a later step. The
+/// limit is needed because all changes of a step must fit into one append.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
 
 /// The settings of a group coordinator.

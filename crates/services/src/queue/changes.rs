@@ -1,4 +1,4 @@
-//! Builds the records that store a shard's state changes.
+//! Builds the records that store a queue shard's state changes.
 
 use super::stored::{
     DeliveryHeader, MessageEventKind, MessageEventRecord, StoredMessage, StoredState as State,
@@ -10,8 +10,8 @@ use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
 use prost::Message;
 use std::time::Duration;
 
-/// The key of the record that seals a retired shard against new messages. Message ids begin with their creation time,
-/// so none can collide with this key before the year 2106.
+/// The key of the record that seals a retired queue shard, so that it accepts no new messages. Message ids begin with
+/// their creation time, so none can collide with this key before the year 2106.
 pub(super) const SEAL: &[u8; 12] = &[0xff; 12];
 /// The space reserved for a message's id and numeric fields, in bytes.
 const HEAD_BYTES: usize = 96;
@@ -56,7 +56,7 @@ pub(super) fn removal(id: Xid) -> KeyChange {
     KeyChange { key: Bytes::copy_from_slice(&id.0), value: None }
 }
 
-/// Stores a record that `event` happened to the messages in `ids`, unless `ids` is empty.
+/// Stores a record which says that `event` happened to the messages in `ids`. Does nothing if `ids` is empty.
 pub(super) fn store_event(
     event: MessageEventKind,
     at: i64,

@@ -7,7 +7,8 @@ use std::collections::HashMap;
 
 /// The maximum total size of the error texts in one request, in bytes, so that they fit into one event record.
 const REQUEST_ERRORS_MAX: usize = 1 << 20;
-/// The memory for a shard's errors, in bytes, beyond which new errors are truncated to [`SHORT_BYTES`].
+/// The memory budget for a queue shard's error texts, in bytes. Once it is used up, new error texts are truncated to
+/// [`SHORT_BYTES`].
 const SHARD_ERRORS_MAX: usize = 256 << 20;
 const SHORT_BYTES: usize = 100;
 /// The size of a failure in a response, excluding its error text, in bytes.
@@ -15,7 +16,7 @@ const ANSWER_BYTES: usize = 32;
 /// The text that replaces the middle of a truncated error.
 const GAP: &str = " … ";
 
-/// The failures of a shard's messages, keyed by each message's slab index.
+/// The last delivery failures of a queue shard's messages, keyed by each message's slab index.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryFailures {
     by_message: HashMap<u32, StoredFailure>,
@@ -46,7 +47,7 @@ impl DeliveryFailures {
         self.get(at).map_or(0, |failure| failure.text().len() + ANSWER_BYTES)
     }
 
-    /// Returns the maximum length in bytes of each error in a request that has `errors` errors.
+    /// Returns the maximum length of each error text, in bytes. `errors` is the number of error texts in the request.
     pub fn error_bytes_max(&self, errors: usize) -> usize {
         if self.error_bytes >= SHARD_ERRORS_MAX {
             return SHORT_BYTES;
@@ -76,7 +77,8 @@ impl StoredFailure {
     }
 }
 
-/// Truncates a long error to its beginning and its end, because some languages name the cause first and others last.
+/// Shortens a long error text by removing its middle. Both ends are kept, because some programming languages print the
+/// cause of an error first and others print it last.
 pub(super) fn truncate_middle(error: &str, bytes_max: usize) -> String {
     if error.len() <= bytes_max {
         return error.to_owned();

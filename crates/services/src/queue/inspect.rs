@@ -1,16 +1,18 @@
-//! Shows messages without leasing them: one by its id, or the delayed or leased ones of a queue.
+//! Inspects messages without leasing them. A client can look up one message by its id, or list the delayed or leased
+//! messages of a queue.
 
 use super::stored::StoredState as State;
 use super::{QueueShard, QueueShardResponse, ShardLeasedMessage};
 use duramen_api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
 
-/// The maximum number of timers that one listing step scans. The timers of all queues are interleaved.
+/// The maximum number of timers to scan for one page of a listing. The timers of all queues are interleaved, so a scan
+/// may pass many timers that belong to other queues.
 const STEP_TIMERS_MAX: usize = 50_000;
 /// The space reserved in a response for the continuation cursor, in bytes.
 const CURSOR_BYTES: usize = 64;
 
 impl QueueShard {
-    /// Describes the message at slab index `at`. Its content must be read from the log.
+    /// Describes the message at slab index `at`, without its content. The caller must read the content from the log.
     pub(super) fn describe_message(&self, at: u32) -> ShardLeasedMessage {
         let message = self.messages.get(at);
         let status = self.messages.status(at);
@@ -39,7 +41,7 @@ impl QueueShard {
         QueueShardResponse::Shown(self.slab_index_of(message).map(shown))
     }
 
-    /// Returns one page of a listing, in the order of the messages' timers.
+    /// Returns one page of a queue's delayed or leased messages, ordered by the time at which their timers are due.
     pub(super) fn list(
         &self,
         ListRequest { queue, leased, limit, from }: &ListRequest,

@@ -1,4 +1,5 @@
-//! The lanes of a queue, one for each fairness key, and their round-robin order.
+//! Fair delivery within a queue. Messages with the same fairness key form a *lane*, and the lanes take turns in
+//! round-robin order.
 
 use super::state::Message;
 use slab::Slab;
@@ -12,7 +13,8 @@ pub(super) struct FairnessLane {
     pub queue: u32,
     pub key: Box<str>,
     pub messages: usize,
-    /// The ready messages by rank. An entry is stale, and ignored, if its message's rank or state has changed since.
+    /// The lane's ready messages, lowest rank first. An entry is ignored if its message's rank or state has changed
+    /// since the entry was added.
     pub ready: BinaryHeap<Reverse<LaneHeapEntry>>,
     /// The lane's position in [`LaneRoundRobin`], if it is listed there.
     position: Option<u64>,
@@ -44,7 +46,7 @@ impl FairnessLane {
                 message.is_ready(number, next.rank) && message.expires() > now
             })
         })?;
-        // A message that was read from the log twice has two entries.
+        // Discard duplicates of the entry. They exist if the same message was read from the log twice.
         while self.ready.peek() == Some(&Reverse(next)) {
             self.ready.pop();
         }

@@ -8,8 +8,8 @@
 //!     └── returned with a delay ────┴── returned, or lease ended ┘   (too often: to the dead-letter queue)
 //! ```
 //!
-//! A lease is stored before the message is delivered, so a new leader knows about it. The expiry of a lease or a delay
-//! is not stored, because it follows from the time.
+//! A lease is stored before its message is delivered, so that a new leader knows about the lease. No record is written
+//! when a lease or a delay expires, because a new leader can work that out from the stored deadline.
 
 mod changes;
 mod failures;
@@ -52,10 +52,10 @@ use stored::{
     MessageEventKind, MessageEventRecord, StoredMessage, StoredMessageSummary, StoredState as State,
 };
 
-/// The maximum backlog at which a new message's payload is still cached in memory. A message behind more than this will
-/// not be delivered soon.
+/// The maximum number of ready messages in a lane at which the payload of a new message is still cached in memory. With
+/// a longer backlog the message will not be delivered soon, so caching it would not help.
 const BACKLOG_KEPT_MAX: usize = 10_000;
-/// The maximum number of messages that become due, or are swept, in one step.
+/// The maximum number of messages that one step handles when it processes timers, or purges or redrives a queue.
 const STEP_MESSAGES_MAX: usize = 10_000;
 
 #[derive(Debug)]
@@ -66,15 +66,17 @@ pub struct QueueShard {
     polls: PendingLongPolls<(usize, Duration)>,
     /// The waiting delivery preview requests, each with its message limit and number of workers.
     looks: PendingLongPolls<(usize, usize)>,
-    /// The shard rejects new messages from nodes that know only an older generation of the namespace's shard layout.
-    /// See [`QueueShardRequest::Seal`].
+    /// The generation of the namespace's shard layout at which this queue shard was sealed. The shard rejects new
+    /// messages from nodes that know only an older generation. See [`QueueShardRequest::Seal`].
     sealed: u64,
     recent: RecentMessageCache,
     outbox: Outbox,
-    /// The random component of this leader's message ids. `last` is the counter of the last id.
+    /// The random bytes that this leader puts into every message id, so that its ids differ from other leaders' ids.
     own: [u8; 5],
+    /// The counter in the last message id that this leader generated.
     last: u32,
-    /// The time at which the last message became ready, which keeps messages of the same millisecond in order.
+    /// The latest ready time that was allocated to a message, in microseconds. New messages get later times, so that
+    /// they stay in order even if they arrive within the same millisecond.
     last_ready: i64,
     /// The time of this shard's last activity, used to convert between wall-clock and monotonic time.
     seen: StepTime,
@@ -89,8 +91,8 @@ fn after(now: i64, time: Duration) -> i64 {
 }
 
 impl QueueShard {
-    /// Creates an empty shard; `number` is as in [`MessageId::shard`]. Every leader needs its own seed, so that no two
-    /// messages get the same id.
+    /// Creates an empty queue shard. `number` identifies it in [`MessageId::shard`]. Every leader must use a different
+    /// `seed`, so that no two messages get the same id.
     pub fn new(number: u32, seed: u64) -> Self {
         let mut own = [0; 5];
         own.copy_from_slice(&Chance::new(seed).next_u64().to_be_bytes()[..5]);
@@ -123,8 +125,9 @@ impl QueueShard {
         MessageId { shard: self.number, xid }
     }
 
-    /// Allocates consecutive ready times for `messages` messages, and returns the first. If the clock was set back, the
-    /// times stay ahead of it until the shard is empty, which preserves the order.
+    /// Allocates a consecutive ready time for each of `messages` messages, and returns the first time. Ready times
+    /// determine the delivery order, so they keep increasing even if the wall clock is set back. They are reset to the
+    /// clock once the queue shard is empty.
     fn allocate_ready_times(&mut self, now: i64, messages: usize) -> i64 {
         let first = if self.messages.len() == 0 { now } else { now.max(self.last_ready + 1) };
         self.last_ready = first + messages as i64;
@@ -282,8 +285,8 @@ impl QueueShard {
             match event {
                 MessageEventKind::Unknown => {}
                 MessageEventKind::Leased => {
-                    // If the message is still leased, that earlier lease has expired, and may have been its last
-                    // attempt.
+                    // If the message is still marked as leased, its earlier lease has expired. Handle that expiry
+                    // first, because it may have used up the message's last delivery attempt.
                     if self.messages.get(at).state == State::Leased {
                         self.messages.end_lease(at);
                     }

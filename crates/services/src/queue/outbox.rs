@@ -1,12 +1,13 @@
-//! The results of finished messages that have not been appended to their topics yet.
+//! The outbox of a queue shard. A worker can finish a message with a *result*, a record to append to a topic. The
+//! outbox holds each result until it has been appended.
 //!
 //! A result replaces its message's record, so finishing a message and storing its result are atomic. The leader appends
 //! results as an idempotent producer. The sequence numbers are stored with the results, so a result that is resent
 //! after a crash is recognised as a duplicate. Each result is a separate batch, and only a few are in flight, because
 //! partitions remember only a producer's last batches.
 //!
-//! A partition expects a different sequence number if a result was dropped, or if the partition has lost its tail or
-//! forgotten the producer. A new epoch then begins with the first pending result.
+//! The target partition rejects a sequence number if an earlier result was dropped, or if the partition has lost the
+//! end of its log or forgotten the producer. The outbox then begins a new producer epoch with the first pending result.
 
 use super::changes::removal;
 use super::stored::{StoredMessage, StoredResult, StoredSequenceNumbers};
@@ -19,29 +20,29 @@ use std::collections::{BTreeMap, HashMap};
 use std::iter::successors;
 use std::ops::Bound;
 
-/// The maximum number of in-flight results for a partition, which is the number of batches that it remembers for each
-/// producer.
+/// The maximum number of job results in flight to one partition. It equals the number of batches that a partition
+/// remembers for each producer, so that every resent result is recognised as a duplicate.
 const UNDER_WAY_MAX: usize = 5;
-/// The maximum number of results for a deleted topic that one step removes.
+/// The maximum number of pending results that one step discards after their target topic has been deleted.
 const DROPPED_MAX: usize = 1_000;
 /// The key prefix of the record with a partition's sequence numbers. Message ids begin with their creation time, so
 /// none can have this prefix before the year 2106.
 const NUMBERS: [u8; 4] = [0xff; 4];
-/// The number of sequence numbers, after which they wrap to 0.
+/// The number of distinct producer sequence numbers. After the highest one, the sequence wraps to 0.
 const SEQUENCES: u64 = 1 << 31;
 /// The number of epochs that one producer id can have. When they are used up, the shard switches to another producer
 /// id.
 const EPOCHS: u32 = 1 << 15;
-/// The approximate memory of a result, excluding its key, value and client name, in bytes.
+/// The approximate memory use of a pending result in bytes, excluding its key, value and client name.
 const OVERHEAD_BYTES: usize = 256;
 /// The maximum total size in bytes of a partition's pending results that [`Outbox::rewrite`] stores again. They are
 /// written together, so this is well below the maximum batch size.
 const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
-/// A topic id and a partition index.
+/// The partition to which a job result is appended, as a topic id and a partition index.
 pub type ResultPartition = (u32, u32);
 
-/// A result to append.
+/// A job result that is ready to be appended to its target partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutgoingJobResult {
     /// The id of the message that produced the result.
@@ -50,20 +51,21 @@ pub struct OutgoingJobResult {
     pub produce: JobResultRecord,
     /// The time at which the message was finished.
     pub at: Timestamp,
-    /// The producer epoch. It keeps counting when the shard runs out of epochs and switches to another producer id.
+    /// The producer epoch, counted across all producer ids that the queue shard has used. The method `producer` splits
+    /// it into a producer index and a Kafka producer epoch.
     pub epoch: u32,
     /// The result's sequence number in that epoch.
     pub sequence: i32,
 }
 
 impl OutgoingJobResult {
-    /// Returns the index of the shard's producer that sends the result, and that producer's epoch.
+    /// Returns which of the queue shard's producer ids sends the result, as an index, and the producer epoch to use.
     pub fn producer(&self) -> (u32, i16) {
         (self.epoch / EPOCHS, (self.epoch % EPOCHS) as i16)
     }
 }
 
-/// The outcome of the results that were sent to a partition.
+/// Reports which of the job results sent to a partition were appended or rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OutboxProgress {
     /// The partition that the results were sent to.
@@ -114,7 +116,7 @@ impl Outbox {
         self.bytes >= RESULT_BYTES_MAX
     }
 
-    /// Adds a result, and the changes that store it.
+    /// Adds the result of the message `id` to the outbox, and pushes the records that store it onto `changes`.
     pub fn add(
         &mut self,
         id: Xid,
@@ -160,7 +162,7 @@ impl Outbox {
         changes.push(KeyChange { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
     }
 
-    /// Adds a result to the in-memory state, without producing a change.
+    /// Adds a result to the outbox in memory, without storing it in the log.
     pub fn insert(&mut self, id: Xid, result: StoredResult) {
         self.remove(id);
         let place = ((result.topic, result.partition), result.number);
@@ -203,7 +205,8 @@ impl Outbox {
         self.results.range((target, 0)..=(target, u64::MAX)).map(|(_, known)| known)
     }
 
-    /// Returns the results to append to a partition next, in order. `shard` is the shard of their messages.
+    /// Returns the next results to append to `target`, in order. `shard` is the queue shard's number, which is needed
+    /// to build the message ids.
     pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingJobResult> {
         let StoredSequenceNumbers { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
@@ -222,14 +225,16 @@ impl Outbox {
         next.collect()
     }
 
-    /// Removes the results that are appended or rejected, and begins a new epoch if the partition needs one.
+    /// Removes the results that `progress` reports as appended or permanently rejected. Begins a new producer epoch if
+    /// the target partition no longer accepts the current epoch or its sequence numbers.
     pub fn advance(&mut self, progress: &OutboxProgress, changes: &mut Vec<KeyChange>) {
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;
         let numbers = self.numbers(progress.target);
         let Some(RejectedJobResult { id, epoch, cause }) = progress.refused else { return };
-        // Another leader may have made progress since, and the results that it sent must keep their sequence numbers.
+        // Ignore a stale rejection. Another leader may have sent further results in the meantime, and those must keep
+        // their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);
         let Some((_, first)) = first else { return };
         if epoch != numbers.epoch {
@@ -243,7 +248,8 @@ impl Outbox {
         let last = match cause {
             ResultRejectionCause::Deleted => return self.drop_some(target, changes),
             _ if !progress.is_upgraded => return self.rewrite(target, changes),
-            // Later results may already be stored. If they are not, the next one will be refused as out of sequence.
+            // Keep the epoch, because the partition may already have stored later results. If it has not, it will
+            // reject the next result as out of sequence, and a new epoch begins then.
             ResultRejectionCause::Rejected => return,
             ResultRejectionCause::OutOfSequence => epoch,
             ResultRejectionCause::Fenced => epoch | (EPOCHS - 1),
@@ -252,7 +258,8 @@ impl Outbox {
         self.set_numbers(target, numbers, changes);
     }
 
-    /// Removes the first results of a deleted partition. The rest need no renumbering, because they are never sent.
+    /// Discards up to `DROPPED_MAX` of the oldest results whose target partition has been deleted. The remaining
+    /// results need no new sequence numbers, because they are never sent.
     fn drop_some(&mut self, target: ResultPartition, changes: &mut Vec<KeyChange>) {
         let ids: Vec<Xid> = self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
         for id in ids {
@@ -261,8 +268,8 @@ impl Outbox {
         }
     }
 
-    /// Begins a new epoch in the way that cluster protocol 6 requires: all results of the partition are stored again,
-    /// numbered from 0. Does nothing if they are too large for one step.
+    /// Begins a new producer epoch in a way that nodes with cluster protocol 6 understand. Renumbers all pending
+    /// results for `target` from 0, and stores them again. Does nothing if they are too large to store in one step.
     fn rewrite(&mut self, target: ResultPartition, changes: &mut Vec<KeyChange>) {
         let mut sum = 0;
         let is_too_much = self.waiting(target).any(|(_, result)| {

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 /// The capacity of the cache, in bytes.
 const BYTES_MAX: usize = 8 << 20;
-/// The number of ids of removed messages that the eviction order may retain, in addition to one for each cached
-/// message.
+/// Limits the stale ids that removed messages leave behind in the eviction queue. The queue may hold this many stale
+/// ids, plus one for each cached message.
 const GONE_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]

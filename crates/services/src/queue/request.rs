@@ -1,4 +1,4 @@
-//! The requests and responses of a shard.
+//! The requests and responses of a queue shard.
 
 use super::stored::{DeliveryHeader, StoredMessage};
 use super::{OutboxProgress, OutgoingJobResult, ResultPartition, SweepCursor};
@@ -11,15 +11,15 @@ use duramen_api::queue::{
 use duramen_model::{Payload, Timestamp};
 use prost::Message;
 
-/// A request to a shard.
+/// A request to a queue shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueShardRequest {
-    /// Adds messages. The number is a generation of the namespace's shard layout in which this shard accepts messages.
-    /// The response is [`QueueShardResponse::Enqueued`].
+    /// Adds messages. The number is the generation of the namespace's shard layout that the sender used to choose this
+    /// queue shard. The response is [`QueueShardResponse::Enqueued`].
     Enqueue(Vec<NewMessage>, u64),
-    /// If the shard is empty, makes it refuse messages of earlier generations from now on. A node with a stale
-    /// catalogue then cannot store a message in a shard that no worker polls any more. The response is
-    /// [`QueueShardResponse::Sealed`].
+    /// Seals the queue shard if it is empty. A sealed shard rejects enqueue requests whose layout generation is older
+    /// than the given one. This keeps a node with a stale catalogue from storing a message in a shard that no worker
+    /// polls any more. The response is [`QueueShardResponse::Sealed`].
     Seal(u64),
     /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Offered`], sent at the latest
     /// when the wait times out.
@@ -35,7 +35,8 @@ pub enum QueueShardRequest {
     Queues,
     /// Lists the partitions that have pending results. The response is [`QueueShardResponse::Targets`].
     Targets,
-    /// Reports the outcome of the results sent to a partition. The response is [`QueueShardResponse::Outgoing`].
+    /// Reports which job results a partition has appended or rejected. The response is
+    /// [`QueueShardResponse::Outgoing`].
     Appended(OutboxProgress),
     /// Returns the next messages of a queue without leasing them. The response is [`QueueShardResponse::Peeked`].
     Peek(String, usize),
@@ -43,7 +44,7 @@ pub enum QueueShardRequest {
     Sweep(String, QueueSweepKind, SweepCursor),
     /// Looks up one message. The response is [`QueueShardResponse::Shown`].
     Show(MessageRef),
-    /// Returns one page of a listing. The response is [`QueueShardResponse::Listed`].
+    /// Returns one page of a queue's delayed or leased messages. The response is [`QueueShardResponse::Listed`].
     List(ListRequest),
     /// Removes or redrives one message. The response is [`QueueShardResponse::MessageSwept`].
     SweepMessage(MessageRef, QueueSweepKind),

@@ -133,7 +133,8 @@ impl QueueShard {
     }
 }
 
-/// Returns the event record for messages that workers have returned. The caller fills in their ids and their new time.
+/// Builds the event record for messages that workers have returned to the queue. The caller fills in the message ids
+/// and the time at which the messages become ready again.
 fn return_note(now: i64, mut errors: Vec<String>) -> MessageEventRecord {
     if errors.iter().all(String::is_empty) {
         errors.clear();

@@ -1,4 +1,5 @@
-//! Estimates the size of a message in a response, so that a shard leases no more than a worker can receive.
+//! Estimates the size of a message in a response, so that a queue shard leases no more messages than a worker can
+//! receive in one response.
 
 /// The bytes that a delivery adds to the stored message: its id as text, its attempt, its lease expiry, and framing.
 const DELIVERY_BYTES: usize = 64;
@@ -9,7 +10,7 @@ const DELIVERY_BYTES: usize = 64;
 pub(super) struct CompactMessageSize(u8);
 
 impl CompactMessageSize {
-    /// Returns the size of a message whose record has this length.
+    /// Returns the size in a response of a message whose stored record is `stored_bytes` long.
     pub fn of(stored_bytes: usize) -> Self {
         let bytes = stored_bytes + DELIVERY_BYTES;
         let exponent = bytes.ilog2() as usize - 3;

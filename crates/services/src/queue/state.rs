@@ -1,8 +1,8 @@
-//! The messages of a shard in memory, and the order in which they are delivered.
+//! The in-memory state of a queue shard's messages, and the order in which they are delivered.
 //!
-//! Each queue has a lane for each fairness key, and the lanes take turns. Within a lane, messages are delivered in the
-//! order in which they became ready, with each priority level counting as much as [`AGEING`]. No message therefore
-//! starves.
+//! Each queue has a lane for each fairness key, and the lanes take turns. Within a lane, messages are ordered by the
+//! time at which they became ready, shifted by [`AGEING`] for each priority level. A low-priority message therefore
+//! cannot starve: once it has waited long enough, it sorts before any newly arriving message.
 
 use super::failures::DeliveryFailures;
 use super::lane::{FairnessLane, LaneHeapEntry, LaneRoundRobin};
@@ -22,13 +22,13 @@ use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The waiting time that equals one priority level, in microseconds. A message overtakes messages of the next better
-/// priority that became ready at least this much later.
+/// The waiting time that makes up for one priority level, in microseconds. Of two messages whose priorities are one
+/// level apart, the less urgent one is delivered first if it has been ready for this much longer.
 pub(super) const AGEING: i64 = 60_000_000;
 
-/// The number of stale entries allowed in a lane's heap, in addition to one for each message.
+/// A lane's heap is pruned when it has more than this many stale entries, plus one for each message in the lane.
 const STALE_MAX: usize = 1_000;
-/// The maximum number of timers, and of a queue's lanes, that a status report scans, so that it stays fast.
+/// Limits the work of a status report, which scans at most this many timers, and this many lanes of each queue.
 const LOOKED_AT_MAX: usize = 10_000;
 
 /// The in-memory state of a message, without its content. All times are in microseconds since 1970.
@@ -70,12 +70,13 @@ impl Message {
         self.at + i64::from(self.priority) * AGEING
     }
 
-    /// Returns whether an entry with this rank in the lane's heap is still valid.
+    /// Returns whether the message is ready, and has this `lane` and `rank`. If not, a heap entry that refers to the
+    /// message with these values is stale.
     pub fn is_ready(&self, lane: u32, rank: i64) -> bool {
         self.state == State::Ready && self.lane == lane && self.rank() == rank
     }
 
-    /// Returns the time of the message's next timed transition, if it has one.
+    /// Returns the next time at which the message's delay, lease or lifetime expires, if any.
     fn due(&self) -> Option<i64> {
         match self.state {
             State::Ready => (self.expires() < i64::MAX).then_some(self.expires()),
@@ -94,7 +95,7 @@ struct Queue {
     counts: [usize; 3],
 }
 
-/// All messages of a shard. A message is identified by its slab index, which is valid only until the message is
+/// All messages of a queue shard. A message is identified by its slab index, which is valid only until the message is
 /// removed.
 #[derive(Debug, Default)]
 pub(super) struct ShardMessages {
@@ -104,7 +105,7 @@ pub(super) struct ShardMessages {
     lanes: Slab<FairnessLane>,
     queues: Slab<Queue>,
     by_name: HashMap<Arc<str>, u32>,
-    /// The time of each message's next timed transition, with the message's index.
+    /// The next time at which each message's delay, lease or lifetime expires, with the message's slab index.
     timers: BTreeSet<(i64, u32)>,
     unique: UniqueKeys,
     pub failures: DeliveryFailures,
@@ -128,7 +129,8 @@ impl ShardMessages {
         self.unique.find(queue, key)
     }
 
-    /// Adds a message whose id is new, and whose record has this length.
+    /// Adds a message, and returns its slab index. `id` must not be in use. `stored_bytes` is the length of the
+    /// message's record in the log.
     pub fn add(&mut self, id: Xid, head: &DeliveryHeader, stored_bytes: usize) -> u32 {
         let lane = self.lane(&head.queue, &head.fairness_key);
         let state = State::try_from(head.state).unwrap_or_default();
@@ -170,7 +172,8 @@ impl ShardMessages {
         message.id
     }
 
-    /// Gives a message a new state and time.
+    /// Changes the state of the message at slab index `at`. `time` is the lease expiry if the new state is `Leased`,
+    /// and otherwise the time at which the message becomes ready.
     pub fn set(&mut self, at: u32, state: State, time: i64) {
         self.remove_from_indexes(at);
         let message = &mut self.messages[at as usize];
@@ -196,15 +199,15 @@ impl ShardMessages {
                 self.failures.set(at, StoredFailure { attempts, ..failure });
             }
         } else if failure.at == 0 || (failure.text().is_empty() && message.has_attempts_left()) {
-            // There are no details to store for this failure. Remove the previous one, so that it is not shown as the
-            // last.
+            // This failure has no details to store. Remove the previous failure, so that clients do not mistake it for
+            // the latest one.
             self.failures.remove(at);
         } else {
             self.failures.set(at, StoredFailure { attempts, ..failure });
         }
     }
 
-    /// Puts back a message whose lease has expired.
+    /// Requeues a message whose lease has expired, or moves it to the dead-letter queue if it has no attempts left.
     pub fn end_lease(&mut self, at: u32) {
         let time = self.get(at).at;
         self.fail(at, StoredFailure::lease_ended(time));
@@ -226,7 +229,7 @@ impl ShardMessages {
         self.transfer(at, &format!("{}{DEAD_SUFFIX}", self.queue_of(at)), time);
     }
 
-    /// Puts a message in another queue, ready and as if it had never been delivered.
+    /// Moves a message to another queue, makes it ready, and resets its count of delivery attempts.
     fn transfer(&mut self, at: u32, queue: &str, time: i64) {
         self.remove_from_indexes(at);
         self.unique.transfer(at, queue);
@@ -429,7 +432,7 @@ impl ShardMessages {
         self.by_name.contains_key(queue)
     }
 
-    /// Returns the messages of a queue within this index range that are not leased.
+    /// Returns the ready and delayed messages of `queue` whose slab indexes are within `places`.
     pub fn waiting(&self, queue: &str, places: Range<usize>) -> impl Iterator<Item = u32> {
         let queue = self.by_name.get(queue).copied();
         let is_waiting = move |message: &Message| {
@@ -492,7 +495,7 @@ impl ShardMessages {
         self.queues[lane.queue as usize].counts[message.state as usize] -= 1;
     }
 
-    /// Removes a lane without messages, and a queue without lanes.
+    /// Removes the lane `number` if it has no messages. If that was its queue's last lane, also removes the queue.
     fn prune(&mut self, number: u32) {
         if self.lanes[number as usize].messages > 0 {
             return;

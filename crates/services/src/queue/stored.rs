@@ -1,11 +1,12 @@
-//! The stored records of a shard, which `docs/formats/queue.md` specifies. Each message is one record, with its id as
-//! the key. Later events are stored as event records ("notes"), which have no key and amend the preceding messages.
+//! The stored records of a queue shard, which `docs/formats/queue.md` specifies. Each message is one record, with its
+//! id as the key. Later events, such as leases, are stored as event records ("notes"). An event record has no key, and
+//! updates the state of the messages that it lists.
 
 use bytes::Bytes;
 use duramen_api::queue::Xid;
 use prost::Message;
 
-/// The stored record of a message, or of the result that replaces it.
+/// The stored record of a queue message. Once a worker finishes the message with a result, it holds only that result.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredMessage {
     #[prost(message, optional, tag = "1")]
@@ -16,7 +17,7 @@ pub(super) struct StoredMessage {
     pub metadata: Bytes,
     #[prost(string, tag = "4")]
     pub trace: String,
-    /// The result of a finished message that has not been appended to its topic yet. No other field is set then.
+    /// The result of a finished message, which waits to be appended to its topic. If it is set, no other field is.
     #[prost(message, optional, tag = "5")]
     pub result: Option<StoredResult>,
 }
@@ -30,7 +31,7 @@ pub(super) struct StoredMessageSummary {
     pub result: Option<StoredResult>,
 }
 
-/// The result of a message, and the partition that it goes to.
+/// The record that a worker produced when it finished a message, and the partition to append that record to.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct StoredResult {
     #[prost(uint32, tag = "1")]
@@ -51,7 +52,7 @@ pub(super) struct StoredResult {
     pub on_behalf_of: String,
 }
 
-/// The epoch and sequence numbering of the results for one partition.
+/// The producer epoch and sequence numbers with which a queue shard appends job results to one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct StoredSequenceNumbers {
     #[prost(uint32, tag = "1")]
@@ -122,7 +123,8 @@ pub(super) enum StoredState {
 pub(super) struct MessageEventRecord {
     #[prost(enumeration = "MessageEventKind", tag = "1")]
     pub event: i32,
-    /// The new time of the first message (see [`DeliveryHeader::at`]). Each further message is a microsecond later.
+    /// The new value of [`DeliveryHeader::at`] for the first message in `ids`. The value increases by a microsecond for
+    /// each further message, which keeps the messages in order.
     #[prost(int64, tag = "2")]
     pub at: i64,
     /// The concatenated ids of the messages.
@@ -131,8 +133,8 @@ pub(super) struct MessageEventRecord {
     /// The queue that the messages move to, if they change queues.
     #[prost(string, tag = "4")]
     pub queue: String,
-    /// Whether returned messages are ready immediately. Their time then only orders them, and may be ahead of the
-    /// clock.
+    /// Whether the returned messages are ready immediately. If so, `at` only determines their delivery order, and does
+    /// not delay them even if it is in the future.
     #[prost(bool, tag = "5")]
     pub is_ready: bool,
     /// The time at which the messages were returned, or 0 if an earlier release wrote the record.
@@ -161,7 +163,7 @@ pub(super) enum MessageEventKind {
 }
 
 impl MessageEventRecord {
-    /// Returns the id of each message with its new time.
+    /// Returns the id of each affected message, with its new ready time or lease expiry.
     pub fn messages(&self) -> impl Iterator<Item = (Xid, i64)> {
         self.ids.chunks_exact(size_of::<Xid>()).map(Xid::from).zip(self.at..)
     }

@@ -7,13 +7,15 @@ use crate::fold::ServiceStep;
 use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, QueueSweepKind};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
-/// The maximum number of slab indexes that one step scans. The messages of all queues are interleaved.
+/// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
+/// may pass many messages that belong to other queues.
 const STEP_PLACES_MAX: usize = 200_000;
 
 /// The point at which a purge or redrive continues. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SweepCursor {
-    /// The leader that issued the cursor, because each leader stores the messages at different indexes.
+    /// The leader that issued the cursor. The cursor is valid only on that leader, because slab indexes differ between
+    /// leaders.
     leader: [u8; 5],
     place: usize,
 }
@@ -26,8 +28,8 @@ impl QueueShard {
     ) -> bool {
         let is_empty = self.messages.len() == 0;
         if is_empty {
-            // The seal is stored every time, because only a commit proves that this replica still leads and knows all
-            // messages.
+            // Store the seal record even if the shard is already sealed. Committing a record proves that this replica
+            // still leads, and therefore that the shard really is empty.
             self.sealed = self.sealed.max(generation);
             step.changes.push(seal(self.sealed));
         }

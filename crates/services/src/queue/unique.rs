@@ -1,12 +1,13 @@
-//! The unique keys of messages. A message keeps its key when it changes queues, so a redrive can bring several messages
-//! with the same key into one queue. The key is then taken until the last of them is gone.
+//! Tracks unique keys, which keep a queue from accepting duplicate messages. A message keeps its key when it changes
+//! queues, so a redrive can bring several messages with the same key into one queue. The key then stays in use until
+//! the last of those messages has left the queue.
 
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-/// A queue and the key that a message has there.
+/// A queue's name, and a unique key within that queue.
 type Key = Arc<(Box<str>, Box<str>)>;
 
 /// The unique keys in use. Messages are identified by their slab index.

@@ -27,31 +27,32 @@ const CLIENT_CHARS_MAX: usize = 255;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TransactionalIdState {
     pub producer: ProducerIdAndEpoch,
-    /// The client's producer before its epoch was raised. Until the client opens a transaction, it may not know about
-    /// the new epoch.
+    /// The producer id and epoch from before the last epoch bump. They are kept until the client opens a transaction,
+    /// because until then the client may not have learned the new epoch.
     pub previous: Option<ProducerIdAndEpoch>,
     /// The producer id and epoch that the markers of the open or last transaction carry.
     pub marked_as: ProducerIdAndEpoch,
     /// The number of the open or last transaction, counted for each producer id.
     pub number: u32,
     pub phase: TransactionPhase,
-    /// Whether the transaction is being aborted for a new producer, which then starts in [`TransactionPhase::Empty`].
+    /// Whether the transaction is being aborted because a new producer has taken over the transactional id. If so, the
+    /// phase after the abort is [`TransactionPhase::Empty`].
     pub is_replaced: bool,
     pub timeout: Duration,
     pub began: Timestamp,
-    /// The time at which the record was written.
+    /// The time at which this state was last written to the log.
     pub changed: Timestamp,
     pub participants: BTreeSet<Participant>,
     pub owner: String,
     pub client: String,
     pub host: String,
-    /// The monotonic time of the entry's timer. Not stored.
+    /// The monotonic time at which this transactional id's timer is due. It is not stored in the log.
     pub wakes: Option<Duration>,
     /// The monotonic time since which this coordinator has known that the transaction is open. Not stored.
     pub open_since: Duration,
 }
 
-/// The effect of a request.
+/// The effect of a request on the state of its transactional id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TransactionEffect {
     Changed,
@@ -168,8 +169,8 @@ impl TransactionalIdState {
             TransactionPhase::Empty | TransactionPhase::Open => None,
         };
         if Some(producer) == self.previous {
-            // If the abort's response would carry no new epoch, the abort must fail, so that the client learns that its
-            // epoch was fenced.
+            // A repeated commit may succeed. A repeated abort may succeed only if its response carries the new epoch,
+            // because the client would otherwise not learn that its epoch was fenced.
             let may_repeat = is_commit || guard == EndTransactionGuard::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),
@@ -195,7 +196,8 @@ impl TransactionalIdState {
             TransactionPhase::Committing | TransactionPhase::Aborting => {
                 return Ok(TransactionEffect::Blocked);
             }
-            // This epoch's transaction was aborted, so the commit must not be treated as that of an empty transaction.
+            // Reject the commit, because this epoch's transaction was aborted. Treating the request as the commit of an
+            // empty transaction would report a false success.
             TransactionPhase::Aborted if is_commit && self.previous.is_none() => {
                 return Err(TransactionError::NotOpen);
             }
@@ -213,7 +215,7 @@ impl TransactionalIdState {
         Ok(TransactionEffect::Changed)
     }
 
-    /// Whether a request to end the open transaction may be meant for an earlier one.
+    /// Returns whether a commit or abort request may be a delayed one that was meant for an earlier transaction.
     fn may_be_late(&self, guard: EndTransactionGuard) -> bool {
         match guard {
             EndTransactionGuard::NewEpoch | EndTransactionGuard::Off => false,
@@ -224,7 +226,8 @@ impl TransactionalIdState {
         }
     }
 
-    /// Aborts the transaction without involving its producer, whose later requests for it are fenced.
+    /// Aborts the transaction without a request from its producer. If the producer later tries to continue the
+    /// transaction, it is fenced.
     pub fn abort(&mut self, number: Option<u32>, fresh: i64) -> TransactionEffectResult {
         match self.phase {
             _ if number.is_some_and(|number| number != self.number) => {
@@ -269,7 +272,8 @@ impl TransactionalIdState {
         }
     }
 
-    /// Raises the epoch, also in the markers of an open transaction. The highest epoch is reserved for such markers.
+    /// Increments the producer epoch. If a transaction is open, its markers will carry the new epoch. The highest
+    /// possible epoch is reserved for such markers, so a producer that reaches it gets the id `fresh` instead.
     fn bump_epoch(&mut self, fresh: i64) {
         let raised =
             ProducerIdAndEpoch { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
@@ -303,8 +307,8 @@ impl TransactionalIdState {
         KeyChange { key: stored::key(id), value: Some(stored::encode_entry(self)) }
     }
 
-    /// Returns the time since the transaction began. This uses the wall clock, because only that is shared with earlier
-    /// coordinators.
+    /// Returns the time since the transaction began. This uses the wall clock, because the transaction may have begun
+    /// on another coordinator, and monotonic times cannot be compared between nodes.
     pub fn age(&self, now: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(now.0.saturating_sub(self.began.0)).unwrap_or(0))
     }

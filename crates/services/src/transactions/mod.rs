@@ -8,8 +8,9 @@
 //!                         abort, timeout, a new producer
 //! ```
 //!
-//! The node delivers the markers. Their completion is stored after a delay, or with the next transaction. A new
-//! coordinator that does not know of the completion delivers the markers again, and participants ignore duplicates.
+//! The node that runs this state machine delivers the transaction markers, and reports when all are committed. The
+//! coordinator stores that completion after a delay, or when the next transaction begins. If it fails before then, the
+//! new coordinator delivers the markers again, and the participants ignore the duplicates.
 
 mod entry;
 mod stored;
@@ -37,22 +38,23 @@ use std::time::Duration;
 /// The service name that marks the internal topic of transactions.
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 
-/// The idle time after which a transactional id expires while more than half of [`IDS_MAX`] ids are in use. It replaces
-/// [`IDLE_MAX`] then.
+/// The idle time after which a transactional id expires when the coordinator is filling up. It applies instead of
+/// [`IDLE_MAX`] while more than half of [`IDS_MAX`] ids are in use.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between scans for expired ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The delay before a transaction's completion is stored, unless the next transaction begins first.
+/// The delay before a transaction's completion is stored. If the next transaction begins sooner, its record covers the
+/// completion, which saves a write.
 const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The delay after which the node's background task also delivers a transaction's markers. Normally the request that
 /// ends the transaction delivers them.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
-/// The maximum number of changes in one tick.
+/// The maximum number of records that the coordinator writes in one timer tick.
 const TICK_CHANGES_MAX: usize = 1_000;
-/// The approximate maximum size of the changes in one tick.
+/// The approximate maximum size of the records that the coordinator writes in one timer tick, in bytes.
 const TICK_BYTES_MAX: usize = 1 << 20;
 
-/// A request to a coordinator.
+/// A request to a transaction coordinator.
 #[derive(Debug, Clone)]
 pub enum TransactionCoordinatorRequest {
     /// A request about one transactional id.
@@ -123,7 +125,8 @@ pub struct TransactionCoordinatorState {
 }
 
 impl TransactionCoordinatorState {
-    /// Creates a coordinator without ids. Every coordinator needs its own seed, because producer ids are drawn from it.
+    /// Creates a coordinator with no transactional ids. Every coordinator must use a different `seed`, because the seed
+    /// determines the producer ids that it assigns.
     pub fn new(seed: u64, outcomes: Arc<TransactionOutcomeCounters>) -> Self {
         let (entries, timers, unfinished, unreadable) = Default::default();
         let chance = Chance::new(seed);
@@ -180,7 +183,8 @@ impl TransactionCoordinatorState {
         Ok(answer)
     }
 
-    /// Returns the shared key of an id, and whether the id was just added. Only a valid `Init` request adds an id.
+    /// Looks up a transactional id, and adds it if it is unknown and `request` is a valid `Init`. Returns the id's key
+    /// in `entries`, and whether the id was added.
     fn find_or_add(
         &mut self,
         id: &str,
@@ -211,12 +215,13 @@ impl TransactionCoordinatorState {
         }
     }
 
-    /// Returns 63 random bits, as for idempotent producers, so that in practice no two producers get the same id.
+    /// Generates a producer id. Like the id of an idempotent producer, it has 63 random bits, so that in practice no
+    /// two producers get the same id.
     fn fresh_producer_id(&mut self) -> i64 {
         (self.chance.next_u64() >> 1).cast_signed()
     }
 
-    /// Sets the timers of an id for the phase that it has entered.
+    /// Sets the timers of a transactional id after its transaction has entered a new phase.
     fn schedule_timers(&mut self, id: &Arc<str>, now: StepTime, overdue_after: Duration) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.phase == TransactionPhase::Open {
@@ -271,7 +276,7 @@ impl TransactionCoordinatorState {
         TransactionCoordinatorResponse::Polled(due, summary)
     }
 
-    /// Removes some of the ids that have been idle for too long.
+    /// Removes a limited number of the transactional ids that have been idle for too long.
     fn expire(&mut self, now: StepTime, changes: &mut Vec<KeyChange>) {
         let idle_max = if self.entries.len() > IDS_MAX / 2 { CROWDED_IDLE_MAX } else { IDLE_MAX };
         let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
@@ -297,8 +302,8 @@ impl Service for TransactionCoordinatorState {
     type Answer = TransactionCoordinatorResponse;
     type Key = Box<[u8]>;
 
-    /// Omits the transactional id, because `duramen tap` needs only the permission `observe`, which does not allow
-    /// listing transactions.
+    /// Names the request for `duramen tap`. The transactional id is left out, because a tap needs only the permission
+    /// `observe`, which does not allow listing transactions.
     fn describe(request: &TransactionCoordinatorRequest) -> Option<(&'static str, &str)> {
         let name = match request {
             TransactionCoordinatorRequest::Id(_, TransactionRequest::Init { .. }, _) => {
@@ -401,8 +406,9 @@ impl Service for TransactionCoordinatorState {
         ServiceStep { changes, answers: Vec::new() }
     }
 
-    /// Exempts responses that only drive marker delivery from leadership confirmation. Markers are delivered only for
-    /// committed decisions, which remain valid regardless of who leads.
+    /// Returns whether a response may be sent without confirming leadership. This is safe for responses that only drive
+    /// the delivery of transaction markers. Markers are delivered only for decisions that are committed to the log, and
+    /// those remain valid under any leader.
     fn is_hint(answer: &TransactionCoordinatorResponse) -> bool {
         matches!(
             answer,

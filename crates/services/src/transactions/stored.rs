@@ -52,7 +52,7 @@ pub(super) fn encode_entry(entry: &TransactionalIdState) -> Bytes {
     value.into()
 }
 
-/// Decodes an entry. Returns `None` if a newer release wrote it, or if it is damaged.
+/// Decodes the state of a transactional id. Returns `None` if a newer release wrote it, or if it is damaged.
 pub(super) fn read(value: &[u8]) -> Option<TransactionalIdState> {
     let ([VERSION, phase, is_replaced @ (0 | 1)], mut rest) = value.split_first_chunk()? else {
         return None;

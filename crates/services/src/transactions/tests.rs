@@ -1,4 +1,4 @@
-//! Tests of the coordinator with its log and a manual clock.
+//! Tests of the transaction coordinator, with an in-memory log and a manual clock.
 
 use super::*;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
@@ -355,11 +355,11 @@ struct History {
     enlisted: BTreeMap<Transaction, BTreeSet<Participant>>,
     /// For each transaction, the outcome that its client requested, and whether that request succeeded.
     ends: BTreeMap<Transaction, (bool, bool)>,
-    /// The end requests that may be delivered again at any time.
+    /// The commit and abort requests sent so far. The test may replay any of them at any time.
     sent: Vec<TransactionRequest>,
 }
 
-/// A client of the single transactional id. It retries a request until it gets a response.
+/// A simulated producer that retries each request until it gets a response. All clients share one transactional id.
 #[derive(Default, Clone, Copy)]
 struct Client {
     producer: Option<ProducerIdAndEpoch>,
@@ -367,7 +367,8 @@ struct Client {
     ends_with: Option<bool>,
 }
 
-/// Sends a request while the coordinator may fail before it stores the change, or before it responds.
+/// Sends a request, and randomly makes the coordinator fail before it stores the change or before it responds. Returns
+/// `None` if the client gets no response.
 fn ask_unreliably(
     world: &mut TransactionHarness,
     chance: &mut Chance,

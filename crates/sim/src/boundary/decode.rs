@@ -1,4 +1,5 @@
-//! Turns the registers of a system call into references, so that the simulated kernel is safe code.
+//! Converts the raw arguments of a system call into Rust values and references, so that the simulated kernel needs no
+//! `unsafe` code.
 
 use super::syscall::Arguments;
 use crate::kernel::call::{AddressOut, Deadline, SocketCall, SystemCall};
@@ -50,8 +51,8 @@ pub(super) unsafe fn decode_call<'a>(number: i64, arguments: Arguments) -> Optio
 }
 
 unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<SystemCall<'a>> {
-    // SAFETY: a waiter's futex word is an aligned `u32`. A waker's word may already be freed, so it is only used as an
-    // address.
+    // SAFETY: a wait operation passes a pointer to an aligned `u32`. A wake operation may pass a futex word that has
+    // already been freed, so its pointer is never dereferenced.
     let wait = |deadline: fn(Duration) -> Deadline| unsafe {
         let deadline = duration(timeout).map_or(Deadline::Never, deadline);
         SystemCall::FutexWait {
@@ -135,14 +136,15 @@ unsafe fn duration(pointer: i64) -> Option<Duration> {
 }
 
 unsafe fn address(pointer: i64) -> Option<SocketAddrV4> {
-    // SAFETY: the caller passes null or an address, and none is shorter than IPv4's.
+    // SAFETY: the caller passes null or a pointer to a socket address, which is at least as long as a `sockaddr_in`.
     let given = unsafe { (pointer as *const libc::sockaddr_in).as_ref() }?;
     let host = given.sin_addr.s_addr.to_ne_bytes().into();
     Some(SocketAddrV4::new(host, u16::from_be(given.sin_port)))
 }
 
 unsafe fn address_out<'a>(address: i64, length: i64) -> Option<AddressOut<'a>> {
-    // SAFETY: the caller passes null, or room for an address of the socket's family and for its length.
+    // SAFETY: `address` is null, or points to writable space for an address of the socket's family. If it is not null,
+    // `length` points to writable space for the address length.
     unsafe {
         Some(AddressOut((address as *mut libc::sockaddr_in).as_mut()?, &mut *(length as *mut _)))
     }
@@ -151,7 +153,7 @@ unsafe fn address_out<'a>(address: i64, length: i64) -> Option<AddressOut<'a>> {
 /// Concatenates the bytes of `count` `iovec`s.
 pub(super) unsafe fn gather(parts: i64, count: i64) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // SAFETY: the caller passes that many parts, each of which is readable.
+    // SAFETY: the caller guarantees that `parts` points to `count` `iovec`s, each of which describes readable memory.
     unsafe {
         for part in slice::<libc::iovec>(parts, count) {
             bytes.extend_from_slice(slice(part.iov_base as i64, part.iov_len as i64));
@@ -161,7 +163,8 @@ pub(super) unsafe fn gather(parts: i64, count: i64) -> Vec<u8> {
 }
 
 pub(super) unsafe fn slice<'a, T>(pointer: i64, count: i64) -> &'a [T] {
-    // SAFETY: the caller passes that many elements. If the count is zero, the pointer may be null.
+    // SAFETY: the caller guarantees that `pointer` points to `count` elements. It may be null if `count` is zero, so
+    // that case does not use it.
     if count == 0 { &[] } else { unsafe { std::slice::from_raw_parts(pointer as _, count as _) } }
 }
 
@@ -169,6 +172,7 @@ pub(super) unsafe fn slice_mut<'a, T>(pointer: i64, count: i64) -> &'a mut [T] {
     if count == 0 {
         return &mut [];
     }
-    // SAFETY: the caller passes room for that many elements, which the program has lent to the kernel.
+    // SAFETY: the caller guarantees that `pointer` points to writable space for `count` elements, which the program has
+    // lent to the kernel for the system call.
     unsafe { std::slice::from_raw_parts_mut(pointer as _, count as _) }
 }

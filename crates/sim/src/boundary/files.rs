@@ -1,5 +1,5 @@
-//! System calls on files. The real kernel executes them, acting as the page cache, and [`crate::kernel::files`] records
-//! each change.
+//! System calls on files. The real kernel executes them, so the real files act as the simulated page cache.
+//! [`crate::kernel::files`] records each change, to track what would survive a power cut.
 
 use super::decode::{gather, slice, slice_mut};
 use super::syscall::{Arguments, real_syscall};
@@ -17,7 +17,7 @@ use std::path::Path;
 pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
     let (number, mut arguments) = modern_form(number, arguments);
     for &at in path_arguments(number) {
-        // SAFETY: this argument is a path.
+        // SAFETY: `path_arguments` lists only arguments that are paths, and the caller guarantees that they are valid.
         match unsafe { real_path(arguments[at]) } {
             Some(path) => arguments[at] = path,
             None => return Some(error(libc::ENOENT)),
@@ -30,25 +30,26 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
     let [a, b, c, d, _, flags] = arguments;
     match number {
         libc::SYS_fsync | libc::SYS_fdatasync => return Some(files::sync(a as c_int)),
-        // SAFETY: the program has passed a buffer of this length.
+        // SAFETY: the program has passed a writable buffer at `a`, of length `b`.
         libc::SYS_getcwd => return Some(metadata::working_directory(unsafe { slice_mut(a, b) })),
         // These calls are reported as unsupported, so that callers fall back to reads and writes, which are recorded.
         libc::SYS_copy_file_range | libc::SYS_sendfile => return Some(error(libc::ENOSYS)),
         libc::SYS_fadvise64 | libc::SYS_sync_file_range => return Some(0),
         libc::SYS_fallocate if b as c_int == 0 => {
-            // SAFETY: the call has no pointer.
+            // SAFETY: `ftruncate` takes no pointer arguments.
             return unsafe { serve(libc::SYS_ftruncate, [a, length_of(a).max(c + d), 0, 0, 0, 0]) };
         }
         libc::SYS_preadv2 if flags as c_int != 0 && files::is_cache_miss() => {
             return Some(error(libc::EAGAIN));
         }
-        // Clear the flags, because the contents of the real page cache, and whether it can be bypassed, differ between
-        // runs and machines.
+        // Clear the flags of `preadv2`, and `O_DIRECT`, to keep the simulation deterministic. Their effect depends on
+        // the contents of the real page cache and on support for direct I/O, which differ between runs and machines.
         libc::SYS_preadv2 => arguments[5] = 0,
         libc::SYS_fcntl if b as c_int == libc::F_SETFL => {
             arguments[2] &= !i64::from(libc::O_DIRECT)
         }
-        // A blocking `flock` is not supported, because a real wait would also stop the lock's holder.
+        // A blocking `flock` is not supported. Only one thread runs at a time, so while it waited in the real kernel,
+        // the lock's holder could never release the lock.
         libc::SYS_flock if b as c_int & (libc::LOCK_NB | libc::LOCK_UN) == 0 => return None,
         libc::SYS_renameat2 => files::before_rename(),
         _ if path_arguments(number).is_empty() && !ON_DESCRIPTORS.contains(&number) => return None,
@@ -58,7 +59,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
     // paths.
     let result = unsafe { real_syscall(number, arguments) };
     if result >= 0 {
-        // SAFETY: the call has succeeded with these arguments.
+        // SAFETY: the arguments are valid, because the real system call has just succeeded with them.
         unsafe {
             fix_metadata(number, arguments, result);
             if let Some(change) = change(number, arguments, result) {
@@ -75,7 +76,7 @@ unsafe fn disk_error(number: i64, [a, b, c, d, ..]: Arguments) -> Option<i32> {
     if [SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev].contains(&number) && files::is_failing() {
         return Some(libc::EIO);
     }
-    // SAFETY: the vector and the path are the program's own.
+    // SAFETY: the `iovec` array and the path are the arguments that the program passed to this call, so they are valid.
     let needs_room = || unsafe {
         match number {
             libc::SYS_write | libc::SYS_writev => true,
@@ -149,19 +150,19 @@ fn path_arguments(number: i64) -> &'static [usize] {
     }
 }
 
-/// Translates a path for the real kernel. Returns `None` if the path is hidden.
+/// Translates a simulated path for the real kernel. Returns `None` if the simulation hides the path from the program.
 unsafe fn real_path(pointer: i64) -> Option<i64> {
     // Pass a null path through, because the standard library uses it to probe for `statx` support.
     if pointer == 0 {
         return Some(0);
     }
-    // SAFETY: the caller passes a path.
+    // SAFETY: the caller passes a pointer to a NUL-terminated path.
     let path = unsafe { CStr::from_ptr(pointer as _) };
     Some(metadata::real_path(path)?.as_ptr() as i64)
 }
 
 unsafe fn name<'a>(directory: i64, path: i64) -> DirRelativePath<'a> {
-    // SAFETY: the caller passes a path.
+    // SAFETY: the caller passes a pointer to a NUL-terminated path.
     let path = unsafe { CStr::from_ptr(path as _) };
     DirRelativePath {
         directory: directory as c_int,

@@ -1,4 +1,4 @@
-//! Sets up the real process that runs a simulation: its address layout, its processor and its limits.
+//! Sets up the real process that runs a simulation: its address space layout, CPU affinity and resource limits.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -10,11 +10,11 @@ const PROCESSOR_SECONDS_MAX: u64 = 600;
 const REAL_SECONDS_MAX: u32 = 3600;
 const PROCESSORS_MAX: usize = libc::CPU_SETSIZE as usize;
 
-/// Disables address randomisation for the child, where the system allows that, because some hash tables depend on
-/// addresses.
+/// Disables address space randomisation for the child process, if the system allows that. Some hash tables depend on
+/// memory addresses, so random addresses would make runs with the same seed differ.
 pub(crate) fn prepare_child(command: &mut Command) {
     let prepare = || {
-        // SAFETY: neither call has a pointer.
+        // SAFETY: neither call takes a pointer argument.
         unsafe {
             libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);
             libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
@@ -25,9 +25,9 @@ pub(crate) fn prepare_child(command: &mut Command) {
     unsafe { command.pre_exec(prepare) };
 }
 
-/// Sets the resource limits, and pins all threads to one processor, which makes switching between them faster. `place`
-/// is an index into the allowed processors; the default is the current one. The simulation is correct without any of
-/// this, so failures are ignored.
+/// Sets the resource limits, and pins all threads to one CPU, which makes switching between them faster. `place` is an
+/// index into the CPUs that the process may use. If it is `None`, the current CPU is used. The simulation is correct
+/// without any of this, so failures are ignored.
 pub(super) fn confine(place: Option<usize>) {
     let limit = |value| libc::rlimit { rlim_cur: value, rlim_max: value };
     // SAFETY: all pointers are to locals of the expected types, and zeros are an empty set of processors.
@@ -49,13 +49,14 @@ pub(super) fn confine(place: Option<usize>) {
             libc::CPU_SET(processor, &mut processors);
             libc::sched_setaffinity(0, size_of_val(&processors), &processors);
         }
-        // With `SCHED_BATCH`, a woken thread does not preempt the thread that is about to wait.
+        // Avoid needless context switches. A thread wakes the next one just before it blocks, and `SCHED_BATCH` keeps
+        // the woken thread from preempting it in between.
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 });
     }
 }
 
 /// Exits without running destructors, which might wait for threads that are never scheduled again.
 pub(crate) fn exit(status: i32) -> ! {
-    // SAFETY: the call has no pointer, and does not return.
+    // SAFETY: `_exit` takes no pointer arguments, and does not return.
     unsafe { libc::_exit(status) }
 }

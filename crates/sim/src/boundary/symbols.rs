@@ -1,4 +1,5 @@
-//! Overrides of libc functions: those that need no system call, and those for threads.
+//! Overrides the libc functions that cannot be simulated by trapping system calls. They either work without a system
+//! call, like `clock_gettime`, or manage threads.
 //!
 //! The linker prefers these definitions for the whole program. Outside a simulation, each behaves like libc's own.
 
@@ -9,7 +10,7 @@ use libc::{c_int, c_uint, c_void, pthread_attr_t, pthread_t};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-/// Glibc runs the destructors of a thread's keys in at most this many rounds.
+/// The maximum number of passes in which glibc runs the destructors of pthread keys when a thread exits.
 const DESTRUCTOR_ROUNDS: usize = 4;
 
 type ThreadStartRoutine = extern "C" fn(*mut c_void) -> *mut c_void;
@@ -40,7 +41,7 @@ unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_
     let time = kernel::with(|kernel| kernel.read_clock(is_wall));
     let tv_sec = time.as_secs() as i64;
     let tv_nsec = time.subsec_nanos().into();
-    // SAFETY: the caller passes room for the time.
+    // SAFETY: the caller guarantees that `out` points to a writable `timespec`.
     unsafe { out.write(libc::timespec { tv_sec, tv_nsec }) };
     0
 }
@@ -51,7 +52,7 @@ unsafe extern "C" fn getrandom(out: *mut c_void, length: usize, flags: c_uint) -
         // SAFETY: libc's function has the same signature, and gets the caller's arguments unchanged.
         return unsafe { original!(c"getrandom", fn(out, length, flags) -> isize) };
     }
-    // SAFETY: the caller passes a buffer of this length.
+    // SAFETY: the caller guarantees that `out` points to `length` writable bytes.
     let buffer = unsafe { super::decode::slice_mut(out as i64, length as i64) };
     kernel::with(|kernel| kernel.entropy.fill(buffer));
     length as isize
@@ -95,7 +96,7 @@ unsafe extern "C" fn pthread_create(
         if create(out, begin, start.cast()) != 0 {
             fatal("the real kernel cannot create another thread");
         }
-        // SAFETY: the caller passes room for a thread's handle.
+        // SAFETY: the caller guarantees that `out` points to a writable `pthread_t`.
         unsafe { out.write(id.0 as pthread_t) };
         0
     })
@@ -134,11 +135,11 @@ pub(crate) fn reap(thread: RealThread) {
     unsafe { pthread_join(thread.0, std::ptr::null_mut()) };
 }
 
-/// The pthread key whose destructor reports a thread's exit to the scheduler. Thread-local destructors run before those
-/// of keys.
+/// The pthread key whose destructor reports a thread's exit to the scheduler. Key destructors run after those of
+/// thread-local variables, so the thread is still simulated while its thread-locals are dropped.
 static END_KEY: LazyLock<libc::pthread_key_t> = LazyLock::new(|| {
     let mut key = 0;
-    // SAFETY: `end` accepts every value.
+    // SAFETY: the destructor `end` never dereferences its argument, so it is safe to call with any value of the key.
     assert_eq!(unsafe { libc::pthread_key_create(&mut key, Some(end)) }, 0);
     key
 });
@@ -160,7 +161,7 @@ extern "C" fn begin(start: *mut c_void) -> *mut c_void {
 /// rounds, and this one re-arms itself until the last, so that all other destructors still run inside the simulation.
 extern "C" fn end(round: *mut c_void) {
     if round.addr() < DESTRUCTOR_ROUNDS {
-        // SAFETY: the key exists, and its value is only a number.
+        // SAFETY: the key exists, and its value is a counter that is never dereferenced.
         unsafe { libc::pthread_setspecific(*END_KEY, round.wrapping_byte_add(1)) };
         return;
     }

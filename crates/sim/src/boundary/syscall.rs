@@ -1,4 +1,5 @@
-//! Real system calls, made from the only instruction that the seccomp filter always lets through.
+//! Makes real system calls, which bypass the simulation. They all use one `syscall` instruction, whose address the
+//! seccomp filter exempts.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -30,7 +31,7 @@ unsafe extern "C" {
     fn duramen_sim_syscall_return();
 }
 
-/// Makes a real system call. An error is returned as its negative number.
+/// Makes a real system call. On failure, returns the negated `errno` value.
 ///
 /// # Safety
 /// The arguments must be valid for that call.
@@ -39,16 +40,17 @@ pub(super) unsafe fn real_syscall(number: i64, arguments: Arguments) -> i64 {
     unsafe { duramen_sim_syscall(number, &arguments) }
 }
 
-/// The instruction pointer that the filter sees during [`real_syscall`].
+/// Returns the instruction pointer by which the seccomp filter recognises calls from [`real_syscall`].
 pub(super) fn real_call_address() -> u64 {
     duramen_sim_syscall_return as *const () as u64
 }
 
-/// Closes the file behind a real descriptor whose machine has been killed. The descriptor number stays allocated, as a
-/// copy of standard input, because a cache shared by all machines may close that number later and must not close an
-/// unrelated file.
+/// Closes a real file after the simulated machine that opened it has been killed.
+///
+/// The descriptor becomes a copy of standard input, so that its number is not reused. A cache that all machines share
+/// may still close that number later, and would otherwise close an unrelated file.
 pub(crate) fn close(descriptor: i32) {
-    // SAFETY: the call has no pointers, and the owner never runs again.
+    // SAFETY: `dup2` takes no pointer arguments, and the machine that owned the descriptor never runs again.
     unsafe { real_syscall(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };
 }
 
@@ -71,7 +73,7 @@ impl SchedulerGate {
 
     fn futex(&self, operation: i32, value: i64) {
         let operation = (operation | libc::FUTEX_PRIVATE_FLAG).into();
-        // SAFETY: the word lives as long as `self`, and there is no timeout to read.
+        // SAFETY: the futex word lives as long as `self`, and the timeout pointer is null.
         unsafe {
             real_syscall(libc::SYS_futex, [self.0.as_ptr() as i64, operation, value, 0, 0, 0])
         };

@@ -33,12 +33,12 @@ const PASSING: [i64; 20] = [
     libc::SYS_tgkill,
 ];
 
-/// Installs the handler, and the filter for this thread and its descendants.
+/// Installs the `SIGSYS` handler, and the seccomp filter for this thread and all threads that it spawns.
 pub(super) fn install() {
     let mut filter = filter();
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
-    // SAFETY: zeros are a valid `sigaction`, the handler has the signature that `SA_SIGINFO` demands, and the kernel
-    // copies the program. `SA_NODEFER` lets the handler make calls of its own.
+    // SAFETY: all zeros are a valid `sigaction`, the handler has the signature that `SA_SIGINFO` demands, and the
+    // kernel copies the filter program. `SA_NODEFER` lets the handler make system calls that are trapped in turn.
     let is_installed = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = on_signal as *const () as usize;
@@ -90,6 +90,9 @@ unsafe extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut 
     }
 }
 
+/// Executes a trapped system call. Calls from threads that are not simulated, and writes to standard output or standard
+/// error, go to the real kernel.
+///
 /// # Safety
 /// The arguments must be valid for that call.
 unsafe fn simulate_syscall(number: i64, arguments: Arguments) -> i64 {

@@ -1,4 +1,5 @@
-//! Facts about the host, which must be the same wherever a seed runs.
+//! Reports fixed properties of the host, such as its CPUs and resource limits, so that a seed produces the same run on
+//! every real machine.
 
 const OPEN_FILES_MAX: u64 = 65_536;
 

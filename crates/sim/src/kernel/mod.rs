@@ -113,7 +113,7 @@ pub(crate) fn fatal(reason: &str) -> ! {
     })
 }
 
-/// The result of a system call that fails.
+/// Returns the raw return value of a system call that fails with `errno`.
 pub(crate) fn error(errno: i32) -> i64 {
     -i64::from(errno)
 }

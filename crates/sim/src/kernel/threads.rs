@@ -7,7 +7,7 @@ use crate::Machine;
 use crate::boundary::{self, RealThread, SchedulerGate};
 use std::time::Duration;
 
-/// The simulated duration of a system call, so that time passes in a loop that only makes calls.
+/// The simulated duration of a system call. It is not zero, so that time passes even in a loop that never blocks.
 const CALL: Duration = Duration::from_micros(2);
 /// The maximum lateness of a timer, which matches Linux's default timer slack.
 const TIMER_SLACK: Duration = Duration::from_micros(50);

@@ -7,13 +7,14 @@ use super::{Kernel, fatal, with};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The initial value of the monotonic clock. It is large because programs subtract from it.
+/// The initial value of the monotonic clock. It is large, so that programs can subtract durations from the current time
+/// without underflow.
 const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 /// The initial value of the wall clock, a day in September 2026.
 pub(super) const WALL_START: Duration = Duration::from_secs(1_790_000_000);
-/// The simulated duration of reading the clock, so that time passes in a loop that only reads it.
+/// The simulated duration of reading the clock. It is not zero, so that time passes in a loop that spins on the clock.
 const CLOCK_READING: Duration = Duration::from_nanos(50);
-/// The maximum simulated time, which aborts a run whose test is stuck while timers keep firing.
+/// The simulated time after which a run is aborted. This stops a test that is stuck while its timers keep firing.
 const ELAPSED_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The simulated latencies, and the frequencies of preemption and faults. A `_one_in` value of zero means never.
@@ -55,7 +56,7 @@ pub fn set_timing(timing: SimulatedTiming) {
     with(|kernel| kernel.timing = timing);
 }
 
-/// The simulated time since the start. Unlike a clock, reading it takes no time.
+/// Returns the simulated time since the simulation started. Unlike reading a clock, calling this does not advance time.
 pub fn elapsed() -> Duration {
     with(|kernel| kernel.timeline.now)
 }

@@ -1,4 +1,5 @@
-//! A hash of everything that a run did: each call's time, thread, result and written bytes.
+//! Hashes each system call's time, thread, result and written bytes. Comparing the hashes shows whether two simulation
+//! runs were identical.
 
 use super::fatal;
 use super::threads::ThreadId;

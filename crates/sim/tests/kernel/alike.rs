@@ -92,7 +92,7 @@ fn no_timeout_is_early() {
         let (mut client, _server) = connection();
         client.set_read_timeout(Some(millis(30))).unwrap();
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
-        // Linux counts this timeout in ticks of up to 10 ms.
+        // Allow the timeout to expire up to 10 ms early, because Linux counts it in timer ticks of up to that length.
         assert!(start.elapsed() >= millis(40));
     });
 }

@@ -1,4 +1,4 @@
-// Tests that a seed repeats its run, and that a run that cannot continue fails with a reason.
+// Tests that the same seed always produces the same simulation run, and that a run that cannot continue reports why.
 
 use crate::millis;
 use duramen_sim::{SeedLauncher, SeedOutcome, elapsed, launched_seed, simulate, unobserved};
@@ -7,7 +7,8 @@ use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-/// In a launched process, runs `program`. In the test's own process, launches and returns one run for each seed.
+/// Simulates `program` in a child process for each seed, and returns the outcomes. Each child process runs the calling
+/// test again, and in that process this function runs `program` and never returns.
 fn runs<const N: usize>(seeds: [u64; N], program: fn()) -> [SeedOutcome; N] {
     if launched_seed().is_some() {
         simulate(program);

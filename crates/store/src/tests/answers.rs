@@ -187,7 +187,7 @@ async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noti
     assert!(store.keeps_versions());
 }
 
-/// Stores an object with a role's credentials. `machine` always serves as the metadata address.
+/// Stores an object with a cloud role's credentials. `machine` is the mock of the instance metadata service.
 async fn put_as_role(
     machine: &CannedResponseServer,
     variables: &[(&str, &str)],

@@ -1,4 +1,4 @@
-//! The policy's record of one child.
+//! The state that a supervisor's restart policy keeps for one child.
 
 use super::decision::{ChildId, SupervisorDecision};
 use crate::spec::{Backoff, Restart};
@@ -40,9 +40,10 @@ pub(super) struct ChildRecord {
     pub(super) is_vital: bool,
     pub(super) quarantine: Option<String>,
     pub(super) started_at: Duration,
-    /// The times of the crashes in the current window. Used only if crashes are counted per child.
+    /// The times of the child's recent crashes, which count towards the restart limit. It is used only if the
+    /// supervisor applies that limit to each child separately.
     pub(super) crashes: VecDeque<Duration>,
-    /// The number of backoffs since the last window without a crash.
+    /// The number of times that the backoff delay has doubled since `next_backoff` last reset it.
     waits: u32,
 }
 
@@ -80,7 +81,8 @@ impl ChildRecord {
         }
     }
 
-    /// Returns the next backoff delay. The delay doubles each time, and resets after a window without a crash.
+    /// Returns the delay before the child's next restart. The delay doubles each time, but is reset if the child ran
+    /// for at least `calm` before it crashed.
     pub(super) fn next_backoff(&mut self, chance: f64, calm: Duration, now: Duration) -> Duration {
         if now.saturating_sub(self.started_at) >= calm {
             self.waits = 0;

@@ -1,5 +1,5 @@
-//! The children of one supervisor. If there are many independent children, totals are maintained incrementally, because
-//! checking every child at every event would take quadratic time.
+//! The children of one supervisor. A supervisor with many independent children keeps running totals of their states,
+//! such as how many are active. Checking every child at every event would take quadratic time.
 
 use super::ChildViewInputs;
 use super::child::{ChildPhase, ChildRecord};
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct Children {
-    /// The records are boxed because most supervisors have two or three children, while a B-tree node has room for
-    /// eleven.
+    /// The state of each child. Boxing saves memory, because a B-tree node reserves room for eleven values, and most
+    /// supervisors have only two or three children.
     records: BTreeMap<ChildId, Box<ChildRecord>>,
     sums: Option<Box<ChildTotals>>,
 }
@@ -32,7 +32,7 @@ struct ChildTotals {
     unsettled: usize,
 }
 
-/// One child's contribution to the totals.
+/// The way in which one child is counted in `ChildTotals`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ChildContribution {
     /// Whether an instance is or may be running.
@@ -125,13 +125,13 @@ impl Children {
         if is_same { ChangedChildren::These(changed) } else { ChangedChildren::All }
     }
 
-    /// Returns whether a stop would affect any child and whether any child has an instance, or `None` if totals are not
-    /// tracked.
+    /// Returns two flags: whether any child has yet to be told to stop, and whether any child may still be running.
+    /// Returns `None` if this supervisor does not keep totals.
     pub fn are_up_and_active(&mut self) -> Option<(bool, bool)> {
         self.sums().map(|sums| (sums.up > 0, sums.active > 0))
     }
 
-    /// Returns whether any child keeps the supervisor from being up, or `None` if totals are not tracked.
+    /// Returns whether the supervisor's startup is still waiting for a child, or `None` if it does not keep totals.
     pub fn are_unsettled(&mut self) -> Option<bool> {
         self.sums().map(|sums| sums.unsettled > 0)
     }

@@ -1,14 +1,14 @@
 //! The restart policy of one supervisor. It decides which children restart, after what delay, and when to give up.
 //!
-//! The policy is a pure state machine. It takes events with their time and returns [`SupervisorDecision`]s, which the tree
-//! carries out. It never waits, but requests a timer instead.
+//! The policy is a pure state machine. It takes timestamped events and returns [`SupervisorDecision`]s, which the
+//! supervision tree carries out. The policy never waits, but requests a timer instead.
 //!
 //! Invariants:
 //!
 //! - A child is started only when its previous instance is known to have exited.
 //! - The exit of an earlier instance changes nothing.
 //! - Within any window, at most `restarts_max` crashes lead to a restart.
-//! - `rest_for_one` and `one_for_all` start no child of a group until the whole group is down.
+//! - When `rest_for_one` or `one_for_all` restarts several children together, none starts until all have stopped.
 
 mod child;
 mod children;
@@ -102,7 +102,7 @@ impl Policy {
         self.step(now)
     }
 
-    /// Stops the supervisor; [`SupervisorDecision::Done`] follows.
+    /// Begins to stop the supervisor. The policy emits [`SupervisorDecision::Done`] once all children have exited.
     pub fn stop(&mut self, now: Duration) -> Vec<SupervisorDecision> {
         self.goal = SupervisorGoal::Stop(AfterStopAction::Done);
         self.step(now)
@@ -226,7 +226,7 @@ impl Policy {
         Some(self.step(now))
     }
 
-    /// Stops a child and removes it; [`SupervisorDecision::Removed`] follows.
+    /// Stops a child and removes it. The policy emits [`SupervisorDecision::Removed`] once the child has exited.
     pub fn remove(&mut self, child: ChildId, now: Duration) -> Vec<SupervisorDecision> {
         if self.children.get(child).is_some_and(|record| record.state.is_active()) {
             self.stop_one(child);
@@ -327,7 +327,8 @@ impl Policy {
         self.out.push(SupervisorDecision::ArmTimer { child, until });
     }
 
-    /// Quarantines or escalates, because the restart limit is exceeded or a restart would not help.
+    /// Gives up on restarting `child`, and either quarantines it or escalates the failure. This happens when the
+    /// restart limit is exceeded, or when a restart would not help.
     fn give_up(&mut self, child: ChildId, reason: &ExitReason) {
         if self.goal == SupervisorGoal::Stop(AfterStopAction::Done)
             || self.goal == SupervisorGoal::Stop(AfterStopAction::Quarantine)
@@ -413,8 +414,8 @@ impl Policy {
             AfterStopAction::Escalate { child, reason } => {
                 self.out.push(SupervisorDecision::Escalate { child, reason });
             }
-            // A quarantined supervisor counts as started, because callers get a response (a rejection). Report `Up`
-            // now: the parent is waiting for it, and no later event may arrive to trigger it.
+            // Report `Up` now, because the parent is waiting for it and no later event may arrive. A quarantined
+            // supervisor counts as started, since its callers get a prompt rejection.
             AfterStopAction::Quarantine => {
                 self.goal = SupervisorGoal::Up;
                 self.advance_startup(now);
@@ -491,8 +492,8 @@ impl Policy {
             if ripe && record.quarantine.is_none() {
                 self.out.push(record.begin(child));
             }
-            // An independent child waits for the previous child only during the first start. After that, a slow child
-            // must not keep the others down.
+            // Wait for this child before starting the next one. Independent children wait only during their first
+            // start, so that one slow restart does not delay the restarts of the others.
             if record.state == ChildPhase::Starting && (dependent || record.fresh) {
                 return;
             }

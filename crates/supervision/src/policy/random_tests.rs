@@ -7,7 +7,7 @@ use proptest::prelude::{Just, ProptestConfig, prop, prop_assert_eq, prop_oneof, 
 use proptest::strategy::Strategy as Gen;
 use std::collections::BTreeMap;
 
-/// An event at a supervisor of five children.
+/// An event that the test applies to a supervisor with five children.
 #[derive(Debug, Clone)]
 enum ModelEvent {
     Begin(usize),

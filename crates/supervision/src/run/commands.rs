@@ -52,8 +52,8 @@ impl Tree {
         }
     }
 
-    /// Replies to a command. The new states are published first, because the caller may read them immediately from
-    /// another thread.
+    /// Replies to a command. It first publishes the actors' new states, because the caller may read them from another
+    /// thread as soon as it has the reply.
     fn send_reply(&mut self, done: CommandReplySender, outcome: Result<(), TreeError>) {
         self.apply_decisions();
         // The caller may have stopped waiting.
@@ -158,8 +158,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Returns the fault domain of `id`, which is the unit that is quarantined together with it. The result is a
-    /// supervisor and one of its children, or `None` for all of its children.
+    /// Returns the fault domain of `id`, which is the unit that is quarantined together with it. The domain is given as
+    /// a supervisor and an optional child. Without a child, the domain consists of all of the supervisor's children.
     fn domain_of(&self, id: u64) -> Option<(u64, Option<u64>)> {
         let node = self.nodes.get(id)?;
         match (&node.body, node.parent) {

@@ -1,4 +1,5 @@
-//! Assembles crash reports from the tree and the recorders. The `CrashSink` writes them.
+//! Assembles crash reports from the supervision tree and the actors' message histories, and passes the reports to the
+//! `CrashSink`.
 
 use super::*;
 use crate::instance::FinalInstanceStats;
@@ -25,7 +26,8 @@ impl Tree {
         });
     }
 
-    /// Reports an exit that was a crash. Actors that were only abandoned with a hung thread get no report.
+    /// Creates a crash report if the exit was a crash. An actor that exited only because another actor blocked their
+    /// shared thread gets no report.
     pub(super) fn report_exit(
         &self,
         id: u64,
@@ -99,8 +101,8 @@ impl Tree {
         (self.shared.environment.clock.wall(), at_ns)
     }
 
-    /// Returns the recent message histories of `id` and its descendants, followed by those of the siblings that are
-    /// quarantined together with it, and the number of histories that were omitted.
+    /// Collects recent message histories for a crash report. Those of `id` and its descendants come first, followed by
+    /// those of the siblings in its fault domain. Also returns the number of histories that were omitted.
     fn recorders_around(&self, id: u64, at: Timestamp, at_ns: u64) -> (Vec<RecorderDump>, usize) {
         let Some(node) = self.nodes.get(id) else { return (Vec::new(), 0) };
         let own = &node.slot_state.path;

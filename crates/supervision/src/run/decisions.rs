@@ -121,7 +121,7 @@ impl Tree {
         }
     }
 
-    /// Checks whether an instance makes progress.
+    /// Runs the watchdog's periodic check of whether an actor instance has hung.
     pub(super) fn check(&mut self, id: u64, generation: u64) {
         let now = self.now();
         let Some(TreeNode { body: TreeNodeKind::Actor { instance, .. }, .. }) =
@@ -172,7 +172,7 @@ impl Tree {
         self.nodes.iter().find(|(_, node)| is_blocking(node)).map(|(id, _)| id)
     }
 
-    /// Abandons a thread with all actors on it.
+    /// Abandons a hung shard thread, and treats all actors on it as exited.
     fn abandon(&mut self, shard: &Arc<Shard>, thread: u64, noticed: u64, reason: ExitReason) {
         shard.abandon(thread);
         let culprit = self.blocking_actor(shard, thread).unwrap_or(noticed);
@@ -238,7 +238,7 @@ impl Tree {
             return;
         };
         let TreeNodeKind::Actor { instance, ended, .. } = body else { return };
-        // An instance that was abandoned with its thread may report its exit much later.
+        // Ignore a duplicate or stale exit. An instance on an abandoned thread may report its exit much later.
         if generation <= *ended || generation != slot_state.lifecycle().generation {
             return;
         }
@@ -345,7 +345,7 @@ impl Tree {
         } else {
             duramen_model::Disposition::RebuildActor
         };
-        // If a child escalated already, its reason names the culprit.
+        // If the failure was escalated from further down, its reason already names the actor that caused it.
         let reason = match reason {
             ExitReason::Failed { reason, .. } if path.as_str() != self.path_of(child) => {
                 reason.clone()
@@ -381,7 +381,7 @@ impl Tree {
     }
 }
 
-/// Returns the time of the next check, rounded so that all checks with the same interval share one wake-up.
+/// Returns the time of the next watchdog check, rounded so that all checks with the same interval share one wake-up.
 fn next_aligned_check(now: Duration, interval: Duration) -> Duration {
     let step = interval.as_nanos().max(1);
     let next = (now.as_nanos() / step + 1) * step;

@@ -40,7 +40,8 @@ impl Inbox {
     }
 
     pub(super) fn send(&self, input: TreeInput) {
-        // A stopped tree needs no events, and callers that wait for a reply also watch for the tree to stop.
+        // The send fails only if the tree has stopped, and can then be ignored. Callers that wait for a reply do not
+        // hang, because they also watch for the tree to stop.
         drop(self.0.send(input));
     }
 }
@@ -96,7 +97,7 @@ pub(super) enum Command {
 struct TreeNode {
     parent: Option<u64>,
     slot_state: Arc<SlotState>,
-    /// The time at which this node was quarantined by its own policy or its parent's.
+    /// The time at which this actor or supervisor was quarantined, by its own restart policy or by its parent's.
     quarantined_at: Timestamp,
     /// The most recent exits, oldest first.
     exits: VecDeque<PastExit>,
@@ -131,7 +132,7 @@ enum Timer {
     Beat,
 }
 
-/// A sentinel that stands for all children. It is lower than any real id.
+/// A sentinel child id that stands for all children of a supervisor. It sorts before every real id.
 const ALL: ChildId = 0;
 
 /// The state of the running tree.
@@ -203,10 +204,10 @@ impl Tree {
         }
     }
 
-    /// Runs until the root is done or gives up.
+    /// Runs the supervision tree until the root supervisor has shut down or has given up on a failure.
     pub(super) async fn run(mut self) {
         let mut outcome_guard = OutcomeGuard::new(Arc::clone(&self.shared));
-        // Everything that was added before the start is already in the inbox, beginning with the root.
+        // Process the inbox first. It already holds the commands that add the root supervisor and its initial children.
         while let Ok(input) = self.inbox.try_recv() {
             self.receive(input);
         }
@@ -343,8 +344,8 @@ impl Tree {
             VisibleChildState::Restarting { until } => State::Restarting { until },
             VisibleChildState::Quarantined { reason } => State::Quarantined { reason, since },
             VisibleChildState::Stopped if policy.is_down() => match mine {
-                // The policy also reports children as stopped while their supervisor has yet to start. They therefore
-                // inherit the supervisor's state, and show as `Stopped` if the supervisor is running.
+                // The policy also reports a child as stopped if its supervisor has not started yet. Show `Stopped` only
+                // if the supervisor is running, and otherwise show the supervisor's own state.
                 State::Running => State::Stopped,
                 other => other,
             },

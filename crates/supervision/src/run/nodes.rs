@@ -1,5 +1,5 @@
-//! The tree's actors and supervisors, by id. The entries are boxed because a hash table has up to twice as many slots
-//! as entries.
+//! The actors and supervisors of a supervision tree, by id. The entries are boxed to save memory, because up to half of
+//! a hash table's slots are empty.
 
 use super::TreeNode;
 use std::collections::HashMap;

@@ -96,7 +96,7 @@ fn a_panic_in_stopped_is_seen_and_ends_nothing_else() {
         let reason = watched.exit_of(actor.path()).await;
         assert!(reason.to_string().ends_with("panic in stopped"), "{reason}");
         watched.started(&actor, 2).await;
-        // None of the actor's methods is called after a panic, so it does not panic a second time.
+        // The actor's stop hooks are skipped after a panic, so they cannot cause a second panic.
         actor.ask(8, LONG, Ask::Panic).await.unwrap_err();
         let reason = watched.exit_of(actor.path()).await;
         assert!(reason.to_string().ends_with("boom in handler"), "{reason}");
@@ -215,7 +215,7 @@ fn a_storm_of_panics_leaks_neither_threads_nor_room() {
         assert_eq!((here.in_flight(), there.in_flight()), (0, 0));
         assert_eq!((add(&here, 1).await, add(&there, 1).await), (Ok(1), Ok(1)));
         assert_eq!(watched.tree.status().len(), places);
-        // Other tests run at the same time and have threads of their own.
+        // Allow a wide margin, because other tests in this process start threads at the same time.
         assert!(threads() < threads_before + 100, "{threads_before} became {}", threads());
         watched.tree.shutdown().await.unwrap();
     });

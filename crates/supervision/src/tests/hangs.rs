@@ -8,8 +8,8 @@ fn impatient(name: &'static str) -> ChildSpec {
     ChildSpec { hang_after: Duration::from_secs(2), ..spec(name) }
 }
 
-/// A hung thread is abandoned with all its actors while it is still blocked, and can neither write nor send when it
-/// resumes. A handler blocks and then sends, and the test also tries its old fence token.
+/// A hung thread is abandoned with all its actors while it is still blocked. When it resumes, the message that its
+/// handler sends must be rejected, and its old fence token must no longer allow disk writes.
 #[test]
 fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
     on_system(async {
@@ -52,7 +52,7 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
 }
 
 /// Messages in the mailbox of an abandoned instance do not count against the next instance. The test queues messages
-/// behind a blocking one, and counts while the old thread is still blocked.
+/// behind one that blocks the thread, and checks the message counts while that thread is still blocked.
 #[test]
 fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     on_system(async {
@@ -135,7 +135,7 @@ fn a_factory_that_hangs_is_found_too() {
             watched.started(&actor, 2).await;
         }
         assert_eq!(add(&actor, 1).await, Ok(1));
-        // The first factory returns on its abandoned thread: its actor must not be reachable.
+        // Let the first factory call return on its abandoned thread. The actor that it builds must get no requests.
         drop(closed);
         let returned = tokio::task::spawn_blocking(move || returned.recv().unwrap()).await;
         returned.unwrap();
@@ -169,8 +169,8 @@ fn an_actor_that_waits_on_itself_is_aborted_and_its_thread_kept() {
     });
 }
 
-/// The test advances a manual clock by ten times `hang_after`, one watchdog check at a time, and no actor may count as
-/// hung.
+/// Neither an idle nor a busy actor may be reported as hung. The test advances a manual clock by ten times
+/// `hang_after`, one watchdog check at a time.
 #[test]
 fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
     on_system(async {

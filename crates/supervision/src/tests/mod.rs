@@ -68,7 +68,7 @@ enum Ask {
     /// Makes the actor wait for itself forever.
     Deadlock,
     Fail(&'static str, Disposition),
-    /// Sends to another actor after blocking: an abandoned thread must not succeed.
+    /// Blocks, then sends a message to another actor and reports the result. The send must fail on an abandoned thread.
     BlockThenTell(ThreadBlocker, ActorRef<Adder>, std::sync::mpsc::Sender<Result<(), Refused>>),
     Forget,
 }
@@ -171,7 +171,7 @@ impl WatchedTree {
         }
     }
 
-    /// Waits for a new event about `path`; events that were waited for before do not count.
+    /// Waits for the next event about `path` that satisfies `is_it`. Events that earlier calls consumed are ignored.
     async fn until(&mut self, path: &ActorPath, is_it: impl Fn(&Event) -> bool) -> Event {
         let found = async {
             loop {

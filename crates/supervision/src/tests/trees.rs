@@ -243,7 +243,8 @@ fn an_operator_takes_one_independent_child_out_of_service_and_back() {
     });
 }
 
-/// A waker that reads an actor's state, at the earliest moment that a caller on another thread could.
+/// A waker that reads an actor's state as soon as it is woken. It stands in for the fastest possible caller on another
+/// thread.
 struct StateAtWake {
     tree: TreeHandle,
     actor: ActorPath,
@@ -343,7 +344,7 @@ fn a_crash_of_one_child_does_not_wait_for_the_backoff_of_another() {
     });
 }
 
-/// The death of the tree's own task is reported. A clock that panics kills the task.
+/// Checks that a crash of the supervision tree's own task is reported. The test causes it with a clock that panics.
 #[test]
 fn a_tree_whose_own_task_dies_says_so() {
     use duramen_model::{Clock, Timestamp};

@@ -2,8 +2,8 @@
 //! of, and responds to every sender.
 //!
 //! All messages are decoded and checked here first. Known nodes and unknown senders have separate rate limits, so that
-//! unknown senders cannot starve known nodes. Without a key, a response to an unknown sender is at most three times as
-//! long as the request from its address, which limits amplification with a forged source address.
+//! unknown senders cannot starve known nodes. If no gossip key is set, a response to an unknown sender may be at most
+//! three times as long as its request. This limits amplification attacks that use a forged source address.
 
 use super::MembershipOptions;
 use super::frame::{self, FrameError};
@@ -27,7 +27,7 @@ use tokio::sync::watch;
 
 /// The label on every gossip message. It separates duramen's gossip from that of other programs, even without a key.
 pub const LABEL: &str = "duramen";
-/// A node's identity, of at most 64 bytes. With longer ids, memberlist would build packets that cannot hold them.
+/// A node's id in gossip. It is limited to 64 bytes, because longer ids would not fit into memberlist's packets.
 pub type GossipNodeId = NodeId<64>;
 
 /// The maximum number of nodes that gossip tracks. Beyond that, only members in the catalogue are admitted.
@@ -35,15 +35,18 @@ const NODES_MAX: usize = 1024;
 /// The maximum size of a packet. memberlist fills packets up to 1400 bytes, and the label, checksum and encryption add
 /// to that.
 pub const PACKET_BYTES_MAX: usize = 2048;
-/// The highest incarnation accepted in a suspect or dead message. A refutation adds one, so a larger value is an
-/// attempt to cause an overflow.
+/// The highest incarnation number accepted in a message that declares a node suspect or dead. The node refutes such a
+/// message by adding one to the number, so without a limit an attacker could make it overflow.
 const ACCUSED_MAX: u32 = 1 << 30;
-/// The highest incarnation accepted for a live node. It leaves room to refute any accepted accusation.
+/// The highest incarnation number accepted in an alive message. It exceeds `ACCUSED_MAX`, so that a node can refute
+/// every suspect or dead message that the filter accepts.
 const ALIVE_MAX: u32 = 1 << 31;
-/// The rate limits, which apply separately to unknown senders and to known nodes. A node receives about twenty packets
-/// a second, however large its cluster is.
+/// The rate limit for incoming packets, which applies separately to unknown senders and to known nodes. A node normally
+/// receives about twenty packets a second, however large its cluster is.
 const PACKETS: TokenBucketOptions = TokenBucketOptions { capacity: 500, refill_per_second: 500 };
+/// The rate limit for incoming connections, which applies separately to unknown senders and to known nodes.
 const CONNECTIONS: TokenBucketOptions = TokenBucketOptions { capacity: 100, refill_per_second: 50 };
+/// The rate limit for log lines about rejected gossip.
 const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 5, refill_per_second: 1 };
 /// The maximum size of a response to an unknown sender, as a multiple of the request's size.
 const ANSWER_TIMES_MAX: usize = 3;
@@ -66,7 +69,8 @@ pub struct GossipFilter {
     pub message_bytes_max: usize,
     /// The timeout for reading a message on a connection.
     pub message_timeout: Duration,
-    /// The maximum number of connections being read, and separately of those being responded to.
+    /// The limit on concurrent gossip connections. It applies separately to those whose message is being read, and to
+    /// those that are being sent a response.
     pub connections_max: usize,
     is_open: bool,
     decoder: ProtoDecoder,
@@ -82,7 +86,7 @@ struct GossipFilterState {
     connections: [TokenBucket; 2],
     lines: TokenBucket,
     unlogged: u64,
-    /// The last two addresses of each node. A node that runs twice sends from both.
+    /// The last two addresses of each known node. Two are kept because two processes may run as the same node.
     nodes: BTreeMap<GossipNodeId, [SocketAddr; 2]>,
     requesters: BTreeMap<SocketAddr, usize>,
 }
@@ -133,7 +137,7 @@ impl GossipFilter {
         self.state.lock()
     }
 
-    /// Counts a refusal and logs it. During a flood, only one per second is logged.
+    /// Counts a rejected gossip message in the metrics, and logs it. A flood produces only one log line per second.
     pub fn record_rejection(&self, why: GossipRefused, from: impl fmt::Display) {
         self.metrics.gossip_refused(why).one();
         let now = self.clock.monotonic();
@@ -149,7 +153,7 @@ impl GossipFilter {
             "advice" => "another program, or a node without the gossip.key of this cluster?");
     }
 
-    /// Whether a packet is passed on. Refused packets are counted.
+    /// Returns whether a packet may be passed to memberlist. Rejected packets are counted in the metrics.
     pub async fn accepts_packet(
         &self,
         from: SocketAddr,
@@ -244,7 +248,7 @@ impl GossipFilter {
         Ok(())
     }
 
-    /// Checks a message as it was received.
+    /// Decodes and validates the raw bytes of a gossip message.
     ///
     /// # Errors
     /// Returns the reason why the message is refused.

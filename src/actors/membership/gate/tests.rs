@@ -152,7 +152,7 @@ async fn what_no_node_says_stays_outside() {
 #[tokio::test]
 async fn nothing_is_decompressed() {
     let gate = plain_gate(None);
-    // Compressed with LZ4: four gigabytes when unpacked.
+    // Build a decompression bomb: an LZ4 message that would unpack to four gigabytes.
     let mut bomb = vec![12, 7];
     bomb.extend_from_slice(LABEL.as_bytes());
     bomb.extend_from_slice(&[14, 0, 0x1a, 255, 255, 255, 255, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);

@@ -18,7 +18,7 @@ use duramen_model::TopicName;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of remembered ranges of dropped records.
+/// The maximum number of ranges of recently dropped records that a share group remembers for each partition.
 pub(super) const LAST_DROPPED_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,14 +33,15 @@ pub(super) struct PartitionDeliveryState {
     pub redelivered: u64,
     pub dropped: u64,
     pub last_dropped: Vec<ShareOffsetRange>,
-    /// The time of the last dropped record. This and `active_at` are monotonic, and not stored.
+    /// The time at which a record was last dropped, on the monotonic clock. It is not stored in the log.
     pub dropped_at: Option<Duration>,
+    /// The time of the last activity in this partition, on the monotonic clock. It is not stored in the log.
     pub active_at: Duration,
     /// Whether the stored fields have changed since they were last written.
     pub is_changed: bool,
 }
 
-/// Consecutive records in the same state.
+/// A range of consecutive unsettled records that have the same delivery count and the same lock, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct InFlightRange {
     pub offsets: ShareOffsetRange,
@@ -89,9 +90,11 @@ impl InFlightRange {
         self.lock.as_ref().is_some_and(|lock| *lock.by == *by)
     }
 
-    /// Returns the maximum number of this range's records that one fetch may take, if their delivery has failed so
-    /// often that one of them may be a poison record. As in Kafka, the size of the first delivery is halved with each
-    /// attempt, and the last attempt delivers a single record.
+    /// Limits how many of this range's records one fetch may take, in order to isolate a poison record. Returns `None`
+    /// if the range has not been delivered often enough to suspect one.
+    ///
+    /// As in Kafka, the limit starts at half the size of the first delivery and halves with each further attempt. The
+    /// last attempt delivers a single record.
     fn suspect_max(&self, terms: &ShareGroupConfig) -> Option<u64> {
         let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.count + 1 >= terms.deliveries_max;
@@ -201,8 +204,9 @@ impl PartitionDeliveryState {
         self.drop_exhausted_and_merge(at);
     }
 
-    /// Releases the locks that a member holds from an earlier session. Clients do not acknowledge those records at a
-    /// new leader, and a failed leader cannot close its sessions.
+    /// Releases the locks that a member still holds from an earlier share session. The coordinator has to do this
+    /// because a failed partition leader cannot close its sessions, and clients do not acknowledge those records at the
+    /// new leader.
     pub fn release_earlier_session(
         &mut self,
         term: u64,
@@ -282,7 +286,8 @@ impl PartitionDeliveryState {
         }
     }
 
-    /// Undoes this request's deliveries, starting at the offset `from`.
+    /// Undoes the deliveries of the fetch `by` at or after the offset `from`. The records are unlocked, and the attempt
+    /// no longer counts towards their delivery limit.
     pub fn undo_deliveries(&mut self, from: u64, by: &ShareFetchId) {
         let first = self.split(from);
         for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
@@ -295,21 +300,24 @@ impl PartitionDeliveryState {
         }
     }
 
-    /// Records the size of the ranges that this request delivers for the first time.
+    /// Remembers the length of each range that the fetch `by` delivers for the first time. `suspect_max` needs that
+    /// length to limit redeliveries.
     pub fn note_first_deliveries(&mut self, by: &ShareFetchId) {
         for run in self.runs.iter_mut().filter(|run| run.count == 1 && run.is_of_request(by)) {
             run.first_delivery_len = Some(run.len());
         }
     }
 
-    /// Returns the ranges that this request has locked.
+    /// Returns the ranges of records that the fetch `by` has locked.
     pub fn locked_by(&self, by: &ShareFetchId) -> Vec<AcquiredRecordRange> {
         let own = self.runs.iter().filter(|run| run.is_of_request(by));
         own.map(|run| AcquiredRecordRange(run.offsets.clone(), run.count)).collect()
     }
 
-    /// Locks at most `left` records within `readable`, oldest first, and decrements `left`. Records that have failed
-    /// repeatedly are delivered on their own, and therefore only if `is_first`.
+    /// Locks at most `left` records within `readable`, oldest first, and subtracts their number from `left`.
+    ///
+    /// Records whose delivery has failed repeatedly must not share a fetch with other records. They are therefore
+    /// locked only if `is_first` says that the fetch has no records yet.
     pub fn acquire(
         &mut self,
         readable: ShareOffsetRange,

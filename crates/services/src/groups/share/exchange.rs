@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The maximum time that a fetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A fetch that waits for records to be released, or for room below the limit of locks.
+/// A share fetch that waits until records are released, or until the group is below its lock limit again.
 #[derive(Debug)]
 pub(super) struct PendingShareFetch {
     ticket: RequestTicket,
@@ -55,8 +55,9 @@ impl ShareGroupState {
         let mut left = wanted;
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for one in asked.partitions {
-            // Once this step's changes have reached their size limit, skip the partition, unless it releases records
-            // that were locked but not sent. Those changes are bounded, because one earlier step stored all the locks.
+            // Skip the partition if this step's changes have reached their size limit. The exception is a request to
+            // release records that were locked but never sent. Such a release cannot be too large, because all of its
+            // locks fitted into one earlier step.
             if turn.is_full() && one.unsent_from.is_none() {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
                 partitions.push(PartitionAcquireOutcome { acked, ..Default::default() });
@@ -111,8 +112,8 @@ impl ShareGroupState {
         AckAndAcquireResponse { terms, partitions }
     }
 
-    /// Creates the group's delivery state for a partition, unless it exists already. Returns false if the start offset
-    /// depends on [`AvailableOffsets::begin`], which the request lacks.
+    /// Creates the group's delivery state for a partition, unless it exists already. Returns false if choosing the
+    /// start offset requires [`AvailableOffsets::begin`] and the request does not include it.
     fn begin(
         &mut self,
         one: &PartitionAckAndAcquire,
@@ -176,7 +177,7 @@ impl ShareGroupState {
         }
     }
 
-    /// Releases the locks of a session.
+    /// Releases the record locks that a share session holds when the session closes.
     pub(super) fn close(&mut self, by: &ShareFetchId, turn: &mut GroupStep) {
         let runs = self.partitions.values_mut().flat_map(|known| &mut known.runs);
         runs.filter_map(|run| run.lock.as_mut())
@@ -185,7 +186,8 @@ impl ShareGroupState {
         self.expire(turn);
     }
 
-    /// Releases expired locks and wakes expired waiters. Work that does not fit into this step stays due.
+    /// Releases expired locks, and responds to waiting fetches that have timed out. If this step reaches its size
+    /// limit, a later tick does the remaining work.
     pub(super) fn expire(&mut self, turn: &mut GroupStep) {
         let terms = self.terms;
         let now = turn.now.monotonic;

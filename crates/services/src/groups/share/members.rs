@@ -13,9 +13,11 @@ use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The default of Kafka's `max.poll.interval.ms`. Members of share groups do not send theirs.
+/// The poll interval that the coordinator assumes, because members of share groups do not report theirs. It is the
+/// default of Kafka's `max.poll.interval.ms`.
 const POLL_INTERVAL_USUAL: Duration = Duration::from_secs(300);
-/// The maximum length of a member id, in bytes. Clients use a UUID, and the id is stored with each lock.
+/// The maximum length of a member id, in bytes. The limit is low because the id is stored with each lock, but it is
+/// enough for the UUIDs that clients use.
 const MEMBER_ID_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -60,7 +62,8 @@ impl ShareGroupState {
         check(&beat)?;
         let known = self.members.get(&beat.member);
         if let Some(client) = client {
-            // Check the member's current topics too: knowing its id must not let a client act for it in other topics.
+            // Check the client's permissions for the member's current topics too. Otherwise a
+            // client that knows the member id could act as the member in topics that the client may not read.
             let names = beat.names.iter().flatten().chain(known.iter().flat_map(|it| &it.names));
             check_all(names, client).map_err(GroupError::for_subscription)?;
         }
@@ -123,7 +126,7 @@ impl ShareGroupState {
         Ok(HeartbeatAssignment { member: beat.member, epoch, interval, partitions })
     }
 
-    /// Raises the group's epoch, which also creates the group.
+    /// Increments and stores the group's epoch, and returns the new value. Storing the first epoch creates the group.
     pub(super) fn next_epoch(&mut self, turn: &mut GroupStep) -> i32 {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);

@@ -1,5 +1,5 @@
-//! Share groups. A name belongs either to a share group or to a consumer group, never to both. A name can also have
-//! settings without any group.
+//! The coordinator's state machine for share groups. A group name belongs either to a share group or to a consumer
+//! group, never to both. Share group settings can be stored under a name even if no such group exists.
 //!
 //! ```text
 //! members.rs     heartbeats and assignments
@@ -47,7 +47,7 @@ pub(super) struct ShareGroupTable {
 #[derive(Debug, Default)]
 struct ShareGroupState {
     id: Arc<str>,
-    /// The group's epoch, or `None` if the name has only settings and no group.
+    /// The group's epoch, or `None` if the group does not exist and only settings are stored under its name.
     epoch: Option<i32>,
     members: BTreeMap<String, ShareMemberState>,
     partitions: BTreeMap<(TopicId, u32), PartitionDeliveryState>,
@@ -112,7 +112,7 @@ impl ShareGroupState {
         self.expire(turn);
     }
 
-    /// Applies one of the group's records. A value of `None` removes that state.
+    /// Applies one of the share group's stored records. If `value` is `None`, removes the state that `part` identifies.
     fn apply(
         &mut self,
         part: ShareRecordKind<'_>,
@@ -163,7 +163,7 @@ impl ShareGroupTable {
         groups.map(|share| (share.to_listing(), GroupType::Share))
     }
 
-    /// Applies a record. Returns false if it is of another kind, or unreadable.
+    /// Applies a record of the internal topic. Returns false if it is not a share group's record or cannot be decoded.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
         let Some((id, part)) = stored::read_key(key) else { return false };
         let share = self.entry(id);
@@ -213,7 +213,7 @@ impl ShareGroupTable {
         self.reconcile_soon();
     }
 
-    /// Schedules all groups to be checked against the catalogue in the next ticks.
+    /// Makes the next ticks check every share group for topics that have been deleted from the catalogue.
     pub fn reconcile_soon(&mut self) {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
             self.entry(&id).reconciled = None;
@@ -221,7 +221,7 @@ impl ShareGroupTable {
         }
     }
 
-    /// Sets the group's timer, or drops the group if nothing is left of it.
+    /// Schedules the share group's next tick, or removes the group if it has no state left.
     fn reschedule_group(&mut self, id: &str) {
         let Some(share) = self.all.get_mut(id) else { return };
         let due = if share.has_no_state() { None } else { share.next_due() };
@@ -255,8 +255,9 @@ impl ShareGroupTable {
     }
 }
 
-/// The correction of a restored record: its new value, and the old and new `next` if the group was ahead of the
-/// partition's end.
+/// The correction to a share group's record after a restore. The first element is the record's new value. The second is
+/// set if the group had read past the restored partition's end. It holds the group, the topic, the partition, and the
+/// next offset to deliver before and after the correction.
 pub(super) type ShareRecordCorrection<'k> =
     (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
 

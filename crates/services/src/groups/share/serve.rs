@@ -78,7 +78,7 @@ impl GroupCoordinatorState {
         self.with_share(id, true, turn, |share, turn| share.restore_start_offsets(restored, turn))
     }
 
-    /// Handles a relayed request. Returns `None` if the response is deferred.
+    /// Handles a share group request that a partition leader has relayed. Returns `None` if the response is deferred.
     pub(in crate::groups) fn handle_relayed_request(
         &mut self,
         ticket: RequestTicket,

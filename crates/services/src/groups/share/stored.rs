@@ -189,7 +189,7 @@ pub(super) fn read_deliveries(
     if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(UnreadableGroupRecord) }
 }
 
-/// Decodes and re-encodes a share group's value, for fuzzing.
+/// Decodes and re-encodes the value of a share group's stored record, for fuzzing.
 pub fn reencode_share(value: &[u8]) -> Option<Bytes> {
     let of_deliveries = read_deliveries(value).map(|read| encode_deliveries(&read));
     let of_settings = |_| {

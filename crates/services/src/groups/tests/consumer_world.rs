@@ -7,7 +7,7 @@ use duramen_api::groups::{CallerPermissions, GroupMemberIdentity};
 use duramen_model::TopicName;
 use std::time::Duration;
 
-/// A client that begins and stops reading as soon as it is told to.
+/// A simulated consumer that applies each new assignment as soon as it receives it.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     /// The heartbeat with which the client joins.

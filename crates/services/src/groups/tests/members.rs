@@ -40,7 +40,7 @@ fn members_that_come_together_share_a_generation_and_the_leader_alone_gets_the_l
     assert_eq!(metadata, [b"a", b"b", b"c"]);
 }
 
-/// Joins two members, of which the first is the leader.
+/// Joins two members to the group, and returns their join responses, with the group leader's first.
 fn pair(world: &mut GroupHarness) -> [JoinGroupOutcome; 2] {
     let tickets = ["a", "b"].map(|name| world.begin(join(client(name))));
     world.pass(seconds(1));

@@ -48,7 +48,7 @@ fn is_denied(
     matches!(ask(world, topics, request), Some(Err(GroupError::Denied(_))))
 }
 
-/// The requests that concern a member.
+/// Returns requests of several kinds that act on the group member described by `place`.
 fn concerning(place: &JoinGroupOutcome) -> [GroupRequest; 6] {
     [
         sync(place, &[]),

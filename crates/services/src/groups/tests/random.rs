@@ -25,8 +25,8 @@ struct Client {
 /// Records the clients' responses, to detect contradictions.
 #[derive(Default)]
 struct Checker {
-    /// The leader of each generation, for each coordinator, because the next coordinator may reuse a generation that
-    /// was not stored.
+    /// The group leader, keyed by coordinator and generation. The key includes the coordinator because a new
+    /// coordinator may reuse a generation number that its predecessor did not store.
     leaders: BTreeMap<(u32, i32), usize>,
     /// The assignment plan that is in effect in each generation.
     plans: BTreeMap<i32, String>,

@@ -77,7 +77,7 @@ impl ShareGroupFixture {
         answer
     }
 
-    /// Returns the identity of a member's next request, in its only session.
+    /// Returns the id for a member's next request. Each member uses the same share session for all of its requests.
     fn by(&mut self, member: &str) -> ShareFetchId {
         self.stamp += 1;
         ShareFetchId {

@@ -1,4 +1,5 @@
-//! Tests that committed offsets belong to a specific topic, not to its name.
+//! Tests that committed offsets belong to a topic's id, so that a topic recreated under the same name does not inherit
+//! them.
 
 use super::world::*;
 use crate::fold::KeyChange;
@@ -67,7 +68,7 @@ fn positions_of_a_deleted_topic_are_removed_from_all_groups_in_steps() {
 fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade() {
     let mut world = GroupHarness::new(1);
     world.catalogue.lock().stores_numbers = false;
-    // Offset 7, leader epoch 3, committed at 1,000,000 ms, without text.
+    // The stored value encodes offset 7, leader epoch 3, a commit time of 1,000,000 ms, and empty metadata.
     let value = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x03\0\0\0\0\0\x0f\x42\x40\0\0\0\0";
     for partition in 0..2_500_u32 {
         let key = [&b"\x02\x01g"[..], &partition.to_be_bytes(), b"t"].concat().into();

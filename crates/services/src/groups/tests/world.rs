@@ -26,7 +26,7 @@ pub enum NextStepOutcome {
     Lost,
 }
 
-/// The topics as a node knows them.
+/// A stand-in for a node's catalogue, which tells the coordinator which topics exist.
 #[derive(Debug, Clone)]
 pub struct Catalogue {
     numbers: BTreeMap<TopicName, TopicId>,
@@ -165,7 +165,7 @@ impl GroupHarness {
         self.answers.remove(&ticket)
     }
 
-    /// Returns a group's response, if it has arrived.
+    /// Returns the coordinator's response to the request `ticket`, if it has arrived.
     pub fn answer(&mut self, ticket: RequestTicket) -> Option<GroupTestResult> {
         match self.any_answer(ticket)? {
             GroupCoordinatorResponse::Group(answer) => Some(answer),

@@ -1,4 +1,4 @@
-//! Tests of a shard without a node: messages, time and the log are plain values.
+//! Tests of a queue shard without a running node. The tests supply the time and keep the log in memory.
 
 mod failures;
 mod messages;

@@ -23,7 +23,8 @@ struct ModelMessage {
 
 const QUEUES: [&str; 3] = ["a", "b", "c"];
 const KEYS: [&str; 2] = ["", "tenant"];
-/// Both clocks count milliseconds, and a timer may fire one millisecond late.
+/// The tolerance for comparing times with the model. The wall clock and the monotonic clock have millisecond
+/// resolution, and a timer may fire one millisecond late.
 const SLACK: Duration = Duration::from_millis(2);
 
 struct QueueScenario {
@@ -65,7 +66,7 @@ impl QueueScenario {
         }
     }
 
-    /// Checks what waiting workers got.
+    /// Checks the messages that were delivered to long-polling workers against the model.
     fn look(&mut self) {
         for (ticket, answer) in std::mem::take(&mut self.world.answers) {
             let queue = self.waiting.remove(&ticket).expect("somebody asked");
@@ -174,7 +175,7 @@ fn random_work_loses_repeats_and_doubles_nothing() {
         let world = QueueShardHarness::new();
         let mut play = QueueScenario { world, chance: Chance::new(seed), known, done, waiting };
         (0..1_500).for_each(|_| play.step());
-        // In the end everything that does not expire can be delivered.
+        // Finally, check that every message that has not expired can still be delivered.
         play.world.change_leader();
         play.waiting.clear();
         play.world.pass(seconds(1_000));
@@ -191,6 +192,6 @@ fn random_work_loses_repeats_and_doubles_nothing() {
 
 #[test]
 fn a_shard_needs_little_memory_for_a_message_beside_its_key() {
-    // This excludes the message's entries in the tables and heaps; see also `duramen bench queue`.
+    // This size excludes the message's entries in hash tables and heaps. See also `duramen bench queue`.
     assert!(size_of::<Message>() <= 40);
 }

@@ -1,4 +1,4 @@
-//! Tests of a shard's behaviour as one of several in a namespace.
+//! Tests of how a queue shard behaves when its namespace has several shards.
 
 use super::world::{QueueShardHarness, message, seconds};
 use crate::queue::{QueueShardRequest, QueueShardResponse};

@@ -1,4 +1,4 @@
-//! A shard with its log, as the host runs it.
+//! A test harness that runs a queue shard on an in-memory log, in place of the service host.
 
 use crate::fold::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
 use crate::queue::{
@@ -45,7 +45,7 @@ impl QueueShardHarness {
         StepTime { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
     }
 
-    /// Stores a step as the host does, and moves old records.
+    /// Stores a step's changes in the log. Like the service host, it appends old live records again if the log is long.
     pub fn store(&mut self, step: ServiceStep<QueueShardResponse>) {
         let mut changes = step.changes;
         if self.live.needs_rewrite() {

@@ -115,8 +115,8 @@ impl Disk {
         }
     }
 
-    /// Writes the durable contents of `directory` to `path` as real files after a power cut, and also copies them into
-    /// `to`, which is a new disk and a directory on it.
+    /// Recreates the durable contents of `directory` as real files at `path`, after a power cut. Also copies them to
+    /// the simulated disk that replaces this one. `to` is that disk and the target directory on it.
     #[allow(clippy::disallowed_methods, reason = "real files are the page cache")]
     pub(super) fn restore(
         &self,

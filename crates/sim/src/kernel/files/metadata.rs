@@ -9,8 +9,8 @@ const HIDDEN: [&str; 2] = ["/proc", "/sys"];
 const BLOCK_BYTES: i64 = 4096;
 const BLOCKS: u64 = 1 << 26;
 
-/// Translates a path for the real kernel, whose working directory stands for [`ROOT`]. Returns `None` if the path is
-/// hidden.
+/// Translates a simulated path into a real one, by mapping [`ROOT`] to the real working directory. Returns `None` if
+/// the simulation hides the path from the program.
 pub(crate) fn real_path(path: &CStr) -> Option<&CStr> {
     let is_below = |top: &str| {
         path.to_bytes()
@@ -55,7 +55,8 @@ pub(crate) fn fix_space(space: &mut libc::statfs) {
     space.f_ffree = BLOCKS / 2;
 }
 
-/// Sorts the result of one `getdents64` by name. One call returns a whole directory of up to 500 short names.
+/// Sorts the entries from one `getdents64` call by name, so that their order does not depend on the real file system.
+/// This sorts the whole directory only if it fits into one call, which holds up to 500 short names.
 pub(crate) fn sort_entries(buffer: &mut [u8]) {
     const LENGTH_AT: usize = 16;
     const NAME_AT: usize = 19;

@@ -66,7 +66,7 @@ pub(crate) enum FileSystemChange<'a> {
 
 #[derive(Debug, Clone, Copy)]
 struct OpenFile {
-    /// The machine that owns the descriptor. Killing the machine closes it.
+    /// The machine that owns the descriptor. The descriptor is closed when that machine is killed.
     owner: Machine,
     /// The file's disk and inode, or `None` if it is on no machine's disk.
     location: Option<(Machine, Inode)>,
@@ -237,8 +237,8 @@ impl Kernel {
     }
 }
 
-/// Simulates a sync. Time passes both before and after the changes become durable, so that a power cut can happen at
-/// either point.
+/// Simulates `fsync` or `fdatasync`. Time passes both before and after the changes become durable, so that a power cut
+/// can happen at either point.
 pub(crate) fn sync(descriptor: i32) -> i64 {
     let (before, after) = with(|kernel| {
         kernel.count_disk_step();

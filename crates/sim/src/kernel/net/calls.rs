@@ -100,7 +100,8 @@ fn connect(id: SocketId, to: SocketAddrV4) -> i64 {
     blocking(id, SO_SNDTIMEO, |kernel| kernel.net[id].stream.connect_result())
 }
 
-/// Decodes an option value that is an `int`, or a `timeval` as microseconds. Other options have no effect.
+/// Decodes the value of a socket option, which is an `int` or a `timeval`. A `timeval` is converted to microseconds.
+/// Options of any other type have no effect in the simulation.
 fn option_value(value: &[u8]) -> i64 {
     match (value.try_into(), value.as_chunks()) {
         (Ok(int), _) => i32::from_ne_bytes(int).into(),

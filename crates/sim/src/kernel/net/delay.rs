@@ -14,8 +14,8 @@ pub enum DelayedDirection {
     Answer,
 }
 
-/// A fault that delays the next write containing a pattern, or the response to it, on a connection between two machines
-/// other than [`Machine::TEST`]. Dropping it delivers the held bytes.
+/// An injected fault that holds back the next TCP write that contains a pattern, or the response to that write. It
+/// ignores connections to and from [`Machine::TEST`]. The held bytes are delivered when this value is dropped.
 #[derive(Debug)]
 pub struct MessageDelay(usize);
 
@@ -56,8 +56,8 @@ impl Drop for MessageDelay {
 }
 
 impl Kernel {
-    /// Starts holding back a stream if `bytes` match a waiting delay. Must be called after `bytes` were queued for
-    /// sending.
+    /// Starts holding back a connection's traffic if `bytes` contain the pattern that a `MessageDelay` is watching for.
+    /// Must be called after `bytes` were queued for sending.
     pub(super) fn delay_if_wanted(&mut self, sender: SocketId, bytes: &[u8]) {
         let Some(receiver) = self.net[sender].stream.peer else { return };
         if [sender, receiver].iter().any(|id| self.net[*id].machine == Machine::TEST) {

@@ -59,7 +59,7 @@ pub(super) struct Socket {
     is_nonblocking: bool,
     local: SocketAddrV4,
     remote: SocketAddrV4,
-    /// Integer options by level and name; timeouts in microseconds.
+    /// The values of the socket options, keyed by level and option name. Timeouts are in microseconds.
     options: BTreeMap<(i32, i32), i64>,
     waiters: Vec<ThreadId>,
     watches: Vec<readiness::EpollRegistration>,
@@ -209,8 +209,8 @@ impl Kernel {
         descriptor
     }
 
-    /// Creates a socket pair. It belongs to the test machine, because Tokio shares one pair among all runtimes of a
-    /// process, so it must outlive the machine that creates it.
+    /// Creates a socket pair that belongs to the test machine. Tokio shares one pair among all runtimes of a process,
+    /// so the pair must stay open even if the machine that created it is killed.
     pub(super) fn create_pair(&mut self, flags: i32, out: &mut [i32; 2]) -> i64 {
         let ends = [(); 2].map(|()| self.net.add(SocketKind::Stream, Machine::TEST));
         self.net.link(ends[0], ends[1]);

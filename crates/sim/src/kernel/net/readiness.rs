@@ -117,7 +117,8 @@ pub(super) fn await_events(
     out: &mut [libc::epoll_event],
     deadline: Deadline,
 ) -> i64 {
-    // A busy runtime only polls without waiting. Packets are delivered when the scheduler runs, so yield to it.
+    // Yield to the scheduler even though the timeout is zero. Packets are delivered only when the scheduler runs, and a
+    // busy async runtime keeps polling without ever blocking.
     if deadline == Deadline::After(Duration::ZERO) {
         threads::yield_thread();
     }

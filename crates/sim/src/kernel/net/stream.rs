@@ -246,7 +246,7 @@ impl Kernel {
         }
     }
 
-    /// Begins keep-alive, if the socket is connected and has that option.
+    /// Starts sending TCP keep-alive probes if the socket is connected and has `SO_KEEPALIVE` set.
     pub(super) fn start_probing(&mut self, id: SocketId) {
         let socket = &mut self.net[id];
         let is_wanted = socket.options.get(&(libc::SOL_SOCKET, libc::SO_KEEPALIVE)) == Some(&1);
