@@ -8,8 +8,8 @@ fn main() -> Result<(), VarError> {
     // The scripts in `deploy/release` pass the commit in this variable. Reading it from git instead would recompile
     // the binary after every commit.
     let commit = var("DURAMEN_COMMIT").ok();
-    // Cargo also sets these variables for programs that it runs. They must not start with `DURAMEN_`, or a node would
-    // read them as settings.
+    // Cargo also sets the following variables for programs that it runs. Their names must not start with `DURAMEN_`,
+    // or a node started by Cargo would read them as settings.
     println!("cargo:rustc-env=BUILT_FROM_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
     println!("cargo:rustc-env=BUILT_FOR_TARGET={}", var("TARGET")?);
     println!("cargo:rustc-env=BUILT_BY_RUSTC={}", rustc_version().as_deref().unwrap_or("unknown"));

@@ -1,5 +1,5 @@
 //! Deliberate bugs that the simulation injects into its nodes, to verify that its checks detect them. Only tests enable
-//! the feature `injected-bugs`. Without that feature, the compiler removes the conditions. Each bug needs a row in
+//! the feature `injected-bugs`. In all other builds, the compiler removes the buggy branches. Each bug needs a row in
 //! `tests/sim/bugs.rs`, which names the test that finds it.
 
 macro_rules! declare {
@@ -39,7 +39,7 @@ declare! {
     JournalNotSynced = "journal-not-synced",
     /// A backup collects the end offsets of partitions without pausing transaction commits.
     CutWithoutPause = "cut-without-pause",
-    /// A backup collects the end offsets of topics before those of groups and queues.
+    /// A backup collects end offsets in the wrong order: user topics before consumer groups and work queues.
     CutTopicsFirst = "cut-topics-first",
     /// A follower acknowledges entries that it has not synced.
     FollowerNotSynced = "follower-not-synced",
@@ -59,9 +59,9 @@ declare! {
     QuietWithoutMajority = "quiet-without-majority",
     /// A new coordinator does not finish the transactions of its predecessor.
     ForgetTransactions = "forget-transactions",
-    /// A committed offset applies to a later topic of the same name.
+    /// An offset committed for a deleted topic also applies to a new topic of the same name.
     PositionsByName = "positions-by-name",
-    /// A node confirms the acknowledgement of a job whose shard it does not know yet.
+    /// A node reports a job's acknowledgement as successful, although it does not know the job's queue shard yet.
     SettleUnknownShards = "settle-unknown-shards",
     /// A restored registry continues with the next schema id after those in its backup.
     ReuseSchemaIds = "reuse-schema-ids",
@@ -71,11 +71,11 @@ declare! {
     AckBeforeCommit = "ack-before-commit",
     /// A share fetch locks records first, and then waits for the object store to send them.
     LockBeforeLoad = "lock-before-load",
-    /// A backup shares the files of an earlier backup although compaction has removed tombstones since.
+    /// A backup reuses the files of an earlier backup, although compaction has removed tombstones in the meantime.
     ShareCompactedFiles = "share-compacted-files",
-    /// A table's leader evaluates conditions while entries are still uncommitted.
+    /// A table's leader checks a conditional write without regard to earlier writes that are still uncommitted.
     IgnoreProposalsInFlight = "ignore-proposals-in-flight",
-    /// A node serves requests by key from its catalogue without confirming that it is current.
+    /// A node serves requests by key without confirming that its copy of the catalogue is current.
     CatalogueNotConfirmed = "catalogue-not-confirmed",
     /// Clients see a topic that is being restored.
     ShowRestoringTopics = "show-restoring-topics",

@@ -4,7 +4,7 @@
 //! - [`cluster`]: the catalogue of nodes and topics, and the placement of replicas.
 //! - [`access`]: policies, tokens, the hash chain of the audit log.
 //!
-//! [`injected`] is here because this is the lowest crate that tests inject bugs into.
+//! [`injected`] lists the bugs that tests can inject. It lives here so that every crate with such a bug can use it.
 //!
 //! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 

@@ -22,7 +22,7 @@ pub struct Caller {
     pub subject: Option<Arc<str>>,
     /// The way in which the name was authenticated.
     pub proof: Proof,
-    /// The name of the node, if the certificate has the peer role.
+    /// The calling node's name, if its certificate has the peer role, which identifies a node of the cluster.
     pub peer: Option<Arc<str>>,
 }
 

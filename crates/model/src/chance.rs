@@ -5,7 +5,8 @@
 pub struct Chance(u64);
 
 impl Chance {
-    /// The increment of the state for each number. Seeds that differ by this value yield overlapping sequences.
+    /// The amount added to the generator's state for each number generated. Two seeds that differ by this amount yield
+    /// the same sequence, shifted by one.
     pub const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 
     /// Creates a generator from a seed.

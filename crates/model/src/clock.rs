@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Milliseconds since 1970-01-01 UTC; may be negative, as Kafka's record timestamps may.
+/// A time in milliseconds since 1970-01-01 UTC. Like Kafka's record timestamps, it may be negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(pub i64);
 
@@ -70,7 +70,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that moves only when it is set: for tests and simulation.
+/// A clock for tests and simulation, whose time changes only when the caller changes it.
 #[derive(Debug, Default)]
 pub struct ManualClock {
     monotonic_us: AtomicU64,

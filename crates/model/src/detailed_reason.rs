@@ -3,8 +3,8 @@
 /// Declares [`DetailedReason`] with the code of each variant.
 macro_rules! detailed_reasons {
     ($($(#[$doc:meta])* $variant:ident = $code:literal,)+) => {
-        /// The specific cause of an error. gRPC sends its code in the metadata of `google.rpc.ErrorInfo`, alongside the
-        /// `reason` field, whose values are often coarser but cannot change.
+        /// The specific cause of an error. gRPC responses carry it in the metadata of `google.rpc.ErrorInfo`. It
+        /// supplements that message's `reason` field, whose values are often too coarse but must stay stable.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum DetailedReason {
@@ -52,7 +52,7 @@ detailed_reasons! {
     MissingPermission = "MISSING_PERMISSION",
     /// The policy denies the request, and adding an ACL would not change that.
     Forbidden = "FORBIDDEN",
-    /// The client may consume none of the topics that it subscribes to.
+    /// The client lacks permission to consume any of the topics that it subscribes to.
     SubscriptionDenied = "SUBSCRIPTION_DENIED",
     /// The ACLs that should be removed are not in the policy.
     UnknownAcl = "UNKNOWN_ACL",
@@ -73,7 +73,7 @@ detailed_reasons! {
 }
 
 impl DetailedReason {
-    /// The key of the code in the metadata of `google.rpc.ErrorInfo`.
+    /// The key under which the metadata of `google.rpc.ErrorInfo` carries the detailed reason.
     pub const METADATA_KEY: &str = "detailed_reason";
 
     /// Returns the reason with this code, or `None` for a code that only a newer node knows.

@@ -9,7 +9,8 @@ use std::fmt;
 )]
 pub struct NodeId(pub u32);
 
-/// Formats only the number, because operators often give nodes names such as `n3` that are unrelated to their ids.
+/// Formats the id as a bare number. A form such as `n3` could be mistaken for a node's name, because operators often
+/// choose such names regardless of the ids.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
@@ -77,7 +78,7 @@ pub enum NodeNotFound {
 /// first, and means id 3 only if no node is or was called `n3`.
 ///
 /// # Errors
-/// [`NodeNotFound`].
+/// Returns [`NodeNotFound`] if `asked` matches no node, or is ambiguous.
 pub fn find_node<'a>(
     nodes: impl DoubleEndedIterator<Item = NodeNames<'a>> + Clone,
     asked: &str,
@@ -112,10 +113,10 @@ pub fn find_node<'a>(
     }
 }
 
-/// The id of one replica of a Raft group. It consists of the replica's node and an incarnation number that this node
-/// never gets twice. A replica that lost its files returns with a new incarnation, so that no other replica relies on
-/// votes and entries that it no longer has. The value is also the replica's Raft id, and is never 0, which Raft uses
-/// for "none".
+/// The id of one replica of a Raft group. It consists of the node id and an incarnation number, which is never reused
+/// on that node. A replica that has lost its files rejoins with a new incarnation, so that the other replicas do not
+/// rely on the lost votes and entries. The value is also the replica's Raft id. It is never 0, which Raft uses for
+/// "none".
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -189,14 +190,14 @@ impl fmt::Debug for ReplicaId {
 )]
 pub struct TopicId(pub u32);
 
-/// A Raft group: the controller's, or a partition's.
+/// The id of a Raft group. The controller and each partition have one Raft group each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(u64);
 
 impl GroupId {
-    /// The group that keeps the cluster's catalogue.
+    /// The controller's Raft group, which replicates the catalogue.
     pub const CONTROLLER: Self = Self(0);
-    /// Partition 0 of the topic that every cluster begins with.
+    /// The Raft group of partition 0 of the topic `log`, which is created when a cluster is bootstrapped.
     pub const LOG: Self = Self::partition_of(TopicId(1), 0);
 
     /// Returns the id of the Raft group of a topic's partition.

@@ -59,8 +59,8 @@ pub const USERS_SINCE: u32 = 9;
 pub const TRANSACTIONS_SINCE: u32 = 10;
 /// The first cluster protocol version with topics whose old records move to an object store.
 pub const TIERING_SINCE: u32 = 11;
-/// The first cluster protocol version in which a consumer group stores the epoch in which a member was assigned each
-/// partition.
+/// The first cluster protocol version in which consumer groups store assignment epochs. A partition's assignment epoch
+/// is the epoch in which it was assigned to its current member.
 pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
 /// The first cluster protocol version with a schema registry.
 pub const SCHEMAS_SINCE: u32 = 13;
@@ -112,7 +112,7 @@ counter!(
     Offset
 );
 counter!(
-    /// A Raft term: grows with each election.
+    /// A Raft term. Terms increase with each election.
     Term
 );
 counter!(
@@ -155,7 +155,7 @@ impl fmt::Display for Durability {
 pub enum Disposition {
     /// The request was invalid or came at a bad time. The caller gets the error, and nothing else changes.
     TellCaller,
-    /// The actor's state can no longer be trusted: it is rebuilt from disk.
+    /// The actor's state can no longer be trusted, so the actor must restart and rebuild it from disk.
     RebuildActor,
     /// A restart would not help, or would hide damage. The component is quarantined (taken out of service).
     Quarantine,
@@ -173,9 +173,9 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The granularity by which terms jump after a restore. Terms serve as Kafka's leader epochs, which persist in batches
-/// and committed offsets. Clients ignore a leader whose epoch is lower than one that they have seen, so a restored
-/// cluster starts at the next multiple of this value.
+/// A restored Raft group starts at the next term that is a multiple of this value. The term must jump ahead because it
+/// serves as Kafka's leader epoch, which persists in batches and committed offsets. Clients ignore a leader whose epoch
+/// is lower than one that they have already seen.
 pub const TERM_STEP: u64 = 1_000_000;
 
 impl Term {

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 pub struct Membership {
     /// The replicas that vote and count towards commits.
     pub voters: BTreeSet<ReplicaId>,
-    /// During a joint change, the previous voters, whose majority is needed as well.
+    /// The voters of the old configuration during joint consensus. Decisions also need a majority of these voters.
     pub outgoing: BTreeSet<ReplicaId>,
     /// The replicas that receive all entries but do not vote.
     pub learners: BTreeSet<ReplicaId>,
-    /// During a joint change: outgoing voters that will be learners after it.
+    /// The outgoing voters that will become learners when the group leaves joint consensus.
     pub learners_next: BTreeSet<ReplicaId>,
     /// Whether the leader leaves the joint configuration automatically.
     pub auto_leave: bool,

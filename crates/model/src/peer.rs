@@ -8,7 +8,8 @@ use std::fmt;
 /// The type of a message between replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerKind {
-    /// Carries zero or more entries. The receiver must have the entry that precedes them.
+    /// Raft's `AppendEntries` request, with zero or more entries. It succeeds only if the receiver has the entry that
+    /// precedes them.
     Append,
     /// The response to [`PeerKind::Append`] and [`PeerKind::Snapshot`].
     AppendAnswer,
@@ -24,7 +25,8 @@ pub enum PeerKind {
     Vote,
     /// The response to a vote request.
     VoteAnswer,
-    /// Tells a follower where the log now begins, because the leader no longer has the entries that it needs next.
+    /// Tells a follower where the leader's log now begins. It is sent when the follower needs entries that the leader
+    /// has already removed.
     Snapshot,
     /// Tells the receiver to start an election immediately, because the leader is handing over to it.
     TimeoutNow,
@@ -35,7 +37,7 @@ pub enum PeerKind {
     /// The response to a read index request.
     ReadIndexAnswer,
     /// Tells a fully caught-up follower that the group is idle, and that heartbeats stop until there is new activity.
-    /// The Raft library does not know this message.
+    /// This message is duramen's own extension, and is not part of the Raft library.
     Quiesce,
 }
 
@@ -54,14 +56,14 @@ pub struct PeerMessage {
     pub term: Term,
     /// The term of the entry at `index`.
     pub log_term: Term,
-    /// An index whose meaning depends on `kind`: the entry before those sent, the last known entry, or the entry agreed
-    /// on.
+    /// A log index whose meaning depends on `kind`. For example, it is the index before `entries` in an append, the
+    /// candidate's last index in a vote request, and the last matching index in a successful append response.
     pub index: RaftIndex,
     /// The last entry that the sender knows to be committed.
     pub commit: RaftIndex,
-    /// The term of the entry at `commit`; 0 where it is not given.
+    /// The term of the entry at `commit`, or 0 if the sender does not provide it.
     pub commit_term: Term,
-    /// The request was rejected.
+    /// In a response, whether the request was rejected.
     pub reject: bool,
     /// After a rejection, the index at which the leader should retry.
     pub reject_hint: RaftIndex,
@@ -78,7 +80,8 @@ pub struct PeerMessage {
     pub snapshot: Option<PeerSnapshot>,
 }
 
-/// A leader's notice to a follower of what is committed. It needs no response, and does not count as a heartbeat.
+/// A message in which a leader sends its commit index to a follower. It needs no response, and does not count as a
+/// heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CommitNotice {
     /// The Raft group to which the leader and the follower belong.
@@ -89,8 +92,8 @@ pub struct CommitNotice {
     pub to: ReplicaId,
     /// The leader's term.
     pub term: Term,
-    /// The commit index. It never exceeds what the follower has acknowledged in this term, because the follower's later
-    /// entries may come from an earlier leader.
+    /// The commit index, capped at the last index that the follower has acknowledged in this term. Any later entries on
+    /// the follower may come from an earlier leader, and must not be treated as committed.
     pub commit: RaftIndex,
 }
 
@@ -125,7 +128,7 @@ pub struct PeerEntry {
 pub enum PeerPayload {
     /// Record batches in Kafka's format. Each element holds one or more consecutive batches.
     Data(Vec<Bytes>),
-    /// Internal bytes of the raft module; empty for the no-op of an election.
+    /// Data that only the `raft` module interprets. It is empty for the no-op entry that a new leader appends.
     Internal(Bytes),
     /// A placeholder for content that has not been loaded from the sender's log yet. It is never sent to another node.
     Stored,
@@ -141,8 +144,8 @@ pub struct PeerSnapshot {
     pub term: Term,
     /// The group's members as of the entry at `index`, in the encoding of the `raft` module.
     pub membership: Bytes,
-    /// The offset of the first record that the log still has, and the state of producers,
-    /// as the log encodes them. Filled in by the sender's log; empty until then.
+    /// The log's start offset and producer state, in the log's own encoding. The field is empty when the message is
+    /// created, and the sender's log fills it in before the message is sent.
     pub state: Bytes,
 }
 

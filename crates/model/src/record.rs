@@ -4,8 +4,8 @@ use super::Timestamp;
 use bytes::Bytes;
 use std::fmt;
 
-/// User bytes. `Debug` shows the length only, so that no message, log line or crash report can
-/// leak what a user stored.
+/// User data, such as a record's key or value. Its `Debug` output shows only the length, so that the data cannot leak
+/// into error messages, logs or crash reports.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Payload(pub Bytes);
 
@@ -46,7 +46,7 @@ impl std::ops::Deref for Payload {
 pub struct Header {
     /// The header's name, which need not be unique within a record.
     pub key: String,
-    /// The value; `None` is Kafka's null, which is not the empty value.
+    /// The header's value. `None` is Kafka's null, which differs from an empty value.
     pub value: Option<Payload>,
 }
 

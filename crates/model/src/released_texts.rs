@@ -1,7 +1,8 @@
-//! The message fragments that released clients and nodes match on. **None of them may change.** All other words of an
-//! error are only for human readers, and can be reworded freely.
+//! The fragments of error messages by which already released clients and nodes recognise errors. **None of them may
+//! change.** The rest of each message is only for human readers, and can be reworded freely.
 //!
-//! Messages are built from these constants, and only this file looks for them in errors. It must do so in two cases:
+//! Error messages are built from these constants. Only this file may identify an error by searching its text, which is
+//! necessary in two cases:
 //!
 //! - The error has no [`DetailedReason`] code, because it comes from an older node or within a stream's response.
 //! - The error has passed through a released type that has no field for the reason, such as `ProduceError`,
@@ -32,8 +33,8 @@ pub const WAS_DELETED: &str = " was deleted";
 pub const THE_TOKEN: &str = "the token";
 /// A fragment of the errors for a rejected password.
 pub const THE_PASSWORD: &str = "the password";
-/// The text after the client's name in an access denial. If the rest of the message contains `": "`, no ACL could grant
-/// the request.
+/// The text after the client's name in an access denial. A `": "` later in the message signals that adding an ACL would
+/// not help.
 pub const NOT_PERMITTED: &str = " not permitted to ";
 /// The prefix of the error that denies a group member all of its subscribed topics.
 pub const SUBSCRIPTION_DENIED: &str = "the subscription is denied: ";
@@ -55,7 +56,8 @@ pub const GROUP_HAS_MEMBERS: &str = "the group has members";
 pub const NO_NAMESPACE: &str = "there is no such namespace";
 /// The error for an unknown namespace over HTTP. The Python package compares against it.
 pub const HTTP_NO_NAMESPACE: &str = "invalid namespace";
-/// The prefix of the error for a namespace whose name belongs to a topic. The Python package searches for it.
+/// The prefix of the error for a work queue namespace whose name is already used by a topic. The Python package matches
+/// on this text.
 pub const NAME_TAKEN: &str = "there is a topic of this name";
 /// The prefix of the error for an unknown message of the work queue. The message id follows it.
 pub const NO_MESSAGE: &str = "there is no message ";
@@ -63,13 +65,14 @@ pub const NO_MESSAGE: &str = "there is no message ";
 pub const MESSAGE: &str = "message ";
 /// A fragment of the error for a leased message. The message id follows it.
 pub const HAS_LEASED_MESSAGE: &str = " has leased message ";
-/// A fragment of the error for a shard that does not respond.
+/// A fragment of the error for a work queue shard that does not respond.
 pub const NO_OTHER_SHARD_READY: &str = "the others have no message ready";
 
-/// Fragments of the problems that a cluster's status lists. The list contains only sentences, so `duramen cluster
-/// health` sorts and merges them by these words.
+/// Fragments of the problem descriptions in a cluster's status. Problems are reported as plain text without codes, so
+/// `duramen cluster health` uses these fragments to sort and merge them.
 pub mod health {
-    /// The prefix of the note on mixed versions. Nodes up to protocol 11 report it as a problem.
+    /// The prefix of the note that nodes run different versions. Nodes up to protocol 11 report this as a problem
+    /// instead.
     pub const MIXED_VERSIONS: &str = "the nodes run different versions: ";
     /// The text after the name of a member that is unreachable.
     pub const NOT_THERE: &str = " is not there: ";
@@ -78,30 +81,31 @@ pub mod health {
     /// The text after the name of a node that reports its own quarantined replicas.
     pub const HAS_QUARANTINED_REPLICAS: &str = " has quarantined replicas ";
 
-    /// Returns the sentence for a problem of a partition.
+    /// Formats the sentence that reports a partition's problem in the cluster's status.
     pub fn partition_problem(partition: &str, problem: &str) -> String {
         format!("partition {partition} has {problem}")
     }
 
-    /// Returns the partition and the problem in a sentence of [`partition_problem`].
+    /// Parses a sentence built by [`partition_problem`] back into the partition name and the problem.
     pub fn split_partition_problem(sentence: &str) -> Option<(&str, &str)> {
         sentence.strip_prefix("partition ")?.split_once(" has ")
     }
 }
 
-/// Whether a message has the released text of this reason, or was marked with it by [`mark`].
+/// Returns whether an error message indicates `reason`, either through the reason's fixed text fragment or through a
+/// code that [`mark`] has appended.
 pub fn indicates(message: &str, reason: DetailedReason) -> bool {
     let marked_code = message.strip_suffix(']').and_then(|rest| rest.rsplit_once(" ["));
     has_released_text(message, reason) || marked_code.is_some_and(|(_, code)| code == reason.code())
 }
 
-/// Returns the first of the candidates whose released text the message has.
+/// Returns the first reason in `candidates` whose fixed text fragment appears in the error message.
 pub fn recognise(message: &str, candidates: &[DetailedReason]) -> Option<DetailedReason> {
     candidates.iter().copied().find(|reason| has_released_text(message, *reason))
 }
 
-/// Embeds a reason in a message, for released error types that have no field for the reason. If the message already
-/// contains the reason's released text, it is returned unchanged. Otherwise the reason's code is appended.
+/// Makes `reason` recognisable in an error message, for stable error types that have no field for it. The reason's code
+/// is appended, unless the message already indicates the reason.
 pub fn mark(message: &str, reason: DetailedReason) -> String {
     if indicates(message, reason) {
         message.to_owned()
@@ -110,9 +114,9 @@ pub fn mark(message: &str, reason: DetailedReason) -> String {
     }
 }
 
-/// Returns whether a message contains the released text of this reason. Nodes call this function instead of
-/// [`indicates`], because a message may end with text from a client or a plugin that looks like an appended reason
-/// code.
+/// Returns whether an error message contains the fixed text fragment of `reason`. Unlike [`indicates`], this ignores
+/// appended reason codes. Nodes must use this function, because a message may end with text from a client or a plugin
+/// that merely looks like such a code.
 pub fn has_released_text(message: &str, reason: DetailedReason) -> bool {
     let denied_request = || message.split_once(NOT_PERMITTED).map(|(_, request)| request);
     match reason {

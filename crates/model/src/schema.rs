@@ -74,17 +74,17 @@ pub enum Level {
 }
 
 impl Level {
-    /// Whether the new version must read earlier data.
+    /// Returns whether a new schema version must be able to read data written with earlier versions.
     pub const fn is_backward(self) -> bool {
         !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive)
     }
 
-    /// Whether earlier versions must read new data.
+    /// Returns whether earlier schema versions must be able to read data written with a new version.
     pub const fn is_forward(self) -> bool {
         !matches!(self, Self::None | Self::Backward | Self::BackwardTransitive)
     }
 
-    /// Whether all earlier versions count, and not only the latest.
+    /// Returns whether a new schema version is checked against all earlier versions instead of only the latest.
     pub const fn is_transitive(self) -> bool {
         matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
     }

@@ -1,4 +1,4 @@
-//! Reads text from users' files and requests, with the byte-order marks that editors and shells put before it.
+//! Decodes text from users' files and requests, and handles the byte-order marks that some editors and shells add.
 
 use std::borrow::Cow;
 use std::io::{Error, ErrorKind, Result};

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-/// A rate limiter for a log message. It holds the monotonic time of the last report.
+/// A rate limiter for one log message. It holds the monotonic time at which the message was last logged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogThrottle(Option<Duration>);
 
 impl LogThrottle {
-    /// Returns whether the message may be logged again, because `every` has passed since the last report or there was
-    /// none.
+    /// Returns whether the message may be logged now. It may if it was never logged, or last logged at least `every`
+    /// ago.
     pub fn is_due(&self, now: Duration, every: Duration) -> bool {
         self.0.is_none_or(|last| now.saturating_sub(last) >= every)
     }

@@ -7,9 +7,11 @@ use std::io;
 const EBADF: i32 = 9;
 const EINVAL: i32 = 22;
 
-/// Returns whether the sync of a *directory* failed only because its file system does not support it. That is EINVAL on
-/// folders shared by VirtualBox, 9p and old CIFS, and EBADF on some virtiofs. The disk has not failed, and directory
-/// entries there are as durable as the host makes them. For a *file*, both codes are real errors.
+/// Returns whether the sync of a *directory* failed only because its file system does not support directory syncs.
+///
+/// VirtualBox shared folders, 9p and old CIFS report this as EINVAL, and some virtiofs mounts as EBADF. Neither code
+/// means that the disk has failed, but the durability of directory entries then depends on the host. Do not use this
+/// function for the sync of a *file*, where both codes are real errors.
 pub fn offers_no_directory_sync(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(EINVAL | EBADF))
 }
@@ -18,7 +20,7 @@ pub fn offers_no_directory_sync(error: &io::Error) -> bool {
 /// such as SMB.
 ///
 /// # Errors
-/// The sync has failed.
+/// Returns the I/O error if the sync fails.
 pub fn sync_all(file: &File) -> io::Result<()> {
     or_fsync(file.sync_all(), file)
 }
@@ -26,13 +28,13 @@ pub fn sync_all(file: &File) -> io::Result<()> {
 /// Like [`File::sync_data`], but falls back to `fsync` on file systems that lack macOS's `F_FULLFSYNC`.
 ///
 /// # Errors
-/// The sync has failed.
+/// Returns the I/O error if the sync fails.
 pub fn sync_data(file: &File) -> io::Result<()> {
     or_fsync(file.sync_data(), file)
 }
 
-/// Falls back to `fsync` only if the sync call is unsupported. A sync that has failed is never retried, because the
-/// retry would succeed without writing the lost data.
+/// Falls back to `fsync` if `outcome` shows that the file system does not support the sync call. Other failures are
+/// never retried, because a retry could report success even though the data was lost.
 fn or_fsync(outcome: io::Result<()>, file: &File) -> io::Result<()> {
     match outcome {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NOTSUP) => {

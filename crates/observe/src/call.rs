@@ -1,9 +1,10 @@
-//! The context of the client request that work is done for: its id in this process, and its span in the client's trace.
+//! The context that links work inside a node to a client request: a process-local request id, and a trace span.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The client's request that a message belongs to. Copied into every message that is sent for it.
+/// Identifies the client request that an actor message belongs to. It is copied into every message sent on behalf of
+/// that request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Call {
     /// The request id within this process, or 0 if there is no request.
@@ -24,7 +25,7 @@ impl Call {
 pub struct TraceContext {
     /// The trace id, which is never 0.
     pub trace_id: u128,
-    /// The parent of the spans that follow. Never 0.
+    /// The span's id, which its child spans use as their parent id. It is never 0.
     pub span_id: u64,
     /// Whether spans are recorded.
     pub sampled: bool,
@@ -60,7 +61,7 @@ impl FromStr for TraceContext {
         let span_id = hex(16)? as u64;
         let flags = hex(2)?;
         let is_over = parts.next().is_none();
-        // Later versions may have more parts; the first version has these four.
+        // Version 0 of `traceparent` has exactly four fields, but later versions may append more.
         if version == 0xff || trace_id == 0 || span_id == 0 || (version == 0 && !is_over) {
             return Err(NotATraceParent);
         }

@@ -1,4 +1,4 @@
-//! Crash reports: plain data, made by the supervisor tree and written elsewhere.
+//! The data types of crash reports. The supervision tree creates the reports, and a `CrashSink` writes them.
 //!
 //! Creating a report only copies the flight recorders' ring buffers and counters. The slow work of resolving backtrace
 //! symbols and formatting text happens during serialization, on the thread that writes the report.
@@ -16,19 +16,19 @@ pub const REPORT_MESSAGES_MAX: usize = 1024;
 pub const REPORT_RECORDERS_MAX: usize = 16;
 /// The maximum number of past exits in a report. The latest are kept.
 pub const REPORT_EXITS_MAX: usize = 16;
-/// The maximum length of a reason in characters, because a panic message can have any length.
+/// The maximum number of characters kept of a crash reason. A panic message could otherwise be arbitrarily long.
 const REASON_CHARS_MAX: usize = 2048;
 
 /// A receiver of crash reports. It is called on the control thread, so it must not block.
 pub trait CrashSink: Send + Sync + fmt::Debug + 'static {
-    /// Decides whether to make a report at `now` (monotonic time). If so, returns the number of crashes of this path
-    /// that were suppressed since the last report. Otherwise counts the crash and returns `None`.
+    /// Decides whether a crash of the actor at `path` gets a report. If so, returns how many crashes of that actor went
+    /// unreported since its last report. Otherwise counts the crash and returns `None`. `now` is the monotonic time.
     fn admit(&self, path: &str, event: CrashEvent, now: Duration) -> Option<u64>;
 
     /// Accepts a crash report that [`CrashSink::admit`] has allowed.
     fn take(&self, report: CrashReport);
 
-    /// Like [`CrashSink::take`], with the number of the shard that the actor ran on, if any.
+    /// Like [`CrashSink::take`], but also receives the index of the shard thread that the actor ran on, if any.
     fn take_of_shard(&self, report: CrashReport, _shard: Option<u32>) {
         self.take(report);
     }
@@ -59,7 +59,7 @@ pub struct CrashReport {
     /// The actor's generation, which grows with each start.
     pub generation: u64,
     pub reason: CrashReason,
-    /// Crashes of the same path since the last report that had no report of their own.
+    /// The number of crashes at this path whose reports were suppressed since the previous report.
     pub suppressed: u64,
     /// The number of earlier restarts of the actor.
     pub restarts: u64,
@@ -69,7 +69,7 @@ pub struct CrashReport {
     pub in_flight: u64,
     /// The message that the actor was handling, if any.
     pub in_hand: Option<InHand>,
-    /// The last exits at this path and below it, the oldest first.
+    /// The most recent exits of this actor and of its descendants in the supervision tree, oldest first.
     pub exits: Vec<PastExit>,
     /// The last messages of the actor, its workers and its fault domain, in this order.
     pub recorders: Vec<RecorderDump>,
@@ -138,7 +138,7 @@ pub struct PastExit {
 pub struct RecorderDump {
     /// The actor's path.
     pub path: Arc<str>,
-    /// The actor's wait state and its start time, if the actor reports one.
+    /// What the actor was waiting for and when that wait began, if the actor reports its waits.
     pub wait: Option<(Wait, Duration)>,
     /// The recorded messages, oldest first.
     pub entries: Vec<Entry>,
@@ -261,11 +261,12 @@ impl Serialize for Frames {
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct BacktraceFrame {
     function: String,
-    /// `file:line:column`; empty where that is not known.
+    /// The frame's source location as `file:line:column`, or an empty string if it is unknown.
     at: String,
 }
 
-/// Parses a backtrace printed by the standard library: `12: function`, then perhaps `at file:line`.
+/// Parses a backtrace printed by the standard library. Each frame is a line such as `12: function`, optionally followed
+/// by a line `at file:line`.
 fn frames_of(text: &str) -> Vec<BacktraceFrame> {
     let mut frames: Vec<BacktraceFrame> = Vec::new();
     for line in text.lines().map(str::trim) {

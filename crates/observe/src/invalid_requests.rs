@@ -1,4 +1,4 @@
-//! A bounded record of the clients that send invalid requests, with their counts and the latest reason.
+//! Tracks a bounded number of clients that send invalid requests, each with a count and its latest rejection reason.
 
 use duramen_model::escape::one_line;
 use duramen_model::{Clock, LogThrottle};
@@ -14,7 +14,8 @@ use std::time::Duration;
 const CLIENTS_MAX: usize = 64;
 /// The minimum interval between log lines about one client. In between, its invalid requests are only counted.
 const LOG_AGAIN: Duration = Duration::from_secs(10);
-/// The minimum interval between log lines about any client, because many new clients could flood the log.
+/// The minimum interval between log lines across all clients. With only a per-client limit, many clients together could
+/// flood the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of characters of a reason that are kept.
 const REASON_CHARS_MAX: usize = 200;
@@ -59,7 +60,7 @@ pub struct InvalidRequestLog {
 }
 
 impl InvalidRequestLog {
-    /// Creates an empty record that writes its warnings to `logger`.
+    /// Creates an empty tracker that writes its warnings to `logger`.
     pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Arc<Self> {
         Arc::new(Self { clock, logger, clients: Mutex::default() })
     }

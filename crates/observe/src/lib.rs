@@ -1,8 +1,8 @@
 //! The observability of a node: message stamps, a flight recorder for every actor, taps, metrics, spans, alerts, and
 //! the wait states of workers. Start reading at `Recorder` and `Hub`.
 //!
-//! All of this is cheap while nobody uses it: a message costs three clock
-//! readings and two uncontended locks (`benches/observe.rs`).
+//! The overhead is low while nobody is watching. Recording a message then costs three clock readings and two
+//! uncontended locks, as measured by `benches/observe.rs`.
 
 pub mod alerts;
 mod call;

@@ -8,14 +8,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The message count of one incarnation's mailbox. Every sender holds a reference to it.
+/// Counts the messages in an actor's mailbox. Every sender holds a reference, and a restarted actor gets a new counter.
 pub struct Mailbox {
     recorder: Arc<Recorder>,
     waiting: Arc<AtomicI64>,
 }
 
 impl Mailbox {
-    /// Creates the mailbox of a new incarnation. From now on, the recorder reports this mailbox's count.
+    /// Creates the counter for an actor that is starting or restarting. From now on, `recorder` reports this counter.
     pub fn for_new_incarnation(recorder: &Arc<Recorder>) -> Arc<Self> {
         let waiting = Arc::<AtomicI64>::default();
         recorder.set_mailbox_counter(&waiting);
@@ -34,7 +34,8 @@ impl Mailbox {
     }
 }
 
-/// Counts a message as waiting. Dropped with the message, whether that is handled, rejected or lost.
+/// A guard that keeps a message counted as waiting in a mailbox. It travels with the message, so the count stays
+/// correct whether the message is handled, rejected or lost.
 #[derive(Debug)]
 #[must_use = "the message counts as waiting until this is dropped"]
 pub struct QueuedMessageGuard(Option<Arc<Mailbox>>);

@@ -13,7 +13,7 @@ const WAITING_MAX: usize = 4096;
 /// The batching interval, which is also the maximum delay of a line.
 const GATHER: Duration = Duration::from_millis(10);
 
-/// The queue to the thread that logs. When dropped, it writes the waiting messages.
+/// The queue that feeds the logging thread. Dropping it waits until the queued messages have been logged.
 #[derive(Debug)]
 pub(super) struct MessageLog {
     messages: Option<SyncSender<TappedMessage>>,
@@ -37,7 +37,7 @@ impl MessageLog {
 impl Drop for MessageLog {
     fn drop(&mut self) {
         self.messages = None;
-        // The thread exits soon. If it panicked, only log lines are lost.
+        // The queue is now closed, so the logging thread exits soon. Ignore a panic there, which loses only log lines.
         drop(self.thread.take().map(JoinHandle::join));
     }
 }

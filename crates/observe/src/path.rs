@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-/// An interned path. The process has one table, which is never emptied.
-/// It grows with the number of different paths, not with restarts.
+/// The id of an interned actor path. Paths stay in a process-wide table forever. Restarts do not grow that table,
+/// because a restarted actor keeps its path.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct PathId(u32);
 
@@ -23,7 +23,7 @@ static TABLE: LazyLock<RwLock<PathInterner>> = LazyLock::new(|| {
 });
 
 impl PathId {
-    /// No path: a test, or code outside of any actor.
+    /// The id for code that runs outside any actor, such as a test.
     pub const NOBODY: Self = Self(0);
 
     /// Returns the id of a path, and interns the path if it is new.

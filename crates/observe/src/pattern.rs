@@ -2,9 +2,11 @@
 
 use std::fmt;
 
-/// A pattern over actor paths. It covers every path in which it matches consecutive segments: `partitions/*` covers
-/// `node/partitions/log/0/raft`. Within a segment, `*` matches any characters. A segment that is only `*` matches one
-/// or more segments, because the name of a partition (`log/0`) has two. `**` matches any number of segments, even none.
+/// A glob pattern that selects actors by path. A pattern *covers* a path if it matches consecutive segments anywhere in
+/// that path. For example, `partitions/*` covers `node/partitions/log/0/raft`.
+///
+/// Within a segment, `*` matches any characters. As a whole segment, `*` matches one or more segments, so that it can
+/// stand for a partition name such as `log/0`. `**` matches zero or more segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: Box<str>,
@@ -55,8 +57,8 @@ impl Pattern {
         matches!(self.steps.first(), Some(PatternSegment::One(step)) if **step == *name)
     }
 
-    /// Tracks all possible matches at once, like an NFA: bit n is set while the first n segments of the pattern have
-    /// matched. No pattern can therefore cause backtracking.
+    /// Returns whether the pattern covers the given path segments. To avoid backtracking, all partial matches are
+    /// tracked at once, as in an NFA. Bit n of the state is set if the pattern's first n segments have matched.
     fn covers_steps<'a>(&self, path: impl Iterator<Item = &'a str>) -> bool {
         let end = 1_u64 << self.steps.len();
         // A match can begin at every segment of the path.
@@ -164,7 +166,7 @@ mod tests {
         ] {
             assert_eq!(Pattern::new(pattern).unwrap().covers(log), matches, "{pattern}");
         }
-        // The topic's name `log` is a path segment too, and everything below it is covered.
+        // The pattern's `log` also matches the topic named `log`, so the pattern covers all actors of that topic.
         assert!(Pattern::new("partitions/**/log").unwrap().covers("node/partitions/log/0/raft"));
     }
 

@@ -83,7 +83,7 @@ pub struct Entry {
     pub handled_ns: u64,
     /// The outcome of the handler.
     pub outcome: Outcome,
-    /// The response to the request, and the time from sending the request to the response.
+    /// The outcome of the response and the request's latency in nanoseconds, if a response has been recorded.
     pub answer: Option<(Answer, u64)>,
     /// The number of records, entries or other items.
     pub items: u32,
@@ -92,8 +92,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns the duration for the "slower than" filter: the time until the response if there is one, or else the
-    /// handler's duration.
+    /// Returns the duration that a tap's `slower_than` filter tests. This is the time until the response if one was
+    /// recorded, and otherwise the handler's duration.
     pub fn took_ns(&self) -> u64 {
         self.answer.map_or(self.handled_ns, |(_, after_ns)| after_ns)
     }
@@ -140,11 +140,11 @@ struct PlannedFault {
     message: Option<String>,
     fault: MessageFault,
     times: u32,
-    /// The number of matching messages to skip first.
+    /// The number of matching messages to handle normally before the fault is injected.
     skip: u32,
 }
 
-/// Statistics of an actor's messages of one name, since its recorder was created.
+/// Statistics for one type of message that an actor handles, accumulated since its recorder was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KindStats {
     /// The message name.
@@ -168,7 +168,8 @@ pub struct Reading {
     pub per_second: u64,
     /// The name and id of the message being handled, and the time at which its handler began (monotonic nanoseconds).
     pub handling: Option<(&'static str, MessageId, u64)>,
-    /// The slowest message of the last minute or two (older if the actor was idle), and its time (nanoseconds).
+    /// The name and handler duration (in nanoseconds) of the slowest message in the last one to two minutes. The
+    /// message may be older if the actor has been idle.
     pub slowest: Option<(&'static str, u64)>,
     /// The statistics for each message name.
     pub kinds: Vec<KindStats>,
@@ -181,7 +182,7 @@ pub struct Recorder {
     clock: Arc<dyn Clock>,
     hub: Arc<Hub>,
     entries_max: usize,
-    /// Counts the messages in the mailbox since the last start.
+    /// The number of messages waiting in the actor's mailbox. The counter is replaced whenever the actor restarts.
     mailbox: Mutex<Arc<AtomicI64>>,
     wait: OnceLock<Arc<WaitCell>>,
     has_planned: AtomicBool,
@@ -217,7 +218,8 @@ impl Recorder {
         &self.text
     }
 
-    /// Returns the recorder for a worker of this actor that is not an actor itself.
+    /// Returns the recorder for this actor's worker `name`. A worker does work for an actor, but is not an actor
+    /// itself.
     pub fn below(&self, name: &str) -> Arc<Self> {
         self.hub.recorder(&format!("{}/{name}", self.text), &self.clock)
     }
@@ -232,12 +234,12 @@ impl Recorder {
         self.wait.get_or_init(|| Arc::clone(cell));
     }
 
-    /// Returns the actor's wait state and its monotonic start time, if the actor reports one.
+    /// Returns what the actor is waiting for and the monotonic time at which the wait began, if it reports its waits.
     pub fn wait(&self) -> Option<(Wait, Duration)> {
         self.wait.get().map(|cell| cell.get())
     }
 
-    /// Sets the counter of the actor's new mailbox, at each start.
+    /// Switches to the message counter of a new mailbox. This is called whenever the actor starts or restarts.
     pub(super) fn set_mailbox_counter(&self, waiting: &Arc<AtomicI64>) {
         *self.mailbox.lock() = Arc::clone(waiting);
     }
@@ -297,7 +299,7 @@ impl Recorder {
     /// except [`MessageFault::Drop`], because the caller that waits for the work would hang.
     ///
     /// # Panics
-    /// If a test injected a panic.
+    /// Panics if a test has injected a panic for this work.
     pub fn begin_work(
         &self,
         stamp: &Stamp,
@@ -376,7 +378,7 @@ impl Recorder {
         }
     }
 
-    /// For tests: injects a fault into the next `times` messages of this name, or of any name.
+    /// Injects a fault into the next `times` messages named `message`, for tests. `None` matches every message.
     pub fn plan(&self, message: Option<&str>, fault: MessageFault, times: u32) {
         self.schedule(PlannedFault { message: message.map(str::to_owned), fault, times, skip: 0 });
     }
@@ -424,8 +426,8 @@ impl Recorder {
         let ActiveHandler { slot, kind, id, taken_ns, interest, shown } = at;
         let handled_ns = now_ns.saturating_sub(taken_ns);
         let mut state = self.state.lock();
-        // A hung thread may get here long after the actor was restarted, so clear the current message only if it is
-        // ours.
+        // Clear the current message only if it is still this one. A hung thread may get here long after the actor has
+        // restarted and moved on to other messages.
         state.handling = state.handling.filter(|(_, handled, _)| *handled != id);
         state.handled += 1;
         state.window.count(now_ns);
@@ -478,7 +480,7 @@ struct ActiveHandler {
     shown: Option<String>,
 }
 
-/// A message that is being handled. If its handler panics, the guard records that when it is dropped.
+/// A guard that is held while a message is handled. Dropping it records whether the handler returned or panicked.
 #[must_use = "the message counts as handled when this is dropped"]
 pub struct Handled<'a> {
     at: Option<ActiveHandler>,

@@ -13,7 +13,8 @@ const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 #[derive(Debug)]
 pub(super) struct MessageKind {
     pub stats: KindStats,
-    /// Caches which taps, and whether the log, want these messages. It is valid while the hub's epoch equals `epoch`.
+    /// The cached set of outputs (taps and the log) that want messages of this name. The cache is valid while the hub's
+    /// epoch equals `epoch`.
     pub interest: TapInterest,
     pub epoch: u64,
 }
@@ -69,7 +70,7 @@ impl SlowestMessageTracker {
     }
 }
 
-/// An [`Entry`] in a compact form, as there are thousands of recorders.
+/// A compact form of [`Entry`]. It saves memory, because a node can have thousands of recorders.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PackedEntry {
     pub id: MessageId,
@@ -80,7 +81,7 @@ pub(super) struct PackedEntry {
     pub handled_ns: u64,
     pub answered_ns: u64,
     pub sender: PathId,
-    /// The payload size. No message reaches 4 GiB.
+    /// The payload size in bytes. A `u32` suffices, because no message reaches 4 GiB.
     pub bytes: u32,
     pub items: u32,
     /// The message's index in [`RecorderState::kinds`].
@@ -128,8 +129,8 @@ impl RecorderState {
         }
         if self.ring.len() < entries_max {
             if self.ring.len() == self.ring.capacity() {
-                // Grow slowly: most recorders see few messages, and the limit is low when there are thousands of
-                // recorders.
+                // Grow the ring in small steps to save memory. Most recorders see few messages, and on a node with
+                // thousands of recorders, each may keep only a few.
                 let len = self.ring.len();
                 self.ring.reserve_exact((len / 2).clamp(1, entries_max - len));
             }

@@ -48,8 +48,8 @@ pub fn current() -> WorkScope {
     CURRENT.get()
 }
 
-/// Changes the scope until the guard is dropped. Do not hold the guard
-/// over an `await`: other tasks of the thread would run in this scope.
+/// Makes `scope` the calling thread's scope until the guard is dropped. Do not hold the guard across an `await`,
+/// because the work of the thread's other tasks would be attributed to this scope.
 #[must_use = "the scope ends when the guard is dropped"]
 pub fn enter(scope: WorkScope) -> ScopeGuard {
     ScopeGuard { before: CURRENT.replace(scope), _here: std::marker::PhantomData }

@@ -1,5 +1,5 @@
-//! Spans of sampled requests, as plain data. They are made where the work is done
-//! and passed to an exporter. A request that is not sampled costs one branch.
+//! Tracing spans for sampled requests. The code that does the work creates each span as plain data, and passes it to an
+//! exporter. For a request that is not sampled, tracing costs only one branch.
 
 use super::metrics::{Metrics, Outcome, ProtocolMetrics};
 use super::{Call, TraceContext};
@@ -54,7 +54,8 @@ impl From<u64> for Attribute {
     }
 }
 
-/// The smallest change of the wall clock's offset that counts as an adjustment instead of imprecision.
+/// The smallest shift of the wall clock against the monotonic clock that is treated as a real clock adjustment. Smaller
+/// shifts are ignored as measurement noise.
 const EPOCH_SLACK_NS: u64 = 50_000_000;
 
 /// A span that has ended.
@@ -80,13 +81,13 @@ pub struct SpanRecord {
     pub error: Option<Cow<'static, str>>,
 }
 
-/// Exports spans. Called on the thread that made the span, so it must neither wait nor fail.
+/// An exporter of spans. It is called on the thread that does the traced work, so it must neither block nor fail.
 pub trait SpanSink: Send + Sync + 'static {
-    /// Takes a span, or drops and counts it.
+    /// Accepts a span for export. If the exporter cannot accept the span, it counts the span as dropped.
     fn submit(&self, span: SpanRecord);
 }
 
-/// A request that a front end is handling.
+/// The timing and tracing state of a request that a front end is handling.
 #[derive(Debug, Clone, Copy)]
 pub struct Begun {
     /// The context that is stamped on all messages for this request. If the request is sampled, the context contains
@@ -107,7 +108,8 @@ pub struct Tracer {
     threshold: Option<u64>,
     ids: AtomicU64,
     clock: Arc<dyn Clock>,
-    /// Wall time at monotonic zero (nanoseconds since 1970 UTC), as of the last adjustment.
+    /// The offset that converts monotonic time to nanoseconds since 1970 UTC. It is updated when the wall clock is
+    /// adjusted.
     epoch_ns: AtomicU64,
 }
 
@@ -139,7 +141,7 @@ impl Tracer {
 
     /// Returns a new span id, which is never 0.
     pub fn new_id(&self) -> u64 {
-        // The ids are well distributed, and differ for each value of the counter.
+        // Scramble a counter with the random number generator, so that the ids are distinct and well distributed.
         let seed = self.ids.fetch_add(Chance::STEP, Ordering::Relaxed);
         Chance::new(seed).next_u64().max(1)
     }
@@ -189,7 +191,7 @@ impl Tracer {
         self.submit(name, SpanKind::Internal, place, parent_id, from..to, attributes, error);
     }
 
-    /// Records the span of a whole command that sends requests to nodes.
+    /// Records a client span that covers a whole CLI command, including all its requests to nodes.
     pub fn client(
         &self,
         name: &'static str,
@@ -238,8 +240,9 @@ impl Tracer {
 }
 
 impl Tracer {
-    /// Follows adjustments of the wall clock while the node runs. Small differences are ignored: they
-    /// come from the clock's resolution and would shift the spans of a trace against each other.
+    /// Returns the offset that converts monotonic time to wall-clock time, and updates it if the wall clock was
+    /// adjusted. Small differences are ignored, because they come from the clock's resolution and would misalign the
+    /// spans of a trace.
     fn epoch_ns(&self) -> u64 {
         let known = self.epoch_ns.load(Ordering::Relaxed);
         let fresh = epoch_ns(&*self.clock);
@@ -306,7 +309,7 @@ impl Instruments {
     }
 }
 
-/// Wall time at monotonic zero (nanoseconds since 1970 UTC), as of now.
+/// Measures the offset that converts the clock's monotonic time to nanoseconds since 1970 UTC.
 fn epoch_ns(clock: &dyn Clock) -> u64 {
     let wall_ms = u64::try_from(clock.wall().0).unwrap_or(0);
     (wall_ms * 1_000_000).saturating_sub(nanos(clock.monotonic()))

@@ -36,7 +36,7 @@ impl Attention {
 
 /// Decides which messages are logged.
 pub trait MessageFilter: Send + Sync + 'static {
-    /// Whether messages of this name, handled by the actor of this path, are logged.
+    /// Returns whether to log the messages named `message` that the actor at `path` handles.
     fn wants(&self, path: &str, message: &str) -> bool;
     /// Returns the epoch that advances whenever the results of `wants` change.
     fn attention(&self) -> Arc<Attention>;
@@ -49,8 +49,8 @@ pub struct TappedMessage {
     pub path: Arc<str>,
     /// The recorder's entry for the message.
     pub entry: Entry,
-    /// The message's `Debug` output. If only taps for slow messages want the message, this text just gives its size.
-    /// For a response, the text is empty.
+    /// The message's `Debug` output. If the message is wanted only by taps with a `slower_than` filter, the text just
+    /// states its size. For a response, the text is empty.
     pub shown: String,
 }
 
@@ -67,11 +67,11 @@ impl Entry {
 pub struct TapFilter {
     /// The pattern of actor paths.
     pub pattern: Pattern,
-    /// The names of messages; empty for all.
+    /// The names of the messages to show. An empty list selects all messages.
     pub messages: Vec<String>,
-    /// The minimum duration of the handler, or of the time until the response.
+    /// Selects only messages whose handler, or whose response, took at least this long.
     pub slower_than: Duration,
-    /// The sampling rate: one in this many messages is shown. 0 and 1 show all.
+    /// The sampling rate. One in this many messages is shown, and the values 0 and 1 show every message.
     pub sample: u64,
     /// The capacity of the tap's queue.
     pub queue_len: usize,
@@ -143,7 +143,8 @@ impl Drop for Tap {
     }
 }
 
-/// The total number of messages in all recorders of a node. This allows 256 in each of 64 recorders (about 1 MiB).
+/// The number of messages that all recorders of a node may keep together (about 1 MiB). With 64 recorders, for example,
+/// each keeps 256 messages.
 const ENTRIES_IN_ALL: usize = 16 << 10;
 /// The minimum number of messages per recorder, which takes precedence over `ENTRIES_IN_ALL`.
 const ENTRIES_EACH_MIN: usize = 8;
@@ -285,7 +286,7 @@ impl Hub {
         recorder
     }
 
-    /// Removes a recorder that is dropped, unless a new one already has its path.
+    /// Unregisters a recorder that is being dropped, unless a new recorder has already replaced it at the same path.
     pub(super) fn forget(&self, gone: &Recorder) {
         let mut recorders = self.recorders.lock();
         let path = gone.path_text();
@@ -294,7 +295,7 @@ impl Hub {
         }
     }
 
-    /// The limit of messages for each recorder, which keeps the memory of many recorders bounded.
+    /// Returns how many messages each recorder may keep. The limit falls as recorders are added, to bound their memory.
     pub(super) fn entries_per_recorder(&self) -> usize {
         self.entries_each.load(Ordering::Relaxed)
     }
@@ -329,7 +330,7 @@ impl Hub {
         self.attention.epoch()
     }
 
-    /// Returns the interest of the taps and the log in messages of this name from this actor.
+    /// Returns which outputs (taps and the log) want the messages named `message` of the actor at `path`.
     pub(super) fn interest(&self, path: &str, message: &str) -> TapInterest {
         let log = match &self.filter {
             Some(filter) => filter.wants(path, message),
@@ -341,8 +342,8 @@ impl Hub {
     }
 
     /// Applies each tap's sampling rate to a message. Returns the taps that still want the message, and whether its
-    /// `Debug` output is needed. Taps for slow messages are sampled later, when the duration is known, and do not by
-    /// themselves cause `Debug` output to be rendered.
+    /// `Debug` output must be rendered. Taps with a `slower_than` filter are sampled later, once the handler's duration
+    /// is known, and never require the `Debug` output.
     pub(super) fn apply_sampling(&self, interest: TapInterest) -> (TapInterest, bool) {
         let mut taps = 0;
         let mut is_shown = interest.log;
@@ -376,18 +377,19 @@ impl Hub {
         }
     }
 
-    /// Logs the number of messages that were suppressed since the last such line. Readers of the counts call this,
-    /// because after a burst there may be no later message to trigger the report.
+    /// Warns of any messages that the log's rate limit has suppressed since the last warning. The next logged message
+    /// normally triggers that warning, but none may follow a burst, so code that reads the hub's counters calls this
+    /// too.
     pub fn tell_of_unlogged(&self) {
         self.warn_of_unlogged(self.rate.take_unreported());
     }
 
-    /// Messages that were not logged because there were too many, in total.
+    /// Returns the total number of messages that the log's rate limit has suppressed.
     pub fn unlogged(&self) -> u64 {
         self.rate.refused.load(Ordering::Relaxed)
     }
 
-    /// Passes a message to the log and taps that want it, after [`Hub::apply_sampling`].
+    /// Passes a message to the log and to the taps in `interest`. Call [`Hub::apply_sampling`] first.
     pub(super) fn publish(&self, interest: TapInterest, seen: TappedMessage) {
         match (interest.log, interest.taps) {
             (true, 0) => return self.log(seen),
@@ -427,11 +429,11 @@ impl fmt::Debug for Hub {
     }
 }
 
-/// Whether the log and which taps want messages of one name from one actor.
+/// The set of outputs (the log and individual taps) that want one type of message from one actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct TapInterest {
     pub(super) log: bool,
-    /// A bit for each tap.
+    /// A bit mask of the taps that want the messages.
     pub(super) taps: u16,
 }
 

@@ -28,7 +28,7 @@ fn fixture(entries_max: usize) -> Fixture {
 }
 
 impl Fixture {
-    /// Sends a message and handles it for this long. `within` runs in the handler and may send others.
+    /// Simulates a message whose handler takes `took_ms`. `within` runs inside the handler, and may send more messages.
     fn pass(&self, name: &'static str, took_ms: u64, within: impl FnOnce()) -> Stamp {
         let stamp = Stamp::now(&*self.clock);
         drop(self.mailbox.post());

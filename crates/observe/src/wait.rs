@@ -1,4 +1,4 @@
-//! The wait state of a partition's worker, and its start time. The code that waits sets it.
+//! Records what a partition's worker is waiting for, and since when. The waiting code reports this itself.
 
 use duramen_model::Clock;
 use parking_lot::Mutex;
@@ -24,15 +24,15 @@ pub enum Wait {
         /// The bytes that must be free before writes are accepted again.
         free_bytes: u64,
     },
-    /// The process must have fewer open files before the log can be opened.
+    /// The log cannot be opened until the process has closed some of its open files.
     Files,
-    /// Blocks are being prepared for later writes.
+    /// Disk blocks are being prepared in advance for later writes.
     Prepare,
     /// Old segments are being removed and a checkpoint is being written.
     Tend,
     /// The current flush must complete before the next Raft entry is created.
     Flush,
-    /// The worker waits up to a millisecond for other producers' records for the same entry.
+    /// The worker is waiting up to a millisecond for more producers' records, to combine them into one Raft entry.
     Gather,
 }
 
@@ -60,7 +60,7 @@ impl Wait {
 pub struct WaitCell(Mutex<(Wait, Duration)>);
 
 impl WaitCell {
-    /// Sets what the worker waits for. If that is the same as before, the start of the wait does not change.
+    /// Records what the worker is waiting for. Repeating the current value keeps the wait's original start time.
     pub fn set(&self, wait: Wait, clock: &dyn Clock) {
         let mut cell = self.0.lock();
         if cell.0 != wait {

@@ -2,7 +2,8 @@
 
 /// The version, which is the same for all crates.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The commit, or `unknown` unless `DURAMEN_COMMIT` was set for the build, as it is for releases.
+/// The git commit of this build, taken from `DURAMEN_COMMIT` at build time. The release scripts set that variable.
+/// Builds without it report `unknown`.
 pub const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 pub const VERSION_AND_COMMIT: &str =
     concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILT_FROM_COMMIT"), ")");

@@ -1,4 +1,4 @@
-//! Resolves host names within a time limit. The system's resolver has none that a caller can set.
+//! Resolves host names with a timeout, which the system resolver's API does not offer.
 
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Notifications to systemd (`Type=notify-reload`): ready, reloading, stopping, status and watchdog.
 //!
-//! Nothing is sent without `NOTIFY_SOCKET` in the environment. A notice that cannot be
-//! sent is logged and otherwise ignored: a node works with or without a service manager.
+//! Notifications are sent only if `NOTIFY_SOCKET` is set. A failure to send one is logged and otherwise ignored,
+//! because a node does not depend on a service manager.
 
 use sd_notify::NotifyState;
 use slog::{Logger, debug, warn};
@@ -47,8 +47,8 @@ impl Notifier {
         self.send(&[NotifyState::Status(status)]);
     }
 
-    /// Extends the startup timeout. Without this, the manager would kill the node during a long recovery and restart
-    /// it, forever.
+    /// Extends the service manager's startup timeout. Otherwise, a node with a long recovery would be killed and
+    /// restarted in an endless loop.
     pub fn extend_start(&self, by: Duration) {
         let micros = u32::try_from(by.as_micros()).unwrap_or(u32::MAX);
         self.send(&[NotifyState::ExtendTimeoutUsec(micros)]);
@@ -60,8 +60,9 @@ impl Notifier {
         sd_notify::watchdog_enabled(false, &mut micros).then(|| Duration::from_micros(micros))
     }
 
-    /// Sends watchdog notices while the future is polled. Each needs a successful `round_trip` through the root
-    /// supervisor, so that a hung node is not reported as healthy. Returns at once if the manager expects no notices.
+    /// Sends periodic watchdog notifications to the service manager until the future is dropped. Before each one,
+    /// `round_trip` must get a response from the root supervisor, so that a hung node is not reported as healthy.
+    /// Returns immediately if the watchdog is not enabled.
     pub async fn feed_watchdog(&self, mut round_trip: impl AsyncFnMut() -> bool) {
         let Some(interval) = self.watchdog_interval() else { return };
         // Notify at a third of the watchdog interval, so that two notifications may be late before the service manager
@@ -91,8 +92,8 @@ impl Notifier {
     }
 }
 
-/// Sends to an abstract socket, which service managers other than systemd may name with `@`. The `sd_notify` crate
-/// supports only paths.
+/// Sends notifications to a Linux abstract socket, which the `sd_notify` crate does not support. Service managers other
+/// than systemd may use such a socket, in which case `NOTIFY_SOCKET` starts with `@`.
 #[cfg(target_os = "linux")]
 fn send_to_abstract(name: &[u8], notices: &[NotifyState<'_>]) -> io::Result<()> {
     use std::os::linux::net::SocketAddrExt;

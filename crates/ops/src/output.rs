@@ -1,4 +1,4 @@
-//! Writes to standard output and standard error that cannot keep a process from exiting.
+//! Helpers that keep a blocked write to standard output or standard error from preventing the process's exit.
 //!
 //! A write to a pipe that nobody reads blocks forever, and cannot be interrupted. Such writes therefore run on their
 //! own thread, which the process can abandon.
@@ -9,12 +9,13 @@ use std::thread;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The time that the final output may make no progress before it is abandoned.
+/// The time after which an exiting process abandons output that is making no progress.
 const STALL_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of `STALL_MAX` periods that a slow reader gets in total.
+/// The maximum number of `STALL_MAX` periods for which an exiting process waits for output that is progressing slowly.
 const PERIODS_MAX: u32 = 5;
 
-/// Runs `write` on another thread. Waits for it while the count that `progress` returns keeps changing, within a limit.
+/// Runs `write` on another thread, and waits for it to finish. Stops waiting if the counter that `progress` returns
+/// stays unchanged for `STALL_MAX`, and in any case after `PERIODS_MAX` such periods.
 pub fn finish_or_abandon(write: impl FnOnce() + Send + 'static, progress: impl Fn() -> u64) {
     let (running, finished) = mpsc::channel::<()>();
     // If the thread cannot be spawned, the sender is dropped and the wait below returns immediately.
@@ -31,16 +32,16 @@ pub fn finish_or_abandon(write: impl FnOnce() + Send + 'static, progress: impl F
     }
 }
 
-/// Prints a process's last message to standard error, unless that is blocked.
+/// Prints the process's final message to standard error. Gives up after `STALL_MAX` if the write blocks.
 pub fn print_last_error(message: String) {
     // A failed write to standard error is ignored, because there is nowhere to report it.
     finish_or_abandon(move || drop(writeln!(io::stderr(), "{message}")), || 0);
 }
 
-/// Runs `write` on another thread, so that the caller still handles signals while it blocks.
+/// Runs `write` on another thread, so that the caller can handle signals even while `write` is blocked.
 ///
 /// # Errors
-/// The thread cannot be started.
+/// Fails if the thread cannot be started.
 pub async fn in_background<T: Send + 'static>(
     write: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {

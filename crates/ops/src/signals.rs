@@ -1,8 +1,8 @@
 //! Signal handling for nodes and commands.
 //!
-//! TERM and INT drain the node, and a second one makes it exit immediately. HUP reloads the configuration, and QUIT
-//! logs the tree of actors. USR1 conventionally reopens log files. There are none here, because the log goes to
-//! standard error, but the signal is caught so that a log rotator does not kill the node.
+//! TERM and INT drain the node, and a second such signal makes it exit immediately. HUP reloads the configuration, and
+//! QUIT logs the tree of actors. USR1, which conventionally reopens log files, has no effect because the node logs to
+//! standard error. It is still caught, so that a log rotator does not kill the node.
 
 use std::fmt;
 use std::io;
@@ -88,7 +88,7 @@ pub enum SignalAction {
     ReopenFiles,
 }
 
-/// Listens for signals from its creation on.
+/// A node's signal listener. It receives the signals that arrive after it was created.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: Signal,
@@ -103,7 +103,7 @@ impl Signals {
     /// Replaces the default handling of the signals. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// The system refuses to register a signal.
+    /// Fails if a signal handler cannot be registered.
     pub fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

@@ -4,8 +4,8 @@
 /// length.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// The candidate that is most similar to `text`, ignoring case, if its
-/// similarity is at least `similarity_min` (Jaro-Winkler, 1 is equal).
+/// Returns the candidate that is most similar to `text`, ignoring case, or `None` if none reaches `similarity_min`.
+/// Similarity is the Jaro-Winkler score, which is 1 for equal strings.
 pub fn nearest<'a>(
     text: &str,
     candidates: impl IntoIterator<Item = &'a str>,

@@ -3,12 +3,14 @@
 use crate::{Error, MAGIC, Schema};
 use std::collections::BTreeMap;
 
-/// The maximum number of cached ids. Beyond this limit or `KEPT_BYTES_MAX`, the decoder clears its cache before it adds
-/// another schema. A parsed schema can need 200 times the size of its text.
+/// The maximum number of schema ids in the decoder's cache. Beyond this limit, the cache is cleared before another
+/// schema is added.
 const KEPT_MAX: usize = 10_000;
+/// The total size of schema texts beyond which the cache is cleared. The limit is low, because a parsed schema can need
+/// 200 times as much memory as its text.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the schema id of a key or value, or `None` if it is not in the wire format.
+/// Returns the schema id of a record's key or value, or `None` if the bytes are not in Confluent's wire format.
 pub fn schema_id(bytes: &[u8]) -> Option<u32> {
     let [MAGIC, id @ ..] = *bytes.first_chunk::<5>()? else { return None };
     // No registry assigns ids outside 1 to `i32::MAX`. The check matters because small 8-byte integers, which are
@@ -31,8 +33,8 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Decodes a key or value, or returns `None` if it is not in the wire format. The result of `fetch` is cached for
-    /// each id, even if it is an error.
+    /// Decodes a record's key or value, or returns `None` if it is not in Confluent's wire format. `fetch` loads a
+    /// schema by id. Its result is cached, even if it is an error.
     pub fn decode(
         &mut self,
         bytes: &[u8],
@@ -51,7 +53,7 @@ impl Decoder {
         Some(DecodedPayload { id, json })
     }
 
-    /// Returns the cached schema of an id. Only the most recently decoded id is certain not to have been evicted.
+    /// Returns the cached schema with this id. Any schema except the most recently used one may have been evicted.
     pub fn schema(&self, id: u32) -> Option<&Schema> {
         self.schemas.get(&id)?.as_ref().ok()
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The length at which error texts are truncated, because they quote schemas and records.
+/// The length at which error texts are truncated. They quote parts of schemas and records, which can be very long.
 const TEXT_BYTES_MAX: usize = 400;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

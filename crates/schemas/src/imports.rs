@@ -15,7 +15,7 @@ pub struct Import {
 /// first one is used.
 ///
 /// # Errors
-/// `fetch` fails, there are too many references, or a reference has a different format.
+/// Fails if `fetch` fails, if there are too many references, or if a referenced schema has a different format.
 pub fn imports<E: From<Error>>(
     definition: &Definition,
     fetch: &mut dyn FnMut(&Reference) -> Result<Definition, E>,

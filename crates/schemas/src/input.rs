@@ -1,4 +1,4 @@
-//! Input for [`Schema::encode`] that is not quite JSON: lines with a bare string, and rows of CSV.
+//! Converts lines with an unquoted string, and CSV rows, into the JSON that [`Schema::encode`] expects.
 
 use crate::{Error, ParsedSchemaBody, Schema};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -14,8 +14,8 @@ pub struct TopLevelTypes {
 }
 
 impl TopLevelTypes {
-    /// Returns whether a line may be read as an unquoted string. A line that begins like one of the schema's arrays or
-    /// objects may not: it is a malformed record, and must not be stored as text.
+    /// Returns whether `line` may be interpreted as an unquoted string. If the schema accepts arrays or objects and the
+    /// line starts like one, this returns `false`, so that malformed JSON is reported instead of being stored as text.
     fn accepts_bare_string(self, line: &str) -> bool {
         match line.trim_start().as_bytes().first() {
             Some(b'[') => self.strings && !self.arrays,
@@ -34,10 +34,10 @@ impl Schema {
         }
     }
 
-    /// Like [`Schema::encode`], but also takes a string without its quotes, if the line does not fit as JSON.
+    /// Like [`Schema::encode`], but treats `line` as an unquoted string if it does not match the schema as JSON.
     ///
     /// # Errors
-    /// The line matches the schema neither as JSON nor as a bare string.
+    /// Fails if the line matches the schema neither as JSON nor as an unquoted string.
     pub fn encode_line(&self, id: u32, line: &[u8]) -> Result<Vec<u8>, Error> {
         let Some(line) =
             str::from_utf8(line).ok().filter(|line| self.top_level().accepts_bare_string(line))
@@ -72,7 +72,7 @@ impl Schema {
     /// a missing field.
     ///
     /// # Errors
-    /// The row does not fit the schema; the error names the field.
+    /// Fails if the row does not match the schema. The error names the offending field.
     pub fn encode_row(&self, id: u32, row: &[u8]) -> Result<Vec<u8>, Error> {
         let Ok(Row(cells)) = serde_json::from_slice(row) else { return self.encode(id, row) };
         let mut members = Vec::with_capacity(cells.len());
@@ -93,7 +93,7 @@ impl Schema {
         if text.is_empty() {
             return self.field_accepts(column, &Value::Null).then(|| "null".into());
         }
-        // Spreadsheets write TRUE, and Python writes True.
+        // Accept booleans in any letter case, because spreadsheets write `TRUE` and Python writes `True`.
         let boolean = ["true", "false"].into_iter().find(|it| text.eq_ignore_ascii_case(it));
         let json = boolean.unwrap_or(text);
         match serde_json::from_str(json) {

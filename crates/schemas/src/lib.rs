@@ -33,13 +33,14 @@ const MAGIC: u8 = 0;
 /// A parsed schema, together with its references.
 #[derive(Debug)]
 pub struct Schema {
-    /// The text to store: JSON without white space, or Protobuf's source.
+    /// The text that the registry stores. It is compact JSON for Avro and JSON Schema, and source code for Protobuf.
     pub text: String,
-    /// The normal form whose hash the registry stores. It includes defaults, documentation and options. It must never
-    /// change for a text that a release has accepted: new equivalences belong in [`Schema::lookup_form`].
+    /// The normal form whose hash the registry stores. It includes defaults, documentation and options. The form must
+    /// never change for a schema that an earlier release accepted, or the stored hash would no longer match. To treat
+    /// more schemas as equivalent, change [`Schema::lookup_form`] instead.
     pub canonical: String,
     parsed: ParsedSchemaBody,
-    /// The size of the schema including its imports, of which it holds a parsed copy.
+    /// The schema's size in bytes. Its imports are included, because each schema holds its own parsed copy of them.
     bytes: usize,
 }
 
@@ -51,10 +52,10 @@ enum ParsedSchemaBody {
 }
 
 impl Schema {
-    /// Parses a schema. Protobuf may also be a `FileDescriptorProto` in base64.
+    /// Parses a schema. A Protobuf schema may be given as source code or as a base64-encoded `FileDescriptorProto`.
     ///
     /// # Errors
-    /// The schema is invalid, or exceeds a limit.
+    /// Fails if the schema is invalid or exceeds a limit.
     pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Error> {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
@@ -77,8 +78,9 @@ impl Schema {
         }
     }
 
-    /// Returns a text that is equal for all spellings of this schema. `normalize` also ignores the differences that
-    /// Confluent's `normalize=true` ignores. The text is never stored, so it may change between releases.
+    /// Returns a key for finding this schema in the registry, which is the same for all equivalent ways of writing it.
+    /// If `normalize` is set, the key also ignores the differences that Confluent's `normalize=true` ignores. The key
+    /// is never stored, so it may change between releases.
     pub fn lookup_form(&self, normalize: bool) -> String {
         match &self.parsed {
             ParsedSchemaBody::Avro(schema) => schema.lookup_form(normalize),
@@ -91,7 +93,7 @@ impl Schema {
     /// not pass them.
     ///
     /// # Errors
-    /// An Avro name has a character that Avro's Java library rejects.
+    /// Fails if an Avro name contains a character that Avro's Java library rejects.
     pub fn check_new(&self) -> Result<(), Error> {
         match &self.parsed {
             ParsedSchemaBody::Avro(schema) => schema.check_names(),
@@ -140,17 +142,17 @@ impl Schema {
         }
     }
 
-    /// Returns the Protobuf source with `map<K, V>` fields in place of explicit map entry messages, as Confluent's
-    /// `normalize=true` stores it. Returns `None` if the replacement would change no message index.
+    /// Returns the Protobuf source with its explicit map entry messages replaced by `map<K, V>` fields, which is what
+    /// Confluent stores with `normalize=true`. Returns `None` if all message indexes would stay the same anyway.
     pub fn text_without_map_entries(&self) -> Option<&str> {
         let ParsedSchemaBody::Protobuf(schema) = &self.parsed else { return None };
         schema.has_message_after_spelled_entry().then_some(&self.canonical)
     }
 
-    /// Chooses the Protobuf message that [`Schema::encode`] writes, in place of the first one.
+    /// Selects the Protobuf message type that [`Schema::encode`] writes. The default is the schema's first message.
     ///
     /// # Errors
-    /// The schema has no such message.
+    /// Fails if the schema has no message with this name.
     pub fn choose_message(&mut self, name: &str) -> Result<(), Error> {
         match &mut self.parsed {
             ParsedSchemaBody::Protobuf(schema) => schema.choose(name),
@@ -161,7 +163,7 @@ impl Schema {
     /// Converts the bytes after a record's schema id to one line of JSON.
     ///
     /// # Errors
-    /// The bytes do not match the schema, or exceed a limit.
+    /// Fails if the bytes do not match the schema, or exceed a limit.
     pub fn decode(&self, body: &[u8]) -> Result<String, Error> {
         check_size(body)?;
         match &self.parsed {
@@ -171,10 +173,10 @@ impl Schema {
         }
     }
 
-    /// Converts JSON to a record in the wire format.
+    /// Converts JSON to a record in Confluent's wire format, with the schema id `id`.
     ///
     /// # Errors
-    /// The JSON does not match the schema; the error names the field.
+    /// Fails if the JSON does not match the schema. The error names the offending field.
     pub fn encode(&self, id: u32, json: &[u8]) -> Result<Vec<u8>, Error> {
         check_size(json)?;
         let mut record = vec![MAGIC];

@@ -12,10 +12,10 @@ pub const IMPORTS_BYTES_MAX: usize = 4 << 20;
 pub const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of a decoded record's JSON.
 pub const DECODED_BYTES_MAX: usize = 32 << 20;
-/// The maximum nesting depth of a schema or a record. A stack overflow would abort the process.
+/// The maximum nesting depth of a schema or a record. It prevents a stack overflow, which would abort the process.
 pub const DEPTH_MAX: usize = 100;
-/// The stack size of a thread that parses, compares or converts. Unoptimized code needs 11 MiB for [`DEPTH_MAX`]
-/// levels.
+/// The stack size for a thread that parses or compares schemas, or converts records. An unoptimized build needs 11 MiB
+/// for [`DEPTH_MAX`] nesting levels.
 pub const STACK_BYTES: usize = 32 << 20;
 /// The maximum number of incompatibilities that one comparison reports.
 pub const OBSTACLES_MAX: usize = 10;
@@ -48,8 +48,10 @@ impl SchemaWorkBudget {
         Self(steps)
     }
 
+    /// Deducts `steps` from the budget.
+    ///
     /// # Errors
-    /// The budget is exhausted. All later calls fail too.
+    /// Fails if the budget is exhausted. All later calls then fail too.
     pub fn spend(&mut self, steps: usize) -> Result<(), Error> {
         self.0 = self.0.saturating_sub(steps as u64);
         if self.0 == 0 {

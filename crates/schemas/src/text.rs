@@ -1,4 +1,4 @@
-//! Reads and writes JSON within the limits.
+//! Reads and writes JSON, enforcing the crate's limits on size and nesting depth.
 
 use crate::Error;
 use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX};
@@ -85,8 +85,8 @@ impl io::Write for SizeLimitedBuffer {
     }
 }
 
-/// A formatter that limits nesting depth. Protobuf's `Any` is decoded during serialization, so only the output reveals
-/// its depth.
+/// A JSON formatter that limits nesting depth. The depth cannot be checked beforehand, because the content of a
+/// Protobuf `Any` is decoded only while it is being serialized.
 struct DepthLimitedFormatter(usize);
 
 impl Formatter for DepthLimitedFormatter {

@@ -10,17 +10,17 @@ use std::hash::{BuildHasher, Hash};
 use std::time::Duration;
 
 /// The maximum ratio of records in the log to live keys. Beyond it, the oldest live records are appended again, so that
-/// the log's start can be deleted. A ratio of 2 would be too low: a queue that is consumed in order has one tombstone
-/// for each live message, so nearly every message would be rewritten.
+/// the beginning of the log can be deleted. A ratio of 2 would be too low. A queue that is consumed in order already
+/// has one tombstone for each live message, so nearly every message would be rewritten.
 const LOG_PER_LIVE: u64 = 4;
 /// The number of records by which the log may exceed `LOG_PER_LIVE` times the live keys. Beyond that, the oldest live
 /// records are appended again.
 const LOG_SLACK: u64 = 1_000;
 
-/// The new state of one key; `None` removes the key. It becomes one record.
+/// A change to one key of a service's state, which is stored as one record. A value of `None` removes the key.
 ///
-/// A change with an empty key is an event that updates other keys, such as the lease of several queue messages. It
-/// stays in the log as long as the earlier records of those keys do.
+/// A change with an empty key is a special event that updates several other keys at once, for example to lease several
+/// queue messages. Its record stays in the log for as long as the earlier records of those keys do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyChange {
     pub key: Bytes,
@@ -56,7 +56,8 @@ pub trait Service: Send + Sync + 'static {
     /// The key of a record, as it is kept in memory.
     type Key: Eq + Hash + Send + Sync + for<'a> From<&'a [u8]> + 'static;
 
-    /// Applies a committed record. Called with the log's records in order, never while this replica leads.
+    /// Applies a committed record to the state. Records are applied in log order. This is not called while the replica
+    /// is the leader, because a leader updates its state when it handles each request.
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>);
 
     /// Returns the current state of a key, encoded as for a [`KeyChange`], or `None` if there is no such key. `stored`
@@ -87,13 +88,14 @@ pub trait Service: Send + Sync + 'static {
         Some(("Request", ""))
     }
 
-    /// Returns whether a response is only a hint for a task on this node, and so needs no leadership confirmation.
-    /// Without this exemption, a polling task would keep the partition's Raft group from becoming idle.
+    /// Returns whether a response is only a hint, such as one for a task on this node. A hint may be sent without first
+    /// confirming leadership with a majority. Otherwise, a polling task would keep the partition's Raft group from ever
+    /// becoming idle.
     fn is_hint(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Undoes the effects of a response that could not be delivered, because its client stopped waiting.
+    /// Undoes the effects of a response that was not delivered because its client had stopped waiting.
     fn take_back(&mut self, _answer: Self::Answer, _now: StepTime) -> ServiceStep<Self::Answer> {
         ServiceStep::default()
     }
@@ -111,7 +113,8 @@ pub struct StepTime {
 /// Tracks the offset of each key's newest record, and therefore how much of the log is still needed.
 #[derive(Debug)]
 pub(crate) struct LiveRecords<K> {
-    /// The records in offset order. The first is always live; outdated ones stay until there are too many.
+    /// The tracked records in offset order. The first entry is always live. Entries for superseded records are removed
+    /// lazily, when they reach the front or become too numerous.
     places: VecDeque<LiveRecord<K>>,
     /// The sequence number of the first entry in `places`. Sequence numbers wrap around.
     first: u32,
@@ -161,7 +164,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         Some(place(number).offset())
     }
 
-    /// Advances past a gap: there are no further records before `next`.
+    /// Advances to the offset `next`, skipping a range of offsets that hold no records.
     pub fn skip_to(&mut self, next: Offset) {
         self.next = self.next.max(next);
     }
@@ -199,8 +202,8 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
             let hash_of = |at: &u32| hasher.hash_one(&places[at.wrapping_sub(*first) as usize].key);
             by_key.shrink_to(2 * by_key.len(), hash_of);
         }
-        // This compaction of `places` is rare, because the leader normally rewrites the oldest records before so many
-        // outdated entries accumulate.
+        // Drop all outdated entries if too many have accumulated. This is rare, because the leader normally rewrites
+        // the oldest live records before that happens.
         if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
             places.retain(|place| place.offset != OUTDATED);
             *first = 0;

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 /// The time for which an imbalance must exceed the tolerated margin before it is corrected.
 pub const BALANCE_AFTER: Duration = Duration::from_secs(5 * 60);
-/// The minimum margin: two nodes may always differ by this many leaders or replicas.
+/// The smallest tolerated imbalance. Two nodes may always differ by this many leaders or replicas.
 const MARGIN_MIN: usize = 2;
-/// The margin as a percentage of the larger count, which applies if it exceeds `MARGIN_MIN`.
+/// The tolerated imbalance between two nodes, as a percentage of the more loaded node's leader or replica count. It
+/// applies if the result exceeds `MARGIN_MIN`.
 const MARGIN_PERCENT: usize = 10;
 /// The internal services whose partition leaders act as group coordinators and transaction coordinators.
 const COORDINATORS: [&str; 2] = ["groups", "transactions"];
@@ -25,7 +26,7 @@ pub enum BalanceScope {
     /// Nothing is balanced. The planner only repairs partitions.
     #[default]
     Nothing,
-    /// Leaders are balanced, which copies no records.
+    /// Only leaders are balanced, so no records are copied between nodes.
     Leaders,
     /// Leaders and replicas are balanced.
     All,
@@ -40,7 +41,7 @@ pub struct Usage {
     pub is_idle: bool,
 }
 
-/// The balancing parameters of a plan.
+/// Tells the placement planner what it may balance, and how costly each partition is to move.
 #[derive(Debug, Clone, Default)]
 pub struct BalanceParameters {
     pub scope: BalanceScope,
@@ -120,7 +121,8 @@ impl Balancer {
         due.map(|(scope, _)| *scope).max().unwrap_or_default()
     }
 
-    /// Records the current nodes, and returns the scope that their changes since the last update require.
+    /// Records the current nodes, and returns how much must be balanced because nodes have joined or become able to
+    /// lead since the last update.
     fn note_nodes(&mut self, plan: &PlacementPlanner<'_>, liveness: &NodeLiveness) -> BalanceScope {
         let fit = plan.catalogue.active_nodes().filter(|(id, node)| {
             (plan.is_alive(*id) || liveness.doubtful.contains(id))
@@ -147,7 +149,8 @@ impl Balancer {
     }
 }
 
-/// A function that takes a node's number of leaders or replicas, and returns how many fewer another node may have.
+/// A function that takes a node's leader or replica count, and returns the largest tolerated difference between that
+/// count and the count of a less loaded node.
 type ImbalanceTolerance = fn(usize) -> usize;
 
 fn margin(most: usize) -> usize {
@@ -255,8 +258,8 @@ impl PlacementPlanner<'_> {
     }
 
     /// Finds the shortest chain of leadership transfers from `start` to a node that leads too few partitions, and
-    /// returns the chain's last transfer. That one is made first, because doing so does not lengthen the remaining
-    /// chain.
+    /// returns the chain's last transfer. The chain is executed from its end, because making the last transfer never
+    /// lengthens the chain that remains.
     fn find_leader_transfer(
         &self,
         start: NodeId,
@@ -302,8 +305,8 @@ impl PlacementPlanner<'_> {
         moves.min_by_key(|(class, _)| *class).map(|(_, step)| step)
     }
 
-    /// Returns the first step of the cheapest move that does not increase the number of a partition's replicas in one
-    /// rack.
+    /// Returns the command that starts the cheapest replica move from the node `most` to the node `least`. Skips moves
+    /// that would put more of a partition's replicas into the same rack.
     fn move_replica(
         &self,
         balance: &BalanceParameters,

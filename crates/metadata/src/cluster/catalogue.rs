@@ -24,7 +24,7 @@ pub struct Catalogue {
     pub last_topic: u32,
     /// The highest replica incarnation assigned on any node.
     pub last_incarnation: u32,
-    /// The members of the controller's own group, as its leader last reported them.
+    /// The members of the controller's own Raft group, as its leader last reported them.
     #[serde(default)]
     pub controller: GroupMembers,
     /// The cluster's access policy, and whether it is enforced.
@@ -32,7 +32,7 @@ pub struct Catalogue {
     pub access: Access,
 }
 
-/// The members of a group, as its leader reported them.
+/// The members of a Raft group, as its leader reported them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GroupMembers {
     /// The leader's term.
@@ -107,8 +107,8 @@ impl Topic {
     }
 }
 
-/// The settings of a topic by key. These are keys of the `log` section of a node's configuration, and keys that only
-/// topics have.
+/// A topic's settings, by name. Some override a setting in the `log` section of the node configuration, and the others
+/// exist only for topics.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicSettings(pub BTreeMap<String, String>);
@@ -118,8 +118,9 @@ pub struct TopicSettings(pub BTreeMap<String, String>);
 pub struct Placement {
     /// The replicas, in order of leader preference.
     pub replicas: Vec<Replica>,
-    /// The initial voters of the group. The list never changes, even after some of them are gone, because every replica
-    /// must start from the same configuration. Empty if the first replica started alone, as it did before protocol 2.
+    /// The initial voters of the Raft group. The list never changes, even after some of them are removed, because every
+    /// replica must start from the same configuration. It is empty if the first replica started as the only voter,
+    /// which is how partitions were created before protocol 2.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founders: Vec<ReplicaId>,
     /// The term of the leader that last reported the group's members; older reports are ignored.
@@ -150,7 +151,7 @@ pub enum ReplicaState {
     Joining,
     /// The replica is a voter.
     Member,
-    /// The replica is being removed, and stays listed until its group has removed it.
+    /// The replica is being removed. It stays in the catalogue until it has left its Raft group.
     Leaving,
 }
 
@@ -159,7 +160,7 @@ pub enum ReplicaState {
 pub struct Hosted<'c> {
     /// The topic's name.
     pub topic: &'c TopicName,
-    /// The partition's group.
+    /// The id of the partition's Raft group.
     pub group: GroupId,
     /// The partition index.
     pub partition: u32,
@@ -192,7 +193,8 @@ impl Catalogue {
         })
     }
 
-    /// Returns the placement of a group, or `None` for an unknown group and for the controller's group.
+    /// Returns the placement of the partition with this Raft group id, or `None` if the id is unknown or belongs to the
+    /// controller.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         let (id, partition) = group.partition()?;
         let topic = self.topics.values().find(|topic| topic.id == id)?;
@@ -248,8 +250,8 @@ impl Catalogue {
         self.nodes.get(&id).map(|node| (id, node)).ok_or(NodeNotFound::Unknown)
     }
 
-    /// Returns the highest protocol that all members support, if it is newer than the cluster's protocol. In that case
-    /// all members have been upgraded.
+    /// Returns the protocol version that the cluster can switch to after an upgrade, which is the highest version that
+    /// all members support. Returns `None` if that version is not newer than the current one.
     pub fn protocol_to_raise(&self) -> Option<u32> {
         let members = self.nodes.values().filter(|node| node.state != NodeState::Removed);
         let spoken = members.map(|node| node.protocol_max).min()?;

@@ -41,15 +41,16 @@ pub(super) enum TopicSettingKind {
     Ratio,
     /// A version of Kafka.
     Version,
-    /// Kafka's list of pairs of partition and broker.
+    /// A list of replicas in Kafka's notation, as pairs of a partition index and a broker id.
     Replicas,
 }
 
-/// The settings of section `log` that a topic may have, each with the first protocol that accepts it. The others are
-/// in [`super::topic_settings`].
+/// The settings in a node's `log` section that a topic may override, each with the first protocol version that accepts
+/// it. The other topic settings are in [`super::topic_settings`].
 ///
-/// Rejected commands stay in the controller's log and are validated again at every start. If a newer version accepted
-/// one of them, later topics would get different ids. A new setting therefore needs a new protocol version.
+/// Adding a setting requires a new protocol version. Rejected commands stay in the controller's log, and are validated
+/// again whenever a node starts. If a newer release accepted a topic creation that was once rejected, all later topics
+/// would get different ids.
 const SETTINGS: [(&str, TopicSettingKind, u32); 9] = [
     ("retention_bytes", TopicSettingKind::Size, PROTOCOL_MIN),
     ("retention_age", TopicSettingKind::Age, PROTOCOL_MIN),
@@ -62,7 +63,7 @@ const SETTINGS: [(&str, TopicSettingKind, u32); 9] = [
     ("plugin_unavailable", TopicSettingKind::OneOf(&["reject", "skip"]), 6),
 ];
 
-/// The values that express unlimited retention, which are the largest values that a node accepts.
+/// The value that means "unlimited" for each retention setting. It is the largest value that a node accepts.
 pub const UNLIMITED: [(&str, &str); 2] =
     [("retention_age", "36500d"), ("retention_bytes", "1048576TiB")];
 
@@ -98,7 +99,7 @@ impl Rejection {
     }
 }
 
-/// Whether a text may be stored and shown: it is short and has no control characters.
+/// Returns whether `text` is safe to store and display, meaning that it is short and has no control characters.
 fn is_text(text: &str) -> bool {
     text.len() <= TEXT_BYTES_MAX && !text.chars().any(char::is_control)
 }

@@ -1,4 +1,4 @@
-//! Commands to the catalogue. They are proposed to the controller's group, one per record, as JSON.
+//! The commands that change the catalogue. Each command is proposed to the controller's Raft group as one JSON record.
 
 use super::access::AccessChange;
 use super::catalogue::TopicSettings;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// The first protocol in which records can be deleted up to an offset.
 const DELETE_RECORDS_SINCE: u32 = 5;
-/// The first protocol in which a client can name the nodes of new partitions.
+/// The first protocol version in which a client can choose the nodes that host new partitions.
 const NAMED_NODES_SINCE: u32 = 12;
 
 /// A change of the catalogue.
@@ -69,7 +69,7 @@ pub enum Command {
         /// The topic's name.
         name: TopicName,
     },
-    /// Deletes the first records of partitions.
+    /// Deletes the records before a given offset in each of the listed partitions.
     DeleteRecords {
         /// The topic's name.
         name: TopicName,
@@ -109,18 +109,18 @@ pub enum Command {
         group: u64,
         replica: ReplicaId,
     },
-    /// A leader's report of its group's members. Joining replicas that vote become
-    /// members. Leaving replicas that are gone are removed from the catalogue.
+    /// A leader's report of its Raft group's current members. Joining replicas that it lists as voters become members,
+    /// and leaving replicas that it no longer lists are removed from the catalogue.
     GroupIs {
         /// The id of the Raft group, as returned by [`GroupId::raw`].
         group: u64,
-        /// The leader's term: older reports are ignored.
+        /// The leader's term, which lets the catalogue ignore reports from earlier leaders.
         term: Term,
         voters: Vec<ReplicaId>,
         /// The replicas that follow without a vote.
         learners: Vec<ReplicaId>,
     },
-    /// Reports on several groups that one node leads. If one report is rejected, the others still apply.
+    /// Membership reports for several Raft groups that one node leads. If one is rejected, the others still apply.
     GroupsAre {
         /// One report for each group.
         groups: Vec<GroupReport>,
@@ -146,7 +146,7 @@ pub enum Command {
     Restore(RestoreStep),
 }
 
-/// A leader's report of its group's members; see [`Command::GroupIs`].
+/// A leader's report of its Raft group's members; see [`Command::GroupIs`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the field of the same name of the command")]
 pub struct GroupReport {
@@ -201,7 +201,7 @@ pub enum RejectionKind {
     Invalid,
     /// The cluster's current state does not allow the command.
     NotNow,
-    /// The node belongs to another cluster, data directory or protocol.
+    /// The node's cluster, data directory or protocol version does not match what the catalogue expects.
     Foreign,
     /// The client has no permission.
     Denied,
@@ -244,8 +244,8 @@ impl Command {
         }
     }
 
-    /// Returns the first protocol version that supports this command. An older node would stop applying the
-    /// controller's log at a record that it cannot read.
+    /// Returns the first protocol version that supports this command. The command must not be proposed under an earlier
+    /// version, because an older node could not decode it and would stop applying the controller's log.
     pub fn since(&self) -> u32 {
         match self {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,

@@ -1,8 +1,9 @@
 //! The topic settings under which closed segments are rewritten into immutable "cold files": compaction by key, and
 //! fixed-length records.
 //!
-//! `cleanup=compact` could be stored before it had an effect, and an upgrade must delete nothing. So when the protocol
-//! reaches [`COLD_FILES_SINCE`], `compact` becomes `keep` in all topics. Only a later command turns compaction on.
+//! Older releases stored `cleanup=compact` but never compacted, and an upgrade must not start deleting records. When
+//! the cluster's protocol reaches [`COLD_FILES_SINCE`], `compact` is therefore replaced by `keep` in all topics. A
+//! topic is compacted only if a later command turns compaction on.
 
 use super::catalogue::{INTERNAL, TopicSettings};
 use super::command::Rejection;
@@ -16,10 +17,11 @@ use std::time::Duration;
 pub const RECORD_BYTES: &str = "record_bytes";
 /// The largest value of [`RECORD_BYTES`].
 pub(super) const RECORD_BYTES_MAX: u32 = 1 << 20;
-/// The word for compaction in the value of `cleanup`.
+/// The value of the `cleanup` setting that requests compaction.
 pub const CLEANUP_COMPACT: &str = "compact";
-/// The setting that allows a replica to compact. It is added to a replica's own settings once the cluster's protocol
-/// supports compaction, because a replica starts before its node knows the protocol version.
+/// The setting that allows a replica to compact. It is added to the replica's settings once the cluster's protocol
+/// supports compaction. The replica cannot check the protocol version itself, because it starts before its node knows
+/// that version.
 pub const MAY_COMPACT: &str = "may_compact";
 
 const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
@@ -50,8 +52,8 @@ impl TopicSettings {
             && !self.0.contains_key(INTERNAL)
     }
 
-    /// Returns the `cleanup` value that enables compaction without changing retention, for a topic that Kafka clients
-    /// see as `compact` although it is not compacted.
+    /// Returns the `cleanup` value that would turn compaction on without changing the topic's retention. This is meant
+    /// for topics that report the policy `compact` to Kafka clients but are not actually compacted.
     pub fn compacting_cleanup(&self) -> &'static str {
         if self.0.contains_key(CLEANUP) && self.has_retention() {
             "compact,delete"
@@ -99,7 +101,8 @@ impl TopicSettings {
         })
     }
 
-    /// Checks that these settings are consistent, and may replace `before`, which is `None` for a new topic.
+    /// Checks that these settings are consistent with each other, and that a topic may change to them from its previous
+    /// settings `before`. Pass `None` for a new topic.
     ///
     /// # Errors
     /// Rejects the first incompatible combination of settings.
@@ -134,8 +137,8 @@ impl TopicSettings {
         }
     }
 
-    /// Replaces `compact`, which older protocol versions stored without effect, by `keep` in the `cleanup` setting, so
-    /// that an upgrade does not start compaction. Kafka clients read the same value as before.
+    /// Keeps an upgrade from starting compaction, by replacing `compact` with `keep` in the `cleanup` setting. Under
+    /// older protocol versions, `compact` had no effect. Kafka clients still read the same cleanup policy as before.
     pub(super) fn keep_uncompacted(&mut self) {
         if let Some(cleanup) = self.0.get_mut(CLEANUP) {
             *cleanup = cleanup.replace(CLEANUP_COMPACT, CLEANUP_KEEP);

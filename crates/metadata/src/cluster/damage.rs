@@ -6,13 +6,15 @@
 use super::catalogue::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
 
-/// The label's key. Its value lists replica incarnations, and `controller` for the controller's replica.
+/// The key of the label that lists a node's damaged replicas. The value identifies each partition replica by its
+/// incarnation, and the controller's replica by the word `controller`.
 pub const DAMAGED_LABEL: &str = "duramen.damaged";
 /// The maximum number of replicas that fit into a label's value. If there are more, the value is [`ALL`].
 const LISTED_MAX: usize = 20;
 const ALL: &str = "*";
 
-/// Returns the label's value for these groups and incarnations, or `None` if there are none.
+/// Returns the label value that lists the damaged `replicas`, each given as a Raft group id and an incarnation. Returns
+/// `None` if the list is empty.
 pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
     match replicas.len() {
         0 => None,
@@ -25,8 +27,8 @@ pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
     }
 }
 
-/// Returns the word that identifies a replica in the label. Incarnations are unique across all partitions, but all of
-/// the controller's replicas have the first incarnation.
+/// Returns the word that identifies a replica in the label. For a partition's replica this is the incarnation, which is
+/// unique across all partitions. The controller's replicas all have the first incarnation, so they need a fixed word.
 fn replica_token(group: GroupId, incarnation: u32) -> String {
     if group == GroupId::CONTROLLER { "controller".into() } else { incarnation.to_string() }
 }

@@ -17,9 +17,9 @@ const EARLY_ROLL_SINCE: u32 = 12;
 /// The key for the id of the marker object that identifies the cluster's object store. It is set on the topic `log`,
 /// because that topic is never deleted.
 pub(super) const STORE_MARKER: &str = "store_marker";
-/// The key that records that the topic's `retention_bytes` was set under protocol [`EARLY_ROLL_SINCE`] or later. With
-/// smaller segments, an older limit would remove records that it has kept so far, and an upgrade must not delete
-/// anything.
+/// The key that makes segments roll at a fraction of the topic's `retention_bytes`. It is present only if that limit
+/// was set under protocol [`EARLY_ROLL_SINCE`] or later. Older limits are exempt, because smaller segments would let
+/// retention remove records that it has kept so far, and an upgrade must not delete anything.
 const EARLY_ROLL: &str = "early_roll";
 const RETENTION_BYTES: &str = "retention_bytes";
 
@@ -44,7 +44,7 @@ impl TopicSettings {
         self.0.contains_key(EARLY_ROLL)
     }
 
-    /// Updates the hidden keys in these settings, which are the result of applying `changes` to `before`.
+    /// Updates the hidden keys after a change of settings. `self` must be the result of applying `changes` to `before`.
     pub(super) fn update_hidden(&mut self, before: &Self, changes: &Self, protocol: u32) {
         // Several nodes may write a marker object concurrently. The first id to be recorded wins.
         if let Some(id) = before.0.get(STORE_MARKER) {
@@ -68,7 +68,8 @@ impl Catalogue {
         self.topics.get(FIRST_TOPIC)?.settings.0.get(STORE_MARKER).map(String::as_str)
     }
 
-    /// Removes the store's marker, for the catalogue of a new cluster that is derived from this one.
+    /// Removes the id of the object store's marker, so that a new cluster built from this catalogue does not inherit
+    /// it.
     pub fn forget_store_marker(&mut self) {
         if let Some(first) = self.topics.get_mut(FIRST_TOPIC) {
             first.settings.0.remove(STORE_MARKER);

@@ -1,17 +1,22 @@
 //! The replication factors of the topics that the nodes create for themselves.
 //!
-//! A topic with five replicas is of little use after the loss of two nodes if its consumer groups have only three
-//! replicas. The controller's plan therefore raises the replication factor of the topics that all applications share.
-//! None of this is part of [`Catalogue::apply`], whose results must never change.
+//! The placement planner raises the replication factor of the topics that all applications share, so that they survive
+//! as many failures as any user topic. Otherwise, a topic with five replicas could survive the loss of two nodes while
+//! its consumer groups, stored on three replicas, became unavailable. This logic is kept out of [`Catalogue::apply`],
+//! whose results must never change.
 
 use super::catalogue::{Catalogue, Topic, TopicSettings};
 use super::command::{Command, Rejection};
 use crate::access::AUDIT_TOPIC;
 use duramen_model::TopicName;
 
-/// The values of the setting `internal` whose topics can have their replication factor changed.
+// Only the internal topics of the following services can have their replication factor changed.
+
+/// The value of the `internal` setting that marks the topic of the group coordinator.
 pub const GROUPS_SERVICE: &str = "groups";
+/// The value of the `internal` setting that marks the topic of the transaction coordinator.
 pub const TRANSACTIONS_SERVICE: &str = "transactions";
+/// The value of the `internal` setting that marks the topic of a work queue namespace.
 pub const QUEUE_SERVICE: &str = "queue";
 
 /// The lowest replication factor of an internal topic.
@@ -21,7 +26,8 @@ pub const INTERNAL_REPLICATION_MIN: u32 = 3;
 fn is_shared(name: &TopicName, topic: &Topic) -> bool {
     match topic.internal() {
         Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE].contains(&service),
-        // The audit topic cannot be altered, so a low replication factor was the operator's choice at its creation.
+        // Leave an audit topic with a low replication factor alone. The topic cannot be altered, so the operator must
+        // have chosen that factor when the topic was created.
         None => {
             name.as_str() == AUDIT_TOPIC && topic.replication_factor >= INTERNAL_REPLICATION_MIN
         }
@@ -29,8 +35,8 @@ fn is_shared(name: &TopicName, topic: &Topic) -> bool {
 }
 
 impl Catalogue {
-    /// The replication factor that the topics of groups and transactions need: the highest of any user's topic, and at
-    /// least [`INTERNAL_REPLICATION_MIN`].
+    /// Returns the replication factor that the internal topics for consumer groups and transactions need. This is the
+    /// highest factor of any user topic, and at least [`INTERNAL_REPLICATION_MIN`].
     pub fn shared_replication_factor(&self) -> u32 {
         let of_users = self.topics.iter().filter(|(name, topic)| {
             topic.internal().is_none()

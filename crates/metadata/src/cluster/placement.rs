@@ -1,5 +1,5 @@
-//! Plans where replicas should be, one step at a time. Each step is safe by itself, and so is the state
-//! after it. This module changes nothing: the controller's leader proposes the steps as commands.
+//! Plans the placement of replicas, one step at a time. Each step leaves the cluster in a safe state, even if no
+//! further step follows. This module only computes the steps, and the controller's leader proposes them as commands.
 
 use super::balance::{BalanceParameters, BalanceScope};
 use super::catalogue::{
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const CONTROLLER_VOTERS_MAX: usize = 7;
 /// The maximum number of replicas that may join at once. Each of them copies a partition over the network.
 const JOINING_MAX: usize = 64;
-/// The label that spreads replicas over racks.
+/// The node label that names a node's rack. The planner spreads each partition's replicas across racks.
 const RACK: &str = "rack";
 
 /// The state of the nodes, as the planner sees it.
@@ -60,8 +60,8 @@ pub fn plan_with(
     steps
 }
 
-/// Returns the desired members of the controller's own group. Undamaged replicas on nodes that are not leaving come
-/// first.
+/// Returns the desired members of the controller's own Raft group. The list starts with the undamaged replicas whose
+/// nodes are staying in the cluster.
 pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
     let holds = |id: NodeId| catalogue.hosted_by(id).next().is_some();
     let leaving =
@@ -73,8 +73,8 @@ pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
     members
 }
 
-/// Returns the groups that would lose their majority if `node` were removed now, because too few of their voters are
-/// alive on other nodes.
+/// Returns the Raft groups that would lose their majority if `node` were removed now, because too few of their voters
+/// are alive on other nodes.
 pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId>) -> Vec<GroupId> {
     let is_lost = |voters: &[ReplicaId]| {
         let left =
@@ -98,8 +98,8 @@ pub(super) fn voters(placement: &Placement) -> Vec<ReplicaId> {
     votes.map(|replica| replica.id).collect()
 }
 
-/// The numbers of replicas and leaders on each node. [`Catalogue::apply`] uses this type to place new partitions during
-/// every replay, so its results must never change.
+/// The numbers of replicas and leaders on each node. The placement decisions of this type must never change between
+/// releases, because [`Catalogue::apply`] repeats them whenever it replays the creation of a partition.
 pub(super) struct NodeLoads {
     replicas: BTreeMap<NodeId, usize>,
     leaders: BTreeMap<NodeId, usize>,
@@ -155,8 +155,8 @@ fn rack(node: Option<&Node>) -> Option<&String> {
     node.and_then(|node| node.labels.get(RACK))
 }
 
-/// Counts the staying replicas on other nodes, except `besides`, that share the rack of `node`. A node without a rack
-/// label shares no rack, and leaving nodes do not count.
+/// Counts the partition's replicas on other nodes in the same rack as `node`. Ignores the node `besides`, leaving
+/// nodes and leaving replicas. A node without a rack label is treated as alone in its rack.
 pub(super) fn rack_mates(
     catalogue: &Catalogue,
     placement: &Placement,
@@ -213,8 +213,8 @@ impl<'a> PlacementPlanner<'a> {
         active.filter(|id| self.is_alive(*id)).collect()
     }
 
-    /// Removes a node that has handed over all its replicas, or a node that was declared lost and that no group needs
-    /// for its majority.
+    /// Returns a command that removes a node, if one is ready for removal. A node is ready once it has handed over all
+    /// its replicas, or if it was declared lost and no Raft group needs it for a majority.
     fn next_node_removal(&self) -> Option<Command> {
         let others = |id: NodeId| self.catalogue.active_nodes().any(|(other, _)| other != id);
         let goes = |(id, node): &(&NodeId, &Node)| {

@@ -56,11 +56,12 @@ impl ByteRates {
 pub struct UserQuotas {
     /// The default quota, for each client that has no rate of its own.
     pub default: ByteRates,
-    /// The quotas by authenticated name, whether from a password, a token or a certificate. No entry is empty.
+    /// The quotas by user name, which may come from a password login, a token or a certificate. Every entry has at
+    /// least one rate.
     pub by_name: BTreeMap<String, ByteRates>,
 }
 
-/// A change of one rate.
+/// A change to either the write rate or the read rate of a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RateChange {
     Keep,
@@ -135,7 +136,7 @@ impl Catalogue {
     /// Checks that all nodes can store quotas. This is also called before a change is proposed.
     ///
     /// # Errors
-    /// The cluster speaks an older protocol.
+    /// Fails if the cluster's protocol version is too old for quotas.
     pub fn check_stores_quotas(&self) -> Result<(), Rejection> {
         self.check_stores("quotas", QUOTAS_SINCE)
     }
@@ -159,7 +160,7 @@ impl UserQuotas {
     /// Applies a change, and returns whether the quotas changed.
     ///
     /// # Errors
-    /// Returns a [`Rejection`] and leaves the quotas unchanged.
+    /// Returns a [`Rejection`] if the change cannot be applied. The quotas are then unchanged.
     pub fn apply(&mut self, change: &QuotaChange) -> Result<bool, Rejection> {
         change.check()?;
         let user = change.user();

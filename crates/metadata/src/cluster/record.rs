@@ -1,5 +1,5 @@
-//! The encoding of the controller's records, and of responses between nodes. Records are versioned JSON. A node that is
-//! too old for its cluster reports that, and never guesses at or skips a record.
+//! The encoding of the controller's records, and of responses between nodes. Records are versioned JSON. If a node is
+//! too old to decode a record, it reports an error. It never skips the record or guesses its meaning.
 
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 32 << 20;
 /// The maximum number of nodes that a command may list as absent.
 const ABSENT_MAX: usize = 1_000;
 
-/// A record of the controller's group.
+/// A record in the controller's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogueRecord {
     Command {
@@ -50,13 +50,13 @@ pub enum CatalogueRecord {
         catalogue: Catalogue,
         /// The users before this record.
         users: Users,
-        /// The offset that this snapshot was made for. If it lands at another offset, it has missed commands and is
-        /// ignored.
+        /// The offset at which this snapshot was expected to be appended. A snapshot stored at any other offset is
+        /// ignored, because it lacks the commands that were appended in the meantime.
         at: Offset,
     },
 }
 
-/// A node's response to another node whose command it has executed.
+/// The response to a command that one node has forwarded to another node for execution.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardedCommandResponse {
@@ -115,7 +115,7 @@ struct SerializedCatalogueRecord<C, S> {
     user_change: Option<UserChange>,
     #[serde(skip_serializing_if = "Option::is_none")]
     quota_change: Option<QuotaChange>,
-    /// Omitted from snapshots until there has been a user, because older nodes cannot read this field.
+    /// The users in a snapshot. Older nodes cannot read this field, so it is omitted until there has been a user.
     #[serde(skip_serializing_if = "Option::is_none")]
     users: Option<Users>,
 }
@@ -141,8 +141,8 @@ fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
 }
 
 impl CatalogueRecord {
-    /// Creates a command record in the form that the cluster's protocol allows. Older protocols omit the client, so
-    /// only the node that received the request authorizes the command.
+    /// Creates a command record in the form that the cluster's protocol allows. Under older protocols the record omits
+    /// the requesting client `by`, so permissions are checked only by the node that received the request.
     pub fn command(
         command: Command,
         absent: Vec<NodeId>,

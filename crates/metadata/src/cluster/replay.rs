@@ -19,8 +19,8 @@ pub struct CatalogueReplay {
     catalogue: Option<Catalogue>,
     users: Users,
     next: Offset,
-    /// The offset of the newest valid snapshot. A snapshot is invalid if another record was appended between its
-    /// creation and its own append.
+    /// The offset of the newest valid snapshot. A snapshot is invalid if another record reached the log after the
+    /// snapshot was taken but before it was appended.
     written_at: Option<Offset>,
     commands: u64,
     bytes: u64,
@@ -66,14 +66,15 @@ pub enum ReplayError {
 }
 
 impl ReplayError {
-    /// Returns who must handle the error. An operator must, because a restart would read the same records.
+    /// Returns how the error must be handled. It always needs an operator, because a restart would fail on the same
+    /// records.
     pub fn disposition(&self) -> Disposition {
         Disposition::Quarantine
     }
 }
 
 impl CatalogueReplay {
-    /// Starts to read a log at `start`.
+    /// Creates a replay that reads the controller's log from the offset `start`.
     pub fn from(start: Offset) -> Self {
         let catalogue = (start == Offset(0)).then(Catalogue::default);
         Self {
@@ -102,7 +103,7 @@ impl CatalogueReplay {
         self.next
     }
 
-    /// The offset of the newest snapshot: a reader that starts there or earlier misses nothing.
+    /// Returns the offset of the newest snapshot. A replay that starts at or before it builds the complete catalogue.
     pub fn snapshot_offset(&self) -> Option<Offset> {
         self.written_at
     }
@@ -110,7 +111,7 @@ impl CatalogueReplay {
     /// Applies the next record.
     ///
     /// # Errors
-    /// [`ReplayError`]: neither this record nor a later one can be applied.
+    /// Returns a [`ReplayError`] if the record cannot be applied. No later record may be applied after that.
     pub fn apply_record(
         &mut self,
         offset: Offset,

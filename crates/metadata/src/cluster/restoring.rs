@@ -1,10 +1,12 @@
-//! Topics that are being restored into the running cluster. Clients do not see them until they are whole.
+//! Tracks topics that are being restored from a backup into the running cluster. Such a topic is hidden from clients
+//! until its restore is complete. Each of its partitions goes through these states:
 //!
 //! ```text
 //! Begin ──▶ no replica ──Fill──▶ one, joining ──its report──▶ member ──the planner──▶ a majority ──Finish──▶ visible
 //! ```
 //!
-//! A partition has no replica until a node has all its files, because a lone replica would elect itself and be empty.
+//! A partition gets its first replica only once a node has all of the partition's files. A replica that started earlier
+//! would elect itself leader of an empty log.
 
 use super::apply::not_now;
 use super::catalogue::{
@@ -22,7 +24,8 @@ use std::collections::BTreeSet;
 /// The setting that hides a topic while it is being restored. Its value names the backup. Only a restore can set it.
 pub const RESTORING: &str = "restoring";
 const ORIGIN_BYTES_MAX: usize = 1024;
-/// The maximum initial term. Terms serve as Kafka's 32-bit leader epochs, so there must be room for later elections.
+/// The maximum Raft term with which a restored partition may start. Terms serve as Kafka's 32-bit leader epochs, so
+/// this limit leaves room for later elections.
 const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
 /// The number of Raft terms skipped when a partition is restored a second time after losing its replicas, so that late
 /// reports from the old replicas are ignored.
@@ -35,7 +38,8 @@ pub enum RestoreStep {
     /// Creates a hidden topic without replicas.
     Begin {
         name: TopicName,
-        /// A human-readable name of the backup and its topic. Only a request with the same text continues the restore.
+        /// A human-readable description of the source backup and topic. An interrupted restore can be resumed only by a
+        /// request with the same text.
         origin: String,
         partitions: u32,
         replication_factor: u32,
@@ -49,7 +53,7 @@ pub enum RestoreStep {
         topic: TopicId,
         partition: u32,
         node: NodeId,
-        /// Records before this offset were deleted.
+        /// The partition's start offset. Earlier records were deleted.
         start: Offset,
     },
     /// Makes the restored topics visible to clients, all at once.
@@ -57,14 +61,14 @@ pub enum RestoreStep {
 }
 
 impl TopicSettings {
-    /// Returns the origin of the topic if it is being restored.
+    /// Returns the description of the backup from which the topic is being restored, or `None` for any other topic.
     pub fn restoring(&self) -> Option<&str> {
         self.0.get(RESTORING).map(String::as_str)
     }
 }
 
 impl Placement {
-    /// Returns whether the restore has copied this partition's records to a node. A removed node does not count.
+    /// Returns whether the restore has copied this partition's records to a node that is still in the cluster.
     pub fn is_filled(&self) -> bool {
         self.staying().next().is_some()
     }
@@ -82,7 +86,8 @@ impl Catalogue {
         topics.filter_map(|(name, topic)| Some((name, topic, topic.settings.restoring()?)))
     }
 
-    /// Returns the catalogue as clients and backups see it, or `None` if no topic is hidden.
+    /// Returns a copy of the catalogue without the topics that are being restored, for use by clients and backups.
+    /// Returns `None` if there are no such topics, in which case the catalogue can be used as it is.
     pub fn without_restoring(&self) -> Option<Self> {
         if self.restoring().next().is_none() || is_injected(InjectedBug::ShowRestoringTopics) {
             return None;
@@ -98,9 +103,9 @@ impl Catalogue {
         placement.replicas.iter().filter(|it| it.state == ReplicaState::Member).count() > wanted / 2
     }
 
-    /// Returns whether a restored partition has all its replicas, or has a majority and a replica on every running
-    /// node. With only a majority, the partition would become unavailable at the next failure, so clients should not
-    /// see it earlier.
+    /// Returns whether a restored partition is replicated well enough to be shown to clients. It must have all its
+    /// replicas, or else both a majority and a replica on every running node. A bare majority is not enough, because
+    /// the next failure would make the partition unavailable.
     pub fn has_all_replicas(
         &self,
         topic: &Topic,
@@ -117,10 +122,10 @@ impl Catalogue {
             || (running > wanted / 2 && !others.iter().any(|node| alive.contains(node)))
     }
 
-    /// Checks that no hidden topic has this name.
+    /// Checks that `name` is not the name of a topic that is being restored.
     ///
     /// # Errors
-    /// Returns a rejection of the given `kind` if a hidden topic has this name.
+    /// Returns a rejection of the given `kind` if such a topic exists.
     pub fn check_not_restoring(
         &self,
         name: &TopicName,
@@ -166,7 +171,7 @@ impl Catalogue {
         let mut settings = settings.clone();
         settings.0.retain(|key, _| key != STORE_MARKER && key != TABLE_PARTITIONS);
         let mut topic = self.new_topic(name, partitions, replication_factor, &settings)?;
-        // Unlike for a new topic, take the settings unchanged, so that they keep their original meaning.
+        // Skip the adjustments that a new topic's settings get, so that restored settings keep their original meaning.
         topic.settings = settings.with_partitions(partitions);
         topic.settings.0.insert(RESTORING.into(), origin.into());
         topic.partitions = vec![Placement { term, ..Placement::default() }; partitions as usize];
@@ -196,14 +201,15 @@ impl Catalogue {
         let exhausted = || not_now("the cluster has run out of ids");
         self.last_incarnation = self.last_incarnation.checked_add(1).ok_or_else(exhausted)?;
         let id = ReplicaId::new(node, self.last_incarnation);
-        // The replica becomes a member through its own report, which proves that it has started from the files.
+        // The replica starts as `Joining`. It becomes a member when it reports its Raft group's membership, which
+        // proves that it has started from the restored files.
         let replicas = vec![Replica { id, state: ReplicaState::Joining }];
         *placement = Placement { replicas, founders: vec![id], term: placement.term, start };
         Ok(())
     }
 
-    /// Removes all replicas of each restoring partition that would have no majority without `node`, so that the restore
-    /// fills the partition again.
+    /// Resets each partition under restore that would lose its majority without `node`. All replicas of such a
+    /// partition are removed, so that the restore copies its records again.
     pub(super) fn unfill_without(&mut self, node: NodeId) {
         let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
         for placement in hidden.flat_map(|topic| &mut topic.partitions) {

@@ -16,8 +16,8 @@ pub const SHARDS_SINCE: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shards {
-    /// The number of shards that the namespace started with. A unique key maps to one of these, so it always maps to
-    /// the same shard.
+    /// The number of shards that the namespace was created with. Messages with a unique key go only to these shards, so
+    /// resizing the namespace never moves a key to another shard.
     pub keyed: u32,
     /// The number of shards that accept messages.
     pub active: u32,
@@ -58,8 +58,8 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// Retires a drained shard. A report from an earlier generation is ignored, because the shard may have accepted
-    /// messages since.
+    /// Takes a queue shard out of use after its leader has reported it as drained. The report is ignored if the
+    /// namespace was resized after `generation`, because the shard may then have accepted new messages.
     pub(super) fn retire_shard(&mut self, id: TopicId, shard: u32, generation: u64) -> Outcome {
         let topic = self.topics.values_mut().find(|topic| topic.id == id);
         if let Some(shards) = topic.and_then(|topic| topic.resized.as_mut())

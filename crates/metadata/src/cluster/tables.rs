@@ -5,12 +5,12 @@ use super::command::Rejection;
 
 /// The setting that makes a topic a table when it is `true`.
 pub const KEY_INDEX: &str = "key_index";
-/// The hidden setting that holds the partition count of a table with several partitions. It is needed because replicas
-/// start without the catalogue.
+/// The hidden setting that holds the partition count of a table with several partitions. Replicas get the count from
+/// their settings, because they start before the catalogue is available.
 pub(super) const TABLE_PARTITIONS: &str = "table_partitions";
 
 impl TopicSettings {
-    /// Whether the topic is a table.
+    /// Returns whether the topic is a table, that is, a compacted topic with an index by key.
     pub fn is_table(&self) -> bool {
         self.0.get(KEY_INDEX).is_some_and(|value| value == "true")
     }
@@ -21,7 +21,7 @@ impl TopicSettings {
         self.is_table().then(|| several.unwrap_or(1))
     }
 
-    /// Returns these settings for a topic that is created with `partitions` partitions.
+    /// Adds the partition count to a new topic's settings, if the topic is a table with more than one partition.
     pub(super) fn with_partitions(mut self, partitions: u32) -> Self {
         if self.is_table() && partitions > 1 {
             self.0.insert(TABLE_PARTITIONS.into(), partitions.to_string());
@@ -29,8 +29,8 @@ impl TopicSettings {
         self
     }
 
-    /// Checks that a table is compacted and has no retention. No topic is a table before the protocol allows it, so
-    /// this check rejects no command that was accepted earlier.
+    /// If the topic is a table, checks that it is compacted and has no retention. This check cannot change how older
+    /// commands replay, because older protocol versions did not allow tables.
     pub(super) fn check_table(&self) -> Result<(), Rejection> {
         if !self.is_table() || self.asks_compaction() && !self.has_retention() {
             return Ok(());
@@ -41,7 +41,8 @@ impl TopicSettings {
         ))
     }
 
-    /// Checks that a topic which has these settings after a change can go from `has` to `wanted` partitions.
+    /// Checks that a change of a topic is compatible with a table's partitioning by key. `self` holds the new settings,
+    /// `has` is the current partition count, and `wanted` is the new one.
     pub(super) fn check_table_partitions(&self, has: u32, wanted: u32) -> Result<(), Rejection> {
         let why = match self.table_partitions() {
             Some(count) if count != has => {

@@ -7,7 +7,8 @@ use super::command::Rejection;
 pub const LOCAL_RETENTION: &str = "local_retention";
 /// The setting that limits how many bytes of a partition stay on the nodes' disks.
 pub const LOCAL_RETENTION_BYTES: &str = "local_retention_bytes";
-/// Kafka's setting that enables tiering. In duramen, only `local_retention` and `local_retention_bytes` have an effect.
+/// Kafka's setting that enables tiering. The stored value has no effect in duramen, where a topic is tiered if it sets
+/// `local_retention` or `local_retention_bytes`.
 pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 /// Kafka's names for the two local retention limits, each paired with duramen's name.
 pub const LOCAL_RENAMED: [(&str, &str); 2] =
@@ -18,13 +19,13 @@ pub const NO_STORE: &str = "this node has no object store for old records: give 
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 
 impl TopicSettings {
-    /// Whether the topic's old records move to the store.
+    /// Returns whether the topic's old records move to the object store.
     pub fn is_tiered(&self) -> bool {
         self.0.contains_key(LOCAL_RETENTION) || self.0.contains_key(LOCAL_RETENTION_BYTES)
     }
 
-    /// Checks that tiering is compatible with the other settings. No topic is tiered before the protocol allows it, so
-    /// this check rejects no command that was accepted earlier.
+    /// Checks that tiering is compatible with the other settings. This check cannot change how older commands replay,
+    /// because older protocol versions did not allow tiering.
     pub(super) fn check_tiering(&self, before: Option<&Self>) -> Result<(), Rejection> {
         let why = if !self.is_tiered() {
             if !before.is_some_and(Self::is_tiered) {

@@ -1,5 +1,5 @@
-//! The settings that only topics have: `cleanup`, and those that keep Kafka's names. They are stored as clients gave
-//! them, and their effect is derived here.
+//! The topic settings that have no counterpart in a node's configuration: `cleanup`, and the settings stored under
+//! their Kafka names. The values are stored exactly as clients sent them, and this module interprets them.
 
 use super::catalogue::TopicSettings;
 use super::check::{TopicSettingKind, UNLIMITED};
@@ -17,8 +17,8 @@ pub const CLEANUP: &str = "cleanup";
 /// The value of [`CLEANUP`] for Kafka's empty list of policies.
 pub const CLEANUP_NONE: &str = "none";
 /// The value of [`CLEANUP`] for a topic that Kafka clients see as `compact`, but that is not compacted. A topic gets
-/// this value if it [looked compacted](TopicSettings::looks_compacted) when its retention was changed, or if its
-/// `compact` was stored before [`COLD_FILES_SINCE`].
+/// this value in two cases: its retention was changed while it [looked compacted](TopicSettings::looks_compacted), or
+/// it was set to `compact` before protocol [`COLD_FILES_SINCE`] introduced compaction.
 pub const CLEANUP_KEEP: &str = "keep";
 pub(super) const CLEANUP_DELETE: &str = "delete";
 const CLEANUPS: &[&str] = &[
@@ -34,8 +34,9 @@ const CLEANUPS: &[&str] = &[
 /// The number of leading entries of `CLEANUPS` that are accepted before [`COLD_FILES_SINCE`].
 const FIRST_CLEANUPS: usize = 6;
 
-/// Kafka's names for settings of the `log` section, paired with our names. Only our setting has an effect. Kafka's
-/// setting is stored as well if ours cannot represent the client's value, so that the client reads back what it set.
+/// Pairs of a Kafka setting and the equivalent setting in duramen's `log` section. Only duramen's setting has an
+/// effect. If it cannot represent a client's value exactly, the value is also stored under the Kafka name, so that the
+/// client reads back what it set.
 pub const RENAMED: [(&str, &str); 4] = [
     ("retention.ms", "retention_age"),
     ("retention.bytes", "retention_bytes"),
@@ -61,8 +62,9 @@ const FLAG: TopicSettingKind = TopicSettingKind::OneOf(&["true", "false"]);
 const CODECS: TopicSettingKind =
     TopicSettingKind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 
-/// The topic settings of Kafka 4.3 that are stored only under Kafka's names, and three settings of earlier versions,
-/// each with its type and default. A setting without a default depends on the node, or is shown only where it is set.
+/// The name, type and default of each topic setting that is stored only under its Kafka name. The list covers Kafka
+/// 4.3, plus three settings of earlier versions. The default is `None` if it depends on the node, or if the setting is
+/// shown only for topics that set it.
 const KAFKA: [(&str, TopicSettingKind, Option<&str>); 33] = [
     ("compression.gzip.level", TopicSettingKind::Integer, Some("-1")),
     ("compression.lz4.level", TopicSettingKind::Integer, Some("9")),
@@ -126,7 +128,8 @@ pub fn native_setting_name(name: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours)
 }
 
-/// Returns whether `name` is a Kafka setting that is stored but has no effect, unless the topic is compacted.
+/// Returns whether `name` is a Kafka setting that is stored but ignored on an ordinary topic. Some of these settings do
+/// take effect on compacted topics.
 pub fn has_no_effect(name: &str) -> bool {
     kafka_settings().any(|(known, _)| known == name) && !WITH_EFFECT.contains(&name)
 }
@@ -160,7 +163,8 @@ impl TopicSettings {
         self.0.get(CLEANUP).is_none_or(|cleanup| cleanup.contains(CLEANUP_DELETE))
     }
 
-    /// Removes `delete` from [`CLEANUP`]. The retention limits are kept, and apply again once `delete` is restored.
+    /// Turns retention off by removing `delete` from [`CLEANUP`]. The retention limits stay in the settings, and apply
+    /// again if `delete` is added back.
     pub fn end_retention(&mut self) {
         if self.has_retention() && !self.looks_compacted() {
             let mut parts = self.0.get(CLEANUP).into_iter().flat_map(|cleanup| cleanup.split(','));
@@ -170,8 +174,9 @@ impl TopicSettings {
         }
     }
 
-    /// Returns whether the topic is stored the way `compact` was stored before [`CLEANUP_SINCE`], with both retention
-    /// limits unlimited. Its owner may have wanted only unlimited retention, so the topic must never be compacted.
+    /// Returns whether the topic has no `cleanup` setting and unlimited retention, which is how Kafka's `compact`
+    /// policy was stored before [`CLEANUP_SINCE`]. Such a topic must never be compacted, because its owner may have
+    /// wanted only unlimited retention.
     pub fn looks_compacted(&self) -> bool {
         let is_set = |(key, value): &(&str, &str)| self.0.get(*key).is_some_and(|own| own == value);
         !self.0.contains_key(CLEANUP) && UNLIMITED.iter().all(is_set)

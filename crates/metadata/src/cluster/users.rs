@@ -1,5 +1,5 @@
-//! The users that authenticate with a password. They are stored in the controller's log and its snapshots, but not in
-//! [`Catalogue`], which every component of a node may read and display.
+//! The users that authenticate with a password. They are stored in the controller's log and its snapshots. They are
+//! kept out of [`Catalogue`], because every component of a node may read and display the catalogue.
 
 use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
@@ -23,10 +23,11 @@ pub const SEED_BYTES: usize = 32;
 pub struct Users {
     /// A counter that increases with every change.
     pub generation: u64,
-    /// The secret from which all nodes derive identical decoy salts for unknown names. The first change sets it.
+    /// The secret from which all nodes derive the same decoy salt for an unknown user name, so that a login attempt
+    /// does not reveal whether the user exists. It is set when the first user is created.
     seed: SecretBytes,
     pub by_name: BTreeMap<String, User>,
-    /// Omitted while there are no quotas, because older nodes cannot read this field.
+    /// The users' quotas. The field is not serialized while it is empty, because older nodes cannot read it.
     #[serde(default, skip_serializing_if = "UserQuotas::is_empty")]
     quotas: UserQuotas,
 }
@@ -35,7 +36,7 @@ pub struct Users {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// The generation of the user's last change. An authentication stays valid as long as this value is unchanged.
+    /// The value of `Users::generation` when this user last changed. A login stays valid until this value changes.
     pub generation: u64,
     /// The user's keys, with at least one entry and at most one per mechanism. The most recently set keys come last.
     pub keys: Vec<SaltedKeys>,
@@ -45,20 +46,20 @@ pub struct User {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum UserChange {
-    /// Removes and sets keys. A user exists while it has keys.
+    /// Removes and sets a user's SCRAM keys. Setting the first keys creates the user, and removing the last deletes it.
     Alter {
         name: String,
         /// The mechanisms whose keys to remove. The user must have keys for each of them.
         remove: Vec<Scram>,
         set: Vec<SaltedKeys>,
-        /// Random bytes that become the cluster's seed if it has none yet.
+        /// Random bytes that become the cluster's secret for decoy salts, if the cluster has no such secret yet.
         seed: SecretBytes,
     },
     /// Removes a user with all its keys.
     Delete { name: String },
 }
 
-/// Names the user and the mechanisms, for the audit log.
+/// Formats the change for the audit log, showing only the user name and the SCRAM mechanisms.
 impl fmt::Display for UserChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -72,7 +73,8 @@ impl fmt::Display for UserChange {
     }
 }
 
-/// Checks the name of a user. HTTP's Basic scheme cannot carry a colon in it.
+/// Checks that `name` is a valid user name. Colons are forbidden, because HTTP Basic authentication uses a colon to
+/// separate the name from the password.
 ///
 /// # Errors
 /// Returns a [`Rejection`] if the name contains a colon, or is not a valid subject for an ACL.
@@ -90,7 +92,7 @@ impl Catalogue {
     /// Checks that all nodes can store users. This is also called before a change is proposed.
     ///
     /// # Errors
-    /// The cluster speaks an older protocol.
+    /// Fails if the cluster's protocol version is too old for users.
     pub fn check_stores_users(&self) -> Result<(), Rejection> {
         self.check_stores("users", USERS_SINCE)
     }
@@ -130,7 +132,7 @@ impl Users {
     /// Applies a change.
     ///
     /// # Errors
-    /// Returns a [`Rejection`] and leaves the users unchanged.
+    /// Returns a [`Rejection`] if the change cannot be applied. The users are then unchanged.
     pub fn apply(&mut self, change: &UserChange) -> Result<(), Rejection> {
         let (UserChange::Alter { name, .. } | UserChange::Delete { name }) = change;
         check_user_name(name)?;
@@ -167,7 +169,7 @@ impl Users {
         Ok(())
     }
 
-    /// Returns the quotas, including those of names that have no password.
+    /// Returns all quotas, including those of clients that authenticate without a password.
     pub fn quotas(&self) -> &UserQuotas {
         &self.quotas
     }

@@ -8,8 +8,8 @@ use super::{
 use crate::{Offset, Record, Timestamp};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Builds one batch after another from records of any number of requests. Each record is written
-/// to its final place once; nothing is allocated per record.
+/// A reusable builder of record batches, which can combine records from several requests. It encodes each record
+/// directly into the batch's buffer, without an allocation per record.
 #[derive(Debug)]
 pub struct BatchBuilder {
     /// Space for the header, followed by the records so far. Empty until the first record is added.
@@ -232,8 +232,8 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Compresses the records. Leaves them uncompressed unless that makes the batch smaller, because the batch must not
-    /// grow beyond its limit.
+    /// Returns the batch with compressed records if that is smaller, and otherwise the uncompressed batch, together
+    /// with the codec used. Compression therefore never pushes a batch over its size limit.
     fn compressed(&self, plain: BytesMut) -> (Compression, BytesMut) {
         if self.compression == Compression::None {
             return (Compression::None, plain);

@@ -1,4 +1,4 @@
-//! The five ways to compress a batch's records, as Kafka's Java client reads and writes them.
+//! The compression codecs of record batches, in the formats that Kafka's Java client reads and writes.
 
 use super::BatchError;
 use bytes::Bytes;
@@ -27,7 +27,8 @@ const XERIAL_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// The length of the magic in xerial's header. Only the magic identifies the framing, because writers differ in the
 /// version fields.
 const XERIAL_MAGIC_BYTES: usize = 8;
-/// The decompressed size up to which the buffer grows incrementally. Most batches are smaller.
+/// The size up to which the decompression buffer grows incrementally, which is enough for most batches. Beyond this
+/// size, the buffer reserves its maximum capacity at once.
 const SMALL_BYTES: u64 = 1 << 20;
 /// The size of xerial's blocks, before compression.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
@@ -75,7 +76,7 @@ impl Compression {
             }
             Self::Snappy => compress_xerial(plain),
             Self::Lz4 => {
-                // Kafka's own reader rejects linked blocks.
+                // Write independent LZ4 blocks, because Kafka's own reader rejects linked blocks.
                 let info = lz4_flex::frame::FrameInfo::new()
                     .block_mode(lz4_flex::frame::BlockMode::Independent)
                     .block_size(lz4_flex::frame::BlockSize::Max64KB);
@@ -90,7 +91,8 @@ impl Compression {
     /// Decompresses a batch's records to at most `bytes_max`. Uncompressed records are returned without a copy.
     ///
     /// # Errors
-    /// [`BatchError::DecompressedTooLarge`], [`BatchError::Undecompressable`].
+    /// Returns [`BatchError::DecompressedTooLarge`] if the output exceeds `bytes_max`, or
+    /// [`BatchError::Undecompressable`] if the input is corrupt.
     pub(super) fn decompress(self, packed: &Bytes, bytes_max: usize) -> Result<Bytes, BatchError> {
         match self.open(packed, bytes_max, bytes_max)? {
             DecompressedRecords::Whole(plain) => Ok(plain),
@@ -98,8 +100,8 @@ impl Compression {
         }
     }
 
-    /// Starts to decompress a batch's records. Raw snappy, which is one block, is
-    /// decompressed at once. `block_bytes_max` limits the size of a snappy block.
+    /// Opens a batch's records for streaming decompression. Raw snappy consists of a single block and cannot be
+    /// streamed, so it is decompressed immediately. `block_bytes_max` limits the decompressed size of a snappy block.
     ///
     /// # Errors
     /// Returns the errors of [`Compression::decompress`], or [`BatchError::SnappyBlockTooLarge`].
@@ -124,8 +126,8 @@ impl Compression {
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(&packed[..])),
             Self::Lz4 if !ends_as_lz4_frame(packed) => return Err(self.undecompressable()),
             Self::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(&packed[..])),
-            // The decoder reserves the window that the frame asks for, at most 128 MiB, but
-            // touches only what it fills. So the limit on decompressed bytes also limits memory.
+            // The limit on decompressed bytes also bounds resident memory. The decoder reserves the window size that
+            // the frame declares (at most 128 MiB), but touches only the part that it fills with output.
             Self::Zstd => match zstd::stream::read::Decoder::with_buffer(&packed[..]) {
                 Ok(decoder) => Box::new(decoder),
                 Err(_) => return Err(self.undecompressable()),
@@ -134,14 +136,14 @@ impl Compression {
         Ok(DecompressedRecords::Parts(decoder))
     }
 
-    /// Reads a decoder to its end, or to one byte past the limit.
+    /// Reads all output of `decoder`. Fails as soon as the output exceeds `bytes_max`.
     fn drain(self, decoder: impl Read, bytes_max: usize) -> Result<Vec<u8>, BatchError> {
         let mut plain = Vec::new();
         let mut decoder = decoder.take((bytes_max as u64).saturating_add(1));
         let mut read = decoder.by_ref().take(SMALL_BYTES).read_to_end(&mut plain);
         if read.is_ok() && plain.len() as u64 == SMALL_BYTES {
-            // Reserve the rest at once: growing by copies would hold two buffers, and
-            // unused memory is never touched. If that fails, the buffer grows as needed.
+            // Reserve the maximum capacity at once, because each reallocation would briefly need two buffers, whereas
+            // unused capacity is never touched. If the reservation fails, the buffer still grows as needed.
             let _ = plain.try_reserve_exact((decoder.limit() as usize).min(bytes_max));
             read = decoder.read_to_end(&mut plain);
         }

@@ -38,8 +38,9 @@ pub(super) struct RecordCursor {
 }
 
 impl RecordCursor {
-    /// Creates a cursor at the first record of the batch. Offsets must increase and stay within the header's span, so
-    /// they are dense if the header states as many records as offsets. Compaction leaves batches with fewer records.
+    /// Creates a cursor at the first record of the batch. The cursor requires offsets to increase and to stay within
+    /// the header's offset range. Gaps are therefore possible only if the header declares fewer records than offsets,
+    /// as it does after compaction.
     pub(super) fn new(header: &BatchHeader, record_bytes_max: usize) -> Self {
         Self {
             position: 0,
@@ -68,8 +69,8 @@ impl RecordCursor {
         self.record
     }
 
-    /// Returns whether [`RecordCursor::next`] has enough input for the next record, because the record is complete or
-    /// its length is already invalid.
+    /// Returns whether [`RecordCursor::next`] can run without more input. This is the case if `records` holds the whole
+    /// next record, or enough of it to show that its length is invalid.
     pub(super) fn has_next_record(&self, records: &[u8]) -> bool {
         let mut at = self.position;
         if self.is_done() || records.len() - at < RECORD_BYTES_MIN {

@@ -68,8 +68,8 @@ pub enum BatchError {
     /// The decompressed data exceeds [`super::BatchLimits::decompressed_bytes_max`].
     #[error("batch decompresses to more than {decompressed_bytes_max} bytes")]
     DecompressedTooLarge {
-        /// The number of decompressed bytes that this batch was allowed, after subtracting earlier batches of the same
-        /// call.
+        /// The limit for this batch. Batches that are validated together share one limit, so this is what the earlier
+        /// batches have left over.
         decompressed_bytes_max: usize,
     },
     /// A snappy block, which can only be decompressed as a whole, is larger than the limit.

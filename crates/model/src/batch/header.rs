@@ -20,13 +20,14 @@ pub struct BatchHeader {
     pub base_offset: Offset,
     /// The size of the batch, header included.
     pub length_bytes: usize,
-    /// The low 31 bits of the term in which the batch was appended. Clients may send any value.
+    /// The low 31 bits of the Raft term in which the batch was appended. The node overwrites the value that the client
+    /// sent.
     pub leader_epoch: u32,
     /// CRC-32C of all bytes from the attributes on.
     pub crc: u32,
     /// Compression and flags; see [`BatchHeader::compression`].
     pub attributes: u16,
-    /// The last record's offset, counted from the base.
+    /// The last record's offset, relative to `base_offset`.
     pub last_offset_delta: u32,
     /// The timestamp that the records' timestamp deltas are relative to.
     pub base_timestamp: Timestamp,
@@ -43,7 +44,8 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads a header. The slice may end after the header: `length_bytes` may exceed it.
+    /// Parses the header at the start of `bytes`. The batch's records need not be present, so the returned
+    /// `length_bytes` may exceed the length of the slice.
     ///
     /// # Errors
     /// Fails if there are fewer than [`HEADER_BYTES`] bytes, if the magic is not 2, or if a length, count or offset is
@@ -84,7 +86,7 @@ impl BatchHeader {
     /// Returns the compression codec of the records.
     ///
     /// # Errors
-    /// [`BatchError::UnknownCompression`].
+    /// Returns [`BatchError::UnknownCompression`] if the attributes name an undefined codec.
     pub fn compression(&self) -> Result<Compression, BatchError> {
         Compression::from_id((self.attributes & COMPRESSION_BITS) as u8)
     }
@@ -94,8 +96,8 @@ impl BatchHeader {
         self.base_offset.plus(self.last_offset_delta as u64 + 1)
     }
 
-    /// Returns the latest timestamp according to the header. Older versions stored batches as clients sent them, and
-    /// some clients never set the maximum, in which case the base timestamp is used.
+    /// Returns the latest timestamp according to the header. Falls back to the base timestamp if the maximum timestamp
+    /// is lower, because some clients never set the maximum, and older releases stored their batches uncorrected.
     pub fn newest(&self) -> Timestamp {
         if self.is_log_append_time() {
             return self.max_timestamp;
@@ -132,7 +134,8 @@ impl BatchHeader {
             != 0
     }
 
-    /// Writes all fields. The CRC also covers the records: [`seal`] sets it afterwards.
+    /// Writes all header fields to `target`. The CRC also covers the records, so call [`seal`] on the complete batch
+    /// afterwards to set it.
     pub(super) fn write(&self, target: &mut [u8; HEADER_BYTES]) {
         let length = self.length_bytes - LENGTH_BASE_BYTES;
         let length = u32::try_from(length).expect("limits keep batches far below 2 GiB");

@@ -9,11 +9,11 @@ use bytes::Bytes;
 /// timestamps are still relative to it.
 const DELETE_HORIZON_BIT: u16 = 0b100_0000;
 
-/// Fully validates a batch that is not a marker, and returns a batch with its records from `from` on, or `None` if
-/// there are none.
+/// Fully validates a data batch from another broker, and drops its records before the offset `from`. Returns `None` if
+/// no record remains. The batch must not be a transaction marker.
 ///
 /// The batch is returned unchanged, unless `from` splits it or Kafka's log cleaner has modified it. In those cases it
-/// is rebuilt to span exactly its first to its last record.
+/// is rebuilt, so that its offset range starts at its first remaining record and ends at its last.
 ///
 /// # Errors
 /// Returns the first defect or exceeded limit.

@@ -50,12 +50,12 @@ pub use valid::{ValidBatches, receive, validate};
 /// The size of a batch header, which precedes the first record.
 pub const HEADER_BYTES: usize = 61;
 
-/// The number of leading bytes that a batch's CRC does not cover. They include the fields that the log stamps, and the
-/// CRC itself.
+/// The number of leading bytes that a batch's CRC does not cover. They include the CRC itself, and the base offset and
+/// leader epoch, which the log sets when it appends the batch.
 pub const PREFIX_BYTES: usize = 21;
 
-/// The maximum number of headers in a record. A header can take as little as two bytes in a batch, but many times that
-/// in memory.
+/// The maximum number of headers in a record. The limit bounds memory use, because a header that takes only two bytes
+/// in a batch needs many times that once it is decoded.
 pub const HEADERS_MAX: usize = 65_536;
 const TOO_MANY_HEADERS: &str = "it has more than 65536 headers";
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub struct BatchFacts {
     /// The producer's id; 0 or more.
     pub producer_id: i64,
-    /// The producer's epoch, which grows at restarts; 0 or more.
+    /// The producer's epoch, which increases when the producer restarts. It is never negative.
     pub epoch: i16,
     /// The sequence number of the batch's first record; 0 or more.
     pub first_sequence: i32,

@@ -6,8 +6,8 @@ use super::{BatchError, BatchHeader, HEADER_BYTES, sequence_after, varint};
 use crate::{Offset, Timestamp};
 use bytes::{Bytes, BytesMut};
 
-/// A generous limit on the decompressed size. Stored batches were validated when they were appended, against limits
-/// that may have been lowered since.
+/// A generous limit on the decompressed size of a stored batch. The configured limit is not used here, because it may
+/// have been lowered after the batch was validated and appended.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// A stored batch with its records decompressed.
@@ -53,7 +53,7 @@ impl Unpacked {
     /// Calls `take` for each record, in order.
     ///
     /// # Errors
-    /// [`BatchError::MalformedRecord`].
+    /// Returns [`BatchError::MalformedRecord`] if a record cannot be parsed.
     pub fn each(&self, take: &mut dyn FnMut(&RawRecord<'_>)) -> Result<(), BatchError> {
         let mut at = 0;
         for record in 0..self.header.record_count {

@@ -1,8 +1,8 @@
 //! Batches of transactions, and the markers that end them.
 //!
 //! A marker is Kafka's control batch with one uncompressed record. Its key is a version (i16, 0) and the outcome
-//! (i16: 0 abort, 1 commit). Its value is a version (i16, 0) and the transaction's number (i32), where Kafka has the
-//! coordinator's epoch.
+//! (i16: 0 abort, 1 commit). Its value is a version (i16, 0) and the transaction's number (i32). The number occupies
+//! the field in which Kafka stores the coordinator's epoch.
 
 use super::header::{CONTROL_BIT, TRANSACTIONAL_BIT, seal};
 use super::{BatchFacts, BatchHeader, HEADER_BYTES, ValidBatches, batches};
@@ -38,7 +38,8 @@ pub struct OpenTransaction {
     pub epoch: i16,
     /// The offset of the transaction's first record. Consumers with `read_committed` stop before it.
     pub first_offset: Offset,
-    /// The time at which the replica first saw the transaction. The records' own timestamps can be arbitrary.
+    /// The time at which the replica first saw the transaction. Record timestamps are not used for this, because
+    /// producers can set them to any value.
     pub since: Timestamp,
 }
 
@@ -58,7 +59,7 @@ pub enum BatchKind {
     },
 }
 
-/// A batch that updates a partition's state for the batch's producer.
+/// The metadata of a batch or transaction marker that a partition needs to track the state of its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
     /// The batch's producer, sequence number and relative offset.

@@ -17,7 +17,7 @@ const PART_BYTES: u64 = 64 << 10;
 /// The number of bytes by which a snappy block may exceed the maximum record size.
 const BLOCK_BYTES_MORE: usize = 64 << 10;
 
-/// One or more whole batches whose every byte has been checked. `Debug` shows no user bytes.
+/// One or more complete, validated record batches. The `Debug` output omits the records' contents.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ValidBatches {
     bytes: Bytes,
@@ -92,21 +92,22 @@ fn validate_as(
     Ok(valid)
 }
 
-/// Checks batches that were replicated by a leader. The leader has validated them, so only damage in
-/// transit is looked for: lengths, counts, checksums. Records are not parsed, and nothing is decompressed.
+/// Checks the batches that a follower receives from its leader for damage in transit. The leader has already validated
+/// them, so only lengths, counts and checksums are verified. Records are neither parsed nor decompressed.
 ///
 /// # Errors
 /// Returns the first defect found, in which case no batch is accepted.
 ///
 /// # Cost
-/// One CRC; no allocation.
+/// Computes one CRC per batch, and allocates nothing.
 pub fn receive(bytes: Bytes, limits: &BatchLimits) -> Result<ValidBatches, BatchError> {
     check_each_batch(bytes, |header, batch| {
         check_whole(header, batch, limits).map(|()| header.newest())
     })
 }
 
-/// Splits the bytes, checks each batch, and adds up their counts. `check` returns a batch's latest timestamp.
+/// Splits `bytes` into batches, runs `check` on each, and counts the batches and records. `check` must return the
+/// latest timestamp in the batch.
 fn check_each_batch(
     bytes: Bytes,
     mut check: impl FnMut(&BatchHeader, &Bytes) -> Result<Timestamp, BatchError>,
@@ -140,7 +141,7 @@ fn check_each_batch(
 }
 
 impl ValidBatches {
-    /// Wraps a batch that was built here, and is therefore valid by construction.
+    /// Wraps a batch without validating it. Use this only for batches that this crate has built itself.
     pub(super) fn of_built(bytes: Bytes, header: &BatchHeader) -> Self {
         let BatchHeader { record_count, max_timestamp, .. } = *header;
         let has_producers = header.has_producer();
@@ -296,7 +297,7 @@ fn check_whole(
         header.has_producer() || !header.is_transactional()
     };
     if header.has_special_attributes() || !fits_its_bits {
-        // Unknown codec ids (5 to 7) pass this check, and are rejected by the next one.
+        // Unknown codec ids (5 to 7) do not cause this error. `header.compression()` rejects them below.
         return Err(BatchError::UnsupportedAttributes { attributes: header.attributes });
     }
     header.compression()?;

@@ -1,12 +1,12 @@
-//! Zigzag variable-length integers, as protobuf's `sint32` and `sint64` and Kafka's records.
+//! The zigzag variable-length integers in Kafka's records. The encoding is that of Protobuf's `sint32` and `sint64`.
 
 use bytes::{BufMut, BytesMut};
 
 /// The maximum encoded length of a 64-bit value.
 const VARLONG_BYTES_MAX: usize = 10;
 
-/// Reads a 32-bit value at `*position`, and advances the position. Returns `None` if the input ends or the value does
-/// not fit. A value is never wrapped.
+/// Reads a 32-bit value at `*position`, and advances the position. Returns `None` if the input is truncated or the
+/// value would overflow an `i32`.
 #[inline]
 pub(super) fn read_i32(bytes: &[u8], position: &mut usize) -> Option<i32> {
     // Nearly all values are below 64 and take one byte.
@@ -24,7 +24,7 @@ pub(super) fn read_i64(bytes: &[u8], position: &mut usize) -> Option<i64> {
     let mut value = 0u64;
     for index in 0..VARLONG_BYTES_MAX {
         let byte = *bytes.get(*position + index)?;
-        // The tenth byte has room for the 64th bit only.
+        // Nine bytes carry 63 bits, so a tenth byte above 1 would overflow a 64-bit value.
         if index == VARLONG_BYTES_MAX - 1 && byte > 1 {
             return None;
         }
@@ -37,7 +37,7 @@ pub(super) fn read_i64(bytes: &[u8], position: &mut usize) -> Option<i64> {
     None
 }
 
-/// Appends a value; [`len`] returns how many bytes that needs.
+/// Appends `value` to `target` as a zigzag varint. [`len`] computes the encoded size in advance.
 #[inline]
 pub(super) fn write(target: &mut BytesMut, value: i64) {
     let mut rest = zigzag(value);

@@ -1,4 +1,5 @@
-//! Names the node, topic, group or queue of each active alert in metrics, so that an alert in Prometheus can name it too.
+//! Exposes the *culprits* of active alerts as metric labels, so that Prometheus alerts can name them. A culprit is the
+//! node, topic, group or queue that an alert is about.
 
 use super::kinds::{self, Kind};
 use super::{Alerts, Cause};
@@ -8,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of nodes, topics, groups or queues per alert kind that get their own metric series.
 const NAMED_MAX: usize = 100;
-/// The label value that aggregates the culprits beyond `NAMED_MAX`.
+/// The label value that stands for all topics, groups or queues that exceed the limit `NAMED_MAX`.
 const OTHERS: &str = "(other)";
 /// The alert kinds that affect all partitions on a disk, so naming their topics would not help.
 const OF_THE_DISK: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds::SLOW_REQUESTS];
 
-/// The subject of an alert, if it is not simply the node that raises the alert.
+/// The node, topic, group or queue that an alert is about. An alert about the local node needs no culprit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Culprit {
     /// A member of the cluster.
@@ -26,12 +27,12 @@ pub enum Culprit {
 }
 
 impl Culprit {
-    /// Returns the topic of a partition such as `orders/0`. The controller has none.
+    /// Returns the topic in a partition name such as `orders/0`, or `None` for the name `controller`.
     pub fn topic_of(partition: &str) -> Option<Self> {
         partition.split_once('/').map(|(topic, _)| Self::Topic(topic.into()))
     }
 
-    /// Returns the aggregate that replaces this culprit when there are too many to name.
+    /// Replaces the name of a topic, group or queue with the placeholder `OTHERS`, to limit the number of series.
     fn into_aggregate(self) -> Self {
         match self {
             Self::Node(_) => self,
@@ -43,14 +44,15 @@ impl Culprit {
 }
 
 impl Alerts {
-    /// Adds a series for each culprit of the active alerts. `own` is this node, and `names` has the members' names.
+    /// Adds a metric series to `snapshot` for each node, topic, group or queue that an active alert is about. `own` is
+    /// the local node's id, and `names` maps node ids to names.
     pub fn read_culprits(
         &self,
         snapshot: &mut Snapshot,
         own: Option<NodeId>,
         names: &BTreeMap<NodeId, String>,
     ) {
-        // Two culprits can have the same labels, and Prometheus rejects a series that occurs twice.
+        // Deduplicate the series, because two culprits can have the same labels and Prometheus rejects duplicates.
         let mut series = BTreeSet::new();
         for (kind, culprits) in self.culprits() {
             for (rank, culprit) in culprits.into_iter().enumerate() {

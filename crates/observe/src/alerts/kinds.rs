@@ -29,8 +29,8 @@ pub struct Kind {
     pub severity: Severity,
     /// The link to the runbook in the manual.
     pub runbook: &'static str,
-    /// The time that a [`Symptom`](super::Symptom) must persist before the alert fires. Zero for kinds that have their
-    /// own delay.
+    /// The time for which a [`Symptom`](super::Symptom) must persist before the alert fires. It is zero if the code
+    /// that detects this kind of problem applies its own delay.
     pub after: Duration,
 }
 
@@ -40,8 +40,8 @@ impl Kind {
         ALL.iter().copied().find(|kind| kind.name == name)
     }
 
-    /// Returns whether the metric `duramen_alerts` counts this kind. Operators page on that metric, so it excludes
-    /// warnings, except for the four that it already counted before alerts had severities.
+    /// Returns whether the metric `duramen_alerts` counts this kind. Operators are paged based on that metric, so it
+    /// generally excludes warnings. Four kinds of warning remain, because it counted them before alerts had severities.
     pub(super) fn is_in_alerts_metric(&self) -> bool {
         self.severity == Severity::Page
             || [&LAGGING_FOLLOWER, &FLOOD, &RESTARTS, &DEAD_LETTERS].contains(&self)
@@ -72,7 +72,7 @@ kinds! {
     RESTARTS = "restarts", Warning, "a-part-is-out-of-service", 0;
     /// A partition rejects or fails far more requests than usual.
     ERRORS = "errors", Page, "a-part-is-out-of-service", 0;
-    /// A member of a consumer group does not advance.
+    /// A member of a consumer group is making no progress.
     STUCK_GROUP = "stuck_group", Page, "a-group-is-stuck", 0;
     /// A replica is damaged.
     DAMAGE = "damage", Page, "a-replica-is-damaged", 0;
@@ -106,20 +106,20 @@ kinds! {
     CERTIFICATE_DUE = "certificate_due", Warning, "a-certificate-ends", 10;
     /// A node has not applied its changed certificate, CAs or revocation lists.
     CERTIFICATE_REJECTED = "certificate_rejected", Warning, "a-certificate-is-rejected", 10;
-    /// A transaction has held readers back for more than a minute.
+    /// An open transaction has blocked `read_committed` consumers for more than a minute.
     OPEN_TRANSACTION = "open_transaction", Warning, "a-transaction-holds-readers-back", 20;
     /// The last backup is older than alerts.backup_age_max.
     BACKUPS_STOPPED = "backups_stopped", Warning, "backups-have-stopped", 10;
     /// A node is still starting, joining or leaving, or was removed.
     NOT_READY = "not_ready", Warning, "a-node-is-lost", 300;
-    /// Background work fails, such as compaction or the index of a table.
+    /// Background work is failing, such as compaction or the indexing of a table's keys.
     DEGRADED = "degraded", Warning, "a-part-is-out-of-service", 60;
-    /// A shard of a queue responds so late that dequeues leave it out.
+    /// A work queue shard responds so slowly that dequeue requests skip it.
     SLOW_QUEUE_SHARD = "slow_queue_shard", Warning, "a-queue-shard-is-slow", 60;
-    /// Flushes or replicas keep taking longer than 100 ms.
+    /// Disk flushes or responses from replicas keep taking longer than 100 ms.
     SLOW_REQUESTS = "slow_requests", Warning, "a-disk-is-slow", 300;
     /// Requests are rejected or delayed because of load.
     OVERLOADED = "overloaded", Warning, "a-client-is-noisy", 300;
-    /// A client sends invalid requests or timestamps, or does not read.
+    /// A client sends invalid requests or timestamps, or does not read its responses.
     BAD_CLIENT = "bad_client", Warning, "a-client-is-noisy", 300;
 }

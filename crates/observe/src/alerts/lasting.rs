@@ -1,5 +1,5 @@
-//! Turns the problems that `cluster health` and `explain node` report into alert conditions once they have persisted,
-//! so that an election or a restart raises no alert.
+//! Turns the problems that `cluster health` and `explain node` report into alert conditions. A problem must persist for
+//! a while first, so that a brief election or restart raises no alert.
 
 use super::kinds::Kind;
 use super::{Condition, Culprit};
@@ -12,10 +12,11 @@ const GONE_MIN: Duration = Duration::from_secs(15);
 /// The subject of an alert that covers all partitions with one kind of symptom.
 const PARTITIONS: &str = "partitions";
 
-/// The subject of a symptom.
+/// The partition, node or other object that a symptom is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// A partition, such as `orders/0` or `controller`. One cause affects many partitions, so they share an alert.
+    /// A partition, such as `orders/0` or `controller`. All partitions with the same kind of symptom share one alert,
+    /// because one cause usually affects many of them.
     Partition(String),
     /// A member of the cluster.
     Node(NodeId),
@@ -74,7 +75,7 @@ impl SymptomTracker {
         });
     }
 
-    /// Returns conditions for the symptoms that were present in every check for as long as their kind requires.
+    /// Returns alert conditions for the symptoms that have persisted for the delay that their alert kind requires.
     pub fn conditions(&self) -> Vec<Condition> {
         let lasting = self.0.values().filter(|seen| seen.has_lasted()).map(|seen| &seen.symptom);
         let lasting: Vec<&Symptom> = lasting.collect();
@@ -112,7 +113,8 @@ mod tests {
         Symptom { kind: &NO_LEADER, part: Part::Partition(name), sentence, advice }
     }
 
-    /// Returns the alert sentences after each check. Checks are ten seconds apart.
+    /// Simulates health checks ten seconds apart, and returns the alert text after each. Each element of `looks` lists
+    /// the partitions that have no leader in one check.
     fn play(looks: &[&[u32]]) -> Vec<String> {
         let mut symptoms = SymptomTracker::default();
         let look = |(number, partitions): (u64, &&[u32])| {

@@ -75,7 +75,7 @@ pub struct Finding {
     pub departure: Departure,
 }
 
-/// An alert, which groups all deviations from a baseline that have the same cause. It is active while there are any.
+/// An alert that groups all baseline deviations with the same cause. It stays active while any of them lasts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Alert {
     /// The deviation that is farthest beyond its threshold.

@@ -10,8 +10,8 @@ use std::time::Duration;
 /// The assumed disk throughput. The time to write a flush's bytes at this rate is subtracted from its duration, so that
 /// large batches are not mistaken for a slow disk.
 const DISK_BYTES_PER_SECOND: f32 = 50e6;
-/// The maximum number of earlier log ends that are kept to estimate the lag of followers. For a follower that is behind
-/// all of them, the oldest one gives a lower bound.
+/// The maximum number of timestamped samples of the leader's last log index that are kept to estimate follower lag. If
+/// a follower is behind all samples, the age of the oldest sample is a lower bound on its lag.
 const ENDS_MAX: usize = 64;
 
 /// A snapshot of a replica's counters, which are totals since its start.
@@ -114,14 +114,15 @@ impl PartitionBaselines {
         found.into_iter().map(finding).collect()
     }
 
-    /// Records the end of the leader's log, and drops the ends that all followers have reached.
+    /// Records the leader's last log index with the current time, so that follower lag can be measured as a duration.
+    /// Drops the recorded indexes that all followers have reached.
     fn track_log_end(&mut self, sample: &ReplicaCounterSample, now: Duration) {
         self.lags.retain(|node, _| sample.followers.iter().any(|(follower, _)| follower == node));
         self.ends.retain(|(end, _)| sample.followers.iter().any(|(_, has)| has < end));
         let is_new = |end: &RaftIndex| self.ends.back().is_none_or(|(known, _)| known < end);
         if let Some(end) = sample.leads_up_to.filter(is_new) {
             if self.ends.len() == ENDS_MAX {
-                // Keep the oldest end, because it measures the lag of a follower that has stopped.
+                // Evict the second oldest sample, because the oldest measures the lag of a follower that has stopped.
                 self.ends.remove(1);
             }
             self.ends.push_back((end, now));

@@ -4,11 +4,11 @@ use super::{Culprit, ENDED_MAX, kinds};
 use duramen_model::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A member of a consumer group does not advance.
+/// The name of the alert for a consumer group member that is making no progress.
 pub const STUCK_GROUP: &str = kinds::STUCK_GROUP.name;
-/// A queue has new dead letters.
+/// The name of the alert for a queue with new dead letters.
 pub const DEAD_LETTERS: &str = kinds::DEAD_LETTERS.name;
-/// A replica on this node is damaged.
+/// The name of the alert for a damaged replica on this node.
 pub const DAMAGE: &str = kinds::DAMAGE.name;
 /// The maximum number of active alerts of one kind.
 const ACTIVE_MAX: usize = 100;
@@ -24,7 +24,8 @@ pub struct Condition {
     pub sentence: String,
     /// The recommended action.
     pub advice: String,
-    /// The nodes, topics, groups or queues that metrics name for this alert. If the list is empty, they name this node.
+    /// The nodes, topics, groups or queues that the alert is about, for use as metric labels. An empty list means that
+    /// the alert is about the local node.
     pub culprits: Vec<Culprit>,
 }
 

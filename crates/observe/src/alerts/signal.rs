@@ -39,9 +39,10 @@ pub enum Quantity {
 struct DeviationCriteria {
     /// The minimum ratio of a value to the median.
     factor: f32,
-    /// The minimum absolute distance above the median, because a large multiple of almost zero is still harmless.
+    /// The minimum amount by which a value must exceed the median. `factor` alone would flag harmless values when the
+    /// median is close to zero.
     margin: f32,
-    /// The number of the last eight measurements in which the value must exceed the threshold.
+    /// How many of the last eight measurements must exceed the threshold.
     rounds: u32,
 }
 
@@ -58,8 +59,8 @@ impl Quantity {
         DeviationCriteria { factor, margin, rounds }
     }
 
-    /// Returns whether any steady level of this quantity can be healthy. The other quantities have a baseline that
-    /// starts at zero, and their departures never become the new baseline.
+    /// Returns whether this quantity can be healthy at any steady level, as throughput can. Other quantities, such as
+    /// errors, start with a baseline of zero, and a lasting deviation never becomes their new baseline.
     fn has_any_level(self) -> bool {
         matches!(self, Self::FlushTime | Self::Records | Self::Bytes)
     }
@@ -84,7 +85,7 @@ pub(super) struct RollingBaseline {
     latest: Departure,
     history: VecDeque<f32>,
     learned: usize,
-    /// A bit for each of the last eight values: whether it was unusual.
+    /// A bit mask of the last eight measurements, in which a set bit means that the value exceeded the threshold.
     unusual: u8,
     /// The counters of an ongoing deviation: its total number of measurements, and the number of consecutive recent
     /// measurements near the baseline.
@@ -106,8 +107,8 @@ impl RollingBaseline {
         self.latest.value = unusual.unwrap_or(self.latest.value);
         self.latest.is_current = unusual.is_some();
         if let Some((all, calm)) = self.rounds {
-            // Hysteresis: the value must fall halfway back, so that a value near the threshold causes one departure
-            // instead of many.
+            // Apply hysteresis, so that a value hovering around the threshold causes one deviation instead of many. The
+            // value counts as normal again only once it has fallen halfway from the threshold to the median.
             let is_calm = value.is_none_or(|value| value <= usual.midpoint(threshold));
             let calm = if is_calm { calm + 1 } else { 0 };
             self.rounds = (calm < CALM_ROUNDS).then_some((all.saturating_add(1), calm));

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The sampling period. Retention frees whole segments, so only the maximum free space of each period counts.
+/// The sampling period. Only the maximum free space of each period is kept, to smooth out the sawtooth that retention
+/// causes by freeing whole segments.
 const PERIOD: Duration = Duration::from_secs(300);
 /// The free space below which the disk counts as full, because appends are refused before the last byte is used.
 const USABLE_BYTES_MIN: u64 = 1 << 20;
@@ -40,8 +41,8 @@ impl SpaceTrend {
         self.full_since
     }
 
-    /// Returns the time until the disk is full at the slower of the two trends, or `None` unless both are falling. A
-    /// single large import that has finished therefore gives no forecast.
+    /// Estimates the time until the disk is full, using the slower of the short-term and the long-term trend. Returns
+    /// `None` unless free space is falling in both, so that a large import that has finished causes no forecast.
     pub fn full_in(&self) -> Option<Duration> {
         let last = self.periods.len().checked_sub(1)?;
         let (now, left) = self.periods[last];
@@ -59,7 +60,8 @@ impl SpaceTrend {
 mod tests {
     use super::*;
 
-    /// Returns the forecast in hours after `minutes`. `space` gives the free MiB at each minute.
+    /// Simulates `minutes` of measurements, and returns the estimated hours until the disk is full. `space` gives the
+    /// free MiB at each minute.
     fn hours_left(minutes: u64, space: impl Fn(u64) -> u64) -> Option<u64> {
         let mut trend = SpaceTrend::default();
         for minute in 0..=minutes {

@@ -1,4 +1,4 @@
-//! Remembers which nodes were stopped on purpose, so that a rolling restart raises no `lagging_follower`.
+//! Remembers which nodes were stopped on purpose, so that a rolling restart raises no `lagging_follower` alert.
 
 use duramen_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};

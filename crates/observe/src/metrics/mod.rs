@@ -73,7 +73,7 @@ pub enum GossipRefused {
     Crowded,
     /// The message took too long to arrive.
     Late,
-    /// Too many nodes are known.
+    /// The limit on the number of nodes that gossip tracks has been reached.
     Nodes,
     /// The response to an unknown sender would have been much longer than its request, which would allow traffic
     /// amplification.
@@ -120,7 +120,8 @@ pub struct LogMetrics {
     pub producer_refused: Counter,
     pub raft_dropped: Counter,
     pub flush_failures: Counter,
-    // Allocated lazily, because most partitions of a large node never need this half kilobyte.
+    // The histograms take half a kilobyte. They are allocated lazily, because most partitions of a large node never
+    // need them.
     flushes: OnceLock<Box<FlushHistograms>>,
 }
 
@@ -199,7 +200,7 @@ pub struct Metrics {
     pub export_failures: Counter,
 }
 
-/// Reads all metrics of a node, from any thread and without asking an actor.
+/// A source of all of a node's metrics. It can be read from any thread, without sending a message to an actor.
 pub trait MetricsSource: Send + Sync + 'static {
     /// All metrics at this moment.
     fn snapshot(&self) -> Snapshot;

@@ -1,5 +1,5 @@
-//! Counters and histograms: plain atomics, so that an update neither locks nor allocates. There are no gauges: their
-//! values are read from the source when metrics are requested.
+//! Counters and histograms built on plain atomics, so that an update neither locks nor allocates. Gauges need no type
+//! here, because their values are read from the measured component when metrics are requested.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,13 +32,13 @@ pub const BUCKETS: usize = 16;
 pub struct Histogram {
     /// The bound of the first bucket, in the unit of the recorded values.
     first: u64,
-    /// Converts recorded values to the unit of the output.
+    /// The factor that converts recorded values to the exported unit, such as nanoseconds to seconds.
     scale: f64,
     counts: [AtomicU64; BUCKETS + 1],
     sum: AtomicU64,
 }
 
-/// The content of a histogram at one time.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Distribution {
     /// Upper bounds of all buckets but the last, inclusive.
@@ -91,7 +91,7 @@ impl Histogram {
         }
     }
 
-    /// Records a value in nanoseconds, bytes or as a count.
+    /// Records a value in the histogram's unit, which is nanoseconds, bytes or a plain count.
     pub fn observe(&self, value: u64) {
         let doublings = 64 - (value.saturating_sub(1) / self.first).leading_zeros();
         let bucket = (doublings as usize).min(BUCKETS);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The name and the methods of a client protocol, as they appear in metrics and spans.
 #[derive(Debug)]
 pub struct Protocol {
-    /// The value of the label `protocol`; in spans, of `rpc.system`.
+    /// The protocol's name, used for the metric label `protocol` and the span attribute `rpc.system`.
     pub name: &'static str,
     /// The protocol's methods, each with its `method` label and its span name. Requests refer to a method by its index.
     /// The last entry covers all unlisted methods.
@@ -36,7 +36,7 @@ pub enum Outcome {
     Ok,
     /// The request is invalid, or names something that does not exist.
     Invalid,
-    /// The request was refused for now; nothing was done.
+    /// The request was refused for a temporary reason, and had no effect.
     Refused,
     /// An error occurred, or it is unknown whether the request took effect.
     Failed,
@@ -100,8 +100,8 @@ impl ProtocolMetrics {
         &self.methods[method].duration
     }
 
-    /// Adds these metrics to a snapshot. A histogram takes about 20 lines, so methods without requests get none. The
-    /// exception is the first method if `is_first` is set.
+    /// Adds these metrics to a snapshot. The duration histogram of an unused method is omitted, because it would take
+    /// about 20 lines of output. If `is_first` is set, the first method's histogram is included even if it is empty.
     pub(super) fn read(&self, snapshot: &mut Snapshot, is_first: bool) {
         let protocol = self.protocol.name;
         for (at, (method, _)) in self.protocol.methods.iter().enumerate() {
@@ -119,8 +119,8 @@ impl ProtocolMetrics {
     }
 }
 
-/// Counts rare events, such as rejections, by protocol and one more label. It takes a lock, but does not need to know
-/// the protocols in advance.
+/// Counts rare events, such as rejections, by protocol and one more label. The counts are kept in a map so that the
+/// protocols need not be known in advance, at the cost of a lock for each update.
 #[derive(Debug, Default)]
 pub struct LabeledCounters(Mutex<BTreeMap<[&'static str; 3], u64>>);
 

@@ -1,5 +1,5 @@
-//! The values of all metrics at one time, each with its entry in the
-//! catalogue. The exposition, the OTLP exporter and debug files use them.
+//! A snapshot of all metric values, each linked to its metric's definition. The Prometheus endpoint, the OTLP exporter
+//! and the telemetry debug files all read such snapshots.
 
 use super::catalogue::{CATALOGUE, Family, Kind};
 use super::primitives::{Counter, Distribution, Histogram};
@@ -50,7 +50,7 @@ impl Snapshot {
         self.distribution(family, labels, histogram.read());
     }
 
-    /// Adds the content of a histogram, or the sum of several.
+    /// Adds a histogram series with the distribution `held`, which may be the sum of several histograms.
     pub fn distribution(&mut self, family: &'static Family, labels: &[&str], held: Distribution) {
         assert_eq!(family.kind, Kind::Histogram, "{} is not a histogram", family.name);
         self.add(family, labels, Value::Distribution(held));

@@ -1,4 +1,5 @@
-//! The progress of copying an audit log to the cluster's topic, which is stored beside the log's files.
+//! Tracks how much of the local audit log has been copied to the cluster's audit topic. The progress is stored in a
+//! file in the audit log's directory.
 
 use std::fs;
 use std::io;
@@ -15,10 +16,10 @@ pub fn last_copied_line(directory: &Path) -> u64 {
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Stores the number of the last copied line.
+/// Stores the number of the last audit log line that was copied to the audit topic.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the progress file cannot be written.
 pub fn set_copied(directory: &Path, number: u64) -> io::Result<()> {
     crate::data_dir::write_unsynced(directory, COPIED, format!("{number}\n").as_bytes())
 }

@@ -54,11 +54,12 @@ const FOLD: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(2);
 const DENIED: &str = "denied";
 const CHANGE: &str = "change";
-/// The size at which a file is rotated. Only `FILES_MAX` closed files are kept.
+/// The size at which an audit log file is rotated.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The maximum number of rotated files that are kept.
 const FILES_MAX: usize = 64;
 
-/// The writing end of the audit log. Clones share it.
+/// A handle for writing to the audit log. All clones share the same writer.
 #[derive(Debug, Clone)]
 pub struct AuditLog(Arc<AuditWriterState>);
 
@@ -69,7 +70,7 @@ struct AuditWriterState {
     logger: Logger,
     waiting: Mutex<PendingAuditEvents>,
     changed: Condvar,
-    /// The number of the last line that was stored since the start; 0 if none was.
+    /// The number of the last line that this writer has stored, or 0 if it has stored none yet.
     stored: watch::Sender<u64>,
     written: Counter,
     lost: Counter,
@@ -83,7 +84,8 @@ struct AuditWriterState {
 struct PendingAuditEvents {
     notes: Vec<(AuditNote, i64, u64)>,
     places: HashMap<AuditNote, usize>,
-    /// The start of the current window in wall-clock milliseconds, and the number of lines of each source since then.
+    /// The state of the rate limit: the start of the current window in wall-clock milliseconds, and the event count of
+    /// each source (a client's name and address) in that window.
     shares: (i64, HashMap<(Option<String>, String), u32>),
     lost: u64,
     is_writing: bool,
@@ -97,7 +99,7 @@ impl PendingAuditEvents {
             *since = now;
             *given = HashMap::new();
         }
-        // Bound the size of the table of sources. Once it is full, new sources get no line of their own.
+        // Limit the memory used for tracking sources. Once the map is full, treat new sources as over their rate limit.
         let source = (note.subject.clone(), note.peer.clone());
         if given.len() >= NOTES_MAX && !given.contains_key(&source) {
             return false;
@@ -157,13 +159,13 @@ impl AuditLog {
         AuditTail { directory: self.0.directory.clone(), after, at: None }
     }
 
-    /// Returns whether no event waits to be stored, or the writer has stopped.
+    /// Returns `true` if no events are waiting to be stored, or if the writer thread is not running.
     pub fn is_idle(&self) -> bool {
         let waiting = self.0.lock_pending();
         !waiting.is_writing || waiting.is_empty()
     }
 
-    /// Blocks for up to `time` until all events so far are stored. Returns whether they are.
+    /// Blocks until all events so far are stored, for at most `time`. Returns `true` if no event remains unstored.
     pub fn flush(&self, time: Duration) -> bool {
         let mut waiting = self.0.lock_pending();
         let is_pending =
@@ -324,7 +326,7 @@ impl AuditWriterState {
         Ok(())
     }
 
-    /// Opens the current file and removes an incomplete last line, which was being written when the machine stopped.
+    /// Opens the current audit log file for appending. If a crash has left its last line incomplete, removes that line.
     #[allow(clippy::disallowed_methods, reason = "writes the audit log")]
     fn open(&self) -> io::Result<(File, AuditHashChain, u64)> {
         fs::create_dir_all(&self.directory)?;

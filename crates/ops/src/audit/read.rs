@@ -1,5 +1,5 @@
-//! Reads an audit log: either all of it, checking that each line
-//! follows the one before, or continuously while lines are written.
+//! Reads an audit log. `read` goes through the whole log and verifies its hash chain, and `AuditTail` follows the log
+//! while it is being written.
 
 use super::{CURRENT, FILE_BYTES_MAX, FILES_MAX};
 use duramen_metadata::access::{AuditEntry, AuditHashChain, verify_line};
@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 /// The maximum length of an audit log line. A line has five text fields, in which escaping may expand each byte to six.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Follows an audit log from file to file while lines are written.
+/// A reader that follows an audit log while it is being written, also across file rotations.
 #[derive(Debug)]
 pub struct AuditTail {
     pub(super) directory: PathBuf,
     pub(super) after: u64,
-    /// The open file, the position in it, and whether lines are still added to it.
+    /// The file being read, the read position, and whether it is the current file rather than a rotated one.
     pub(super) at: Option<(File, u64, bool)>,
 }
 
 impl AuditTail {
     /// Returns the next lines with their numbers, about `bytes_max` bytes in total, or an empty list if there are no
-    /// more yet. Invalid lines are skipped, because verifying the log reports them.
+    /// more yet. Invalid lines are skipped silently, because reporting them is the job of audit log verification.
     ///
     /// # Errors
-    /// A file cannot be read.
+    /// Fails if an audit log file cannot be read.
     pub fn read(&mut self, bytes_max: usize) -> io::Result<Vec<(u64, String)>> {
         let mut found = Vec::new();
         while found.is_empty() {
@@ -42,7 +42,7 @@ impl AuditTail {
             io::Read::by_ref(file).take(room).read_to_end(&mut bytes)?;
             let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             if whole == 0 {
-                // If the file was closed meanwhile, the log continues in the next one.
+                // If the file has been rotated in the meantime, the log continues in the next file.
                 let is_over = !*is_current || self.closed_at(self.after);
                 if is_over {
                     self.at = None;
@@ -69,7 +69,7 @@ impl AuditTail {
         self.directory.join(closed_name(number)).exists()
     }
 
-    /// Opens the first file that has lines after `after`.
+    /// Opens the oldest file that may contain lines with a number above `self.after`.
     #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
     fn open(&self) -> io::Result<Option<(File, u64, bool)>> {
         let all = match files(&self.directory) {
@@ -86,13 +86,13 @@ pub(super) fn closed_name(last: u64) -> String {
     format!("{last:020}.jsonl")
 }
 
-/// The number of the last line of a closed file.
+/// Returns the number of the last line in a rotated file, which is named after that number.
 fn last_of(path: &Path) -> u64 {
     let stem = path.file_stem().and_then(|stem| stem.to_str());
     stem.and_then(|stem| stem.parse().ok()).unwrap_or(0)
 }
 
-/// The last line of a file; in the current file, the last complete one.
+/// Returns the last line of an audit log file. In the file that is still being written, an incomplete line is ignored.
 #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 pub(super) fn last_line(file: &Path) -> Option<String> {
     let text = String::from_utf8_lossy(&fs::read(file).ok()?).into_owned();
@@ -100,10 +100,10 @@ pub(super) fn last_line(file: &Path) -> Option<String> {
     text[..whole].lines().last().map(str::to_owned)
 }
 
-/// The number of an audit log's last line; 0 if there is none.
+/// Returns the number of an audit log's last line, or 0 if the log is empty.
 ///
 /// # Errors
-/// The directory cannot be read, or the last line was changed.
+/// Fails if the directory cannot be read, or if the last line fails verification.
 pub fn end(directory: &Path) -> io::Result<u64> {
     let all = match files(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -114,8 +114,8 @@ pub fn end(directory: &Path) -> io::Result<u64> {
     verify_line(&mut None, &line).map(|entry| entry.number).map_err(io::Error::other)
 }
 
-/// Returns whether the audit log has reached its maximum number of files, so that rotation may have removed older
-/// files. Otherwise, the oldest file must begin with line number 1.
+/// Returns whether rotation may have deleted the audit log's oldest files. It can have done so only if the log has its
+/// maximum number of files, and the oldest of them is full. In any other case, the log must begin with line number 1.
 #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 fn may_have_removed_files(all: &[PathBuf], file_bytes_max: u64, files_max: usize) -> bool {
     let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
@@ -123,10 +123,10 @@ fn may_have_removed_files(all: &[PathBuf], file_bytes_max: u64, files_max: usize
     closed >= files_max && first.is_some_and(|first| first.len() >= file_bytes_max)
 }
 
-/// The files of an audit log, in order.
+/// Returns the files of an audit log, oldest first.
 ///
 /// # Errors
-/// The directory cannot be read.
+/// Fails if the directory cannot be read.
 pub fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -141,8 +141,8 @@ pub fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Reads all lines of an audit log, and checks that each continues the hash chain. The log must begin with line number
-/// 1, unless rotation may have removed old files. Returns the end of the chain, because the chain alone cannot show
-/// whether later lines are missing.
+/// 1, unless rotation may have removed old files. A hash chain cannot reveal that its last lines were removed, so this
+/// function returns the end of the chain for the caller to check.
 ///
 /// # Errors
 /// Fails if a file cannot be read, or a line does not continue the chain. The error holds the file, the line's number
@@ -174,7 +174,7 @@ pub(super) fn read_kept(
             line.clear();
             let read = file.read_until(b'\n', &mut line);
             let is_over = read.map_err(|error| odd(path, at + 1, error.to_string()))? == 0;
-            // The last line may have been incomplete when the machine stopped.
+            // Tolerate an incomplete line at the very end of the log, because a crash may have interrupted its write.
             let is_cut_off = !line.ends_with(b"\n") && place + 1 == all.len();
             if is_over || is_cut_off {
                 break;

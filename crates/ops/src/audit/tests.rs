@@ -42,7 +42,7 @@ fn notes_outlive_the_node_and_a_flood_is_folded() {
     assert_eq!(seen.last().unwrap().what, "admin *");
 }
 
-/// An audit log that closes its file after each write.
+/// Creates an audit log that rotates its file after every write.
 fn turning(directory: &Path, files_max: usize) -> AuditLog {
     let logger = Logger::root(slog::Discard, o!());
     AuditLog::with_limits(directory, Arc::new(SystemClock::new()), logger, 1, files_max)
@@ -66,7 +66,7 @@ fn the_chain_goes_on_from_file_to_file_over_restarts_and_a_file_that_is_missing_
     }
     assert_eq!(numbers(&place), Ok((1..=6).collect()));
     assert_eq!(files(&place).unwrap().len(), 6, "one for each write");
-    // After an incomplete line in a new file, the chain continues from the file before.
+    // If the current file holds only an incomplete line, the hash chain continues from the previous file.
     fs::write(place.join(CURRENT), "{\"entry\":{\"num").unwrap();
     assert_eq!(numbers(&place), Ok((1..=6).collect()));
     let log = turning(directory.path(), 64);
@@ -140,7 +140,7 @@ fn the_end_is_the_last_whole_line_of_the_last_file_that_has_one() {
         assert!(log.flush(Duration::from_secs(30)));
     }
     assert_eq!(end(&place).unwrap(), 2);
-    // The machine stopped in the middle of a character.
+    // Simulate a crash that cut the last line off in the middle of a UTF-8 character.
     fs::write(place.join(CURRENT), b"{\"entry\":\"\xc3").unwrap();
     assert_eq!(end(&place).unwrap(), 2);
     fs::write(place.join(CURRENT), "changed\n").unwrap();
@@ -203,7 +203,7 @@ fn a_tail_reads_each_line_once_from_one_file_to_the_next_also_while_they_are_wri
         let mut text = String::new();
         for line in 0..3 {
             text += &chain.append(entry_of(note("x")));
-            // The end of the line is not written yet.
+            // Write the line without its line break first, as a reader would see it during a write.
             fs::write(directory.join(CURRENT), &text).unwrap();
             if line == 1 {
                 numbers.extend(tail.read(1).unwrap().into_iter().map(|(number, _)| number));

@@ -1,4 +1,4 @@
-//! The files of crash reports: their names, their list, and the limits on their number and size.
+//! Names, lists, reads and writes crash report files, and enforces the limits on their number and total size.
 //!
 //! A report's name may contain only letters, digits, `.`, `_` and `-`, which prevents path traversal through a name
 //! that a client supplies.
@@ -48,7 +48,7 @@ pub enum CrashFileError {
         /// The directory that was searched.
         directory: PathBuf,
     },
-    /// The report alone exceeds the limit for all reports together.
+    /// This single report is larger than the limit on the total size of all reports.
     #[error("the report takes {bytes} bytes, more than crash.bytes_max; raise that setting")]
     TooLarge {
         /// The report's size.
@@ -71,7 +71,7 @@ impl CrashFileError {
     }
 }
 
-/// A report in the list of reports.
+/// The summary of a crash report that is shown when reports are listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct CrashReportSummary {
     /// The file's name.
@@ -82,7 +82,7 @@ pub struct CrashReportSummary {
     pub at: String,
     /// The path of the actor that crashed.
     pub path: String,
-    /// `exit` or `quarantine`; empty if the file cannot be read as a report.
+    /// The reported event, `exit` or `quarantine`. It is empty if the file cannot be parsed as a report.
     pub event: String,
     /// The generation of the actor that crashed.
     pub generation: u64,
@@ -94,7 +94,7 @@ pub struct CrashReportSummary {
     pub suppressed: u64,
 }
 
-/// The leading fields of a report, which are all that the list needs.
+/// The leading fields of a crash report, which are enough to build its `CrashReportSummary`.
 #[derive(Default)]
 struct CrashReportHeader {
     at: Option<String>,
@@ -116,19 +116,21 @@ pub fn directory(data_dir: &Path) -> PathBuf {
     data_dir.join("crash")
 }
 
-/// The reports in a directory, the oldest first; none if the directory does not exist. Blocks.
+/// Lists the crash reports in `directory`, oldest first. The list is empty if the directory does not exist. This
+/// function blocks on disk I/O.
 ///
 /// # Errors
-/// The directory cannot be read.
+/// Fails if the directory cannot be read.
 pub fn list(directory: &Path) -> Result<Vec<CrashReportSummary>, CrashFileError> {
     let found = report_files(directory)?;
     Ok(found.into_iter().map(|(name, bytes)| summary(directory, name, bytes)).collect())
 }
 
-/// The text of a report, as JSON. [`LATEST`] names the newest one; the ending `.json` is optional. Blocks.
+/// Returns the JSON text of the crash report `name`. The extension `.json` is optional, and [`LATEST`] selects the
+/// newest report. This function blocks on disk I/O.
 ///
 /// # Errors
-/// [`CrashFileError`]: the name is invalid, or the file does not exist or cannot be read.
+/// Returns a [`CrashFileError`] if the name is invalid, or if the file is missing or unreadable.
 pub fn read(directory: &Path, name: &str) -> Result<String, CrashFileError> {
     let name = if name == LATEST {
         let none = || CrashFileError::NoReports { directory: directory.to_owned() };
@@ -167,7 +169,7 @@ fn report_files(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> 
     for entry in entries {
         let entry = entry.map_err(CrashFileError::at(directory))?;
         let Some(name) = entry.file_name().to_str().map(str::to_owned) else { continue };
-        // Links are not followed. A report may be removed while the directory is read.
+        // Accept only regular files, not symbolic links. Ignore errors, because a report may be removed concurrently.
         if let Ok(facts) = entry.metadata()
             && facts.is_file()
             && is_name(&name)
@@ -270,10 +272,11 @@ fn read_text(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Removes the oldest reports until one more of `bytes` bytes fits. Blocks.
+/// Removes the oldest reports until a new report of size `bytes` fits within `reports_max` and `bytes_max`. This
+/// function blocks on disk I/O.
 ///
 /// # Errors
-/// The directory cannot be read, or a file cannot be removed.
+/// Fails if the directory cannot be read, or a report cannot be removed.
 #[allow(clippy::disallowed_methods, reason = "this module owns the files of crash reports")]
 pub(super) fn evict_oldest_reports(
     directory: &Path,
@@ -305,10 +308,11 @@ fn remove(path: &Path) -> Result<(), CrashFileError> {
     }
 }
 
-/// Writes a report to a new file, which is never visible half-written. Returns its name. Blocks.
+/// Writes a report to a new file, and returns the file's name. Readers never see a partly written report. This function
+/// blocks on disk I/O.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 #[allow(clippy::disallowed_methods, reason = "this module owns the files of crash reports")]
 pub(super) fn write(
     directory: &Path,
@@ -316,7 +320,7 @@ pub(super) fn write(
     path: &str,
     bytes: &[u8],
 ) -> Result<String, CrashFileError> {
-    // Parents are not created: a data directory that was removed must stay removed.
+    // Do not create parent directories, so that a late report cannot recreate a data directory that was removed.
     if let Err(error) = fs::create_dir(directory)
         && error.kind() != io::ErrorKind::AlreadyExists
     {

@@ -33,7 +33,7 @@ const PATHS_MAX: usize = 1024;
 /// The version of a report's layout. It increases when a field changes its meaning.
 const LAYOUT_VERSION: u32 = 1;
 
-/// Counts of crashes since the start.
+/// Counts what has happened to crash reports since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CrashCounts {
     /// Reports written.
@@ -70,7 +70,7 @@ struct CrashStoreState {
     is_writing: bool,
     throttles: HashMap<(Box<str>, CrashEvent), CrashThrottle>,
     counts: CrashCounts,
-    /// Dropped reports that were not logged yet.
+    /// The number of dropped reports that no log line has mentioned yet.
     unreported: u64,
 }
 
@@ -158,7 +158,8 @@ impl CrashStore {
             };
             let Some((report, shard)) = next else { return self.log_dropped() };
             let path = report.path.clone();
-            // If formatting a backtrace panics, the reports behind it must still be written.
+            // Catch panics, for example from formatting a backtrace, so that the other queued reports are still
+            // written.
             let error = match catch_unwind(AssertUnwindSafe(|| self.write(report, shard))) {
                 Ok(Ok(name)) => {
                     self.state().counts.written += 1;

@@ -91,7 +91,7 @@ fn no_name_leads_out_of_the_directory() {
     }
     let missing = read(store.directory(), "20200101T000000.000Z-x.json");
     assert!(matches!(missing, Err(CrashFileError::Missing { .. })));
-    // A link within the directory is not followed either. Without the link, the same file can be read.
+    // Reading refuses a symbolic link in the report directory. The same file is readable once it replaces the link.
     let outside = data_dir.path().join("1.json");
     std::os::unix::fs::symlink(&outside, store.directory().join("1.json")).unwrap();
     assert!(matches!(read(store.directory(), "1.json"), Err(CrashFileError::Io { .. })));
@@ -117,7 +117,7 @@ fn the_oldest_go_when_there_are_too_many_or_they_are_too_large() {
     let small = store(data_dir.path(), 50, 2 * size + size / 2);
     write(&small, report("node/x", 8));
     assert_eq!(numbers(&small), ["panicked: number 6", "panicked: number 8"]);
-    // A report that alone exceeds the limit is not written, and no other one is removed for it.
+    // A report that is larger than the total size limit is not written, and evicts no existing report.
     let tiny = store(data_dir.path(), 50, size / 2);
     write(&tiny, report("node/x", 9));
     assert_eq!((tiny.counts().failed, tiny.counts().written), (1, 0));
@@ -181,7 +181,7 @@ fn while_one_is_written_a_bounded_number_waits_and_the_rest_is_counted() {
             taken += 1;
         }
     }
-    // The first report is being written, or still waits too.
+    // The exact count depends on whether the writer thread has already taken the first report from the queue.
     assert!((QUEUE_MAX - 1..=QUEUE_MAX + 1).contains(&taken), "{taken}");
     assert_eq!(store.counts().dropped, 1000 - taken as u64);
     drop(open);

@@ -62,11 +62,11 @@ impl DataDir {
         self.cluster.get()
     }
 
-    /// Assigns the directory to this node of this cluster, permanently. Blocks.
+    /// Permanently records the cluster and the node id that this directory belongs to. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`DataDirError::OtherCluster`] if the directory belongs to another node or cluster, or an error if the files
-    /// cannot be written.
+    /// Returns [`DataDirError::OtherCluster`] if the directory belongs to another node or cluster. Also fails if the
+    /// files cannot be written.
     pub fn set_cluster(&self, cluster: &Cluster) -> Result<(), DataDirError> {
         if let Some(Cluster { cluster_id, node }) = self.cluster() {
             if self.cluster() == Some(cluster) {
@@ -79,8 +79,8 @@ impl DataDir {
                 asked: format!("node {} of cluster {}", cluster.node, cluster.cluster_id),
             });
         }
-        // Write the files that a cluster member needs before `CLUSTER`. If `CLUSTER` exists on startup and one of them
-        // is missing, the node then knows that the file was lost.
+        // Write `CLUSTER` last, after the other files that a cluster member needs. If a starting node finds `CLUSTER`
+        // but not one of those files, it then knows that the file was lost.
         self.rewrite_replicas()?;
         self.raise_format(MEMBER_VERSION)?;
         let text = serde_json::to_vec(cluster).expect("the value serializes to JSON");
@@ -91,18 +91,18 @@ impl DataDir {
         Ok(())
     }
 
-    /// The topic that the directory mirrors; `None` for the directory of an ordinary node. Blocks.
+    /// Returns the topic that this directory mirrors, or `None` if it belongs to an ordinary node. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The file cannot be read, or is damaged.
+    /// Fails if the `MIRROR` file is unreadable or damaged.
     pub fn mirror(&self) -> Result<Option<MirrorOf>, DataDirError> {
         read_mirrored_topic(self.path())
     }
 
-    /// Permanently marks the directory as a mirror's. Blocks until the change is durable.
+    /// Permanently marks the directory as holding a mirror of the topic `of`. Blocks until the change is durable.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the `MIRROR` file cannot be written.
     pub fn set_mirror(&self, of: &MirrorOf) -> Result<(), DataDirError> {
         let text = serde_json::to_vec(of).expect("the value serializes to JSON");
         write_atomically(self.path(), MIRROR, &text)
@@ -110,10 +110,12 @@ impl DataDir {
     }
 }
 
-/// Removes a partition's directory if it is empty, and then its topic's directory if that is empty too. Blocks.
+/// Removes a partition's directory if it is empty, and then its topic's directory if that is empty too. Blocks on disk
+/// I/O.
 #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 pub fn remove_empty(partition: &Path) {
-    // A directory that is not empty stays. An empty one that remains does no harm.
+    // `remove_dir` fails for a directory that is not empty, as intended. Other errors are ignored too, because a
+    // leftover empty directory is harmless.
     for directory in partition.ancestors().take(2) {
         if fs::remove_dir(directory).is_err() {
             return;

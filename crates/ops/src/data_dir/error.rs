@@ -105,7 +105,7 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// The user that the node runs as has no permission.
+    /// The operating system user that runs the node lacks permission to access the path.
     #[error("no permission for {}", path.display())]
     Permission {
         /// The file or directory.

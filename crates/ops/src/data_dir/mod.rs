@@ -41,12 +41,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// The newest data directory format that this build reads. A directory is upgraded to it when the cluster moves to
-/// protocol version 7, which locks out older binaries. They would reject that protocol's metadata commands on replay,
-/// and then delete replicas and records that those commands keep.
+/// The newest data directory format that this build reads. A directory is upgraded to this format when its cluster
+/// moves to protocol version 7, so that older binaries refuse to open it. An older binary would reject that protocol's
+/// metadata commands on replay, and its incomplete catalogue would make it delete replicas and records that must stay.
 pub const FORMAT_VERSION: u32 = 3;
-/// The format of a new directory. A directory of version 1 belongs to no cluster, and is raised to this version before
-/// it joins one, because a program that knows only version 1 would ignore the cluster and run alone.
+/// The format version of a new data directory, and the first version that supports clusters. A version 1 directory is
+/// upgraded before its node joins a cluster. This locks out binaries that know only version 1, which would ignore the
+/// cluster and run as a standalone node.
 const MEMBER_VERSION: u32 = 2;
 
 /// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
@@ -70,9 +71,9 @@ pub struct DataDir {
     node_id: String,
     cluster: OnceLock<Cluster>,
     replica_file: Mutex<replicas::ReplicaFile>,
-    /// A cached lower bound of the version in `VERSION`. The mutex is held while that file is written.
+    /// The format version that the `VERSION` file is known to have reached. The mutex also serializes writes to it.
     version: Mutex<u32>,
-    /// The directory lock. The operating system releases it however the process exits.
+    /// The directory lock. The operating system releases it when the process exits, even after a crash.
     _lock: DataDirLock,
 }
 
@@ -101,7 +102,7 @@ struct PortsFile<'a> {
 }
 
 impl DataDir {
-    /// Opens the directory, or creates it, and locks it. Blocks.
+    /// Opens and locks the data directory, creating it first if necessary. Blocks on disk I/O.
     ///
     /// # Errors
     /// Returns a [`DataDirError`] if the directory cannot be used. An existing directory is then left unchanged.
@@ -109,7 +110,7 @@ impl DataDir {
         create_with_parents(path, OWN_MODE)?;
         let known = check(path)?;
         let lock = take_lock(path)?;
-        // Another node may have taken the directory between the check and the lock.
+        // Check an unused directory again, because another node may have initialised it before this one got the lock.
         let known = if known { true } else { check(path)? };
         let node_id = node_id(path)?;
         if known {
@@ -138,7 +139,7 @@ impl DataDir {
         &self.path
     }
 
-    /// The node's id, the same for as long as the directory exists.
+    /// Returns the node's UUID, which stays the same for the lifetime of the directory.
     pub fn node_id(&self) -> &str {
         &self.node_id
     }
@@ -161,15 +162,15 @@ impl DataDir {
     /// Like [`DataDir::write_addresses`], for the gRPC and HTTP ports only.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if `ports.json` cannot be written.
     pub fn write_ports(&self, rpc: SocketAddr, http: SocketAddr) -> Result<(), DataDirError> {
         self.write_addresses([("rpc", rpc), ("http", http)].into())
     }
 
-    /// Writes where the node listens to `ports.json`, atomically. Blocks.
+    /// Atomically writes the node's listening addresses to `ports.json`. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write_addresses(
         &self,
         addresses: BTreeMap<&str, SocketAddr>,
@@ -185,8 +186,8 @@ impl DataDir {
             .map_err(|source| DataDirError::at(self.path.join(PORTS), source))
     }
 
-    /// Whether the file system can sync a directory. If not, files that were
-    /// just created or renamed may be lost in a power cut. Blocks briefly.
+    /// Returns whether the file system supports directory syncs. Without them, a power cut may lose files that were
+    /// just created or renamed. The check attempts such a sync, so it blocks briefly.
     #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
     pub fn keeps_names(&self) -> bool {
         let synced =
@@ -194,19 +195,20 @@ impl DataDir {
         !synced.is_err_and(|error| offers_no_directory_sync(&error))
     }
 
-    /// Removes `ports.json`, as the node no longer listens. Blocks.
+    /// Removes `ports.json`, to show that the node is no longer listening. Blocks on disk I/O.
     #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
     pub fn remove_ports(&self) {
-        // The file may be missing, or the disk may accept no more changes. Neither does harm.
+        // Ignore errors. The file may already be missing, and a stale file is removed at the next startup.
         let _ = fs::remove_file(self.path.join(PORTS));
     }
 }
 
-/// Checks whether a node could start on the directory, without changing anything. Returns
-/// the cluster that it already belongs to. A mirror's directory is an error. Blocks.
+/// Checks whether a node could start on the directory, without changing anything. Returns the cluster that the
+/// directory belongs to, if any. Blocks on disk I/O.
 ///
 /// # Errors
-/// Returns the errors of [`DataDir::open`] and of reading the directory's files that can be detected without writing.
+/// Fails if the directory belongs to a mirror or its files cannot be read. Also returns any error of [`DataDir::open`]
+/// that can be detected without writing.
 pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     if path.exists() && check(path)? {
         let file = path.join(LOCK);
@@ -219,7 +221,7 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     inspect_ignoring_lock(path)
 }
 
-/// Like [`inspect`], but also works while a node runs on the directory. Blocks.
+/// Like [`inspect`], but also works while a running node has locked the directory. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails like [`inspect`], except that it never returns [`DataDirError::Locked`].
@@ -239,7 +241,7 @@ pub fn inspect_ignoring_lock(path: &Path) -> Result<Option<Cluster>, DataDirErro
 }
 
 /// Reads the cluster membership and the replicas that a data directory records, even while a node is running on it.
-/// Blocks.
+/// Blocks on disk I/O.
 pub fn read_cluster_and_replicas(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
     let known = cluster::read_cluster_identity(path)?;
     let replicas = replicas::read_assigned_replicas(path, known.as_ref())?;
@@ -295,7 +297,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
     }
 }
 
-/// Only the node's user has access to the data directory, as it holds records and secrets.
+/// The mode of a new data directory. Only its owner has access, because the directory holds records and secrets.
 const OWN_MODE: u32 = 0o700;
 /// The mode of new parent directories, which the process's umask restricts.
 const PARENT_MODE: u32 = 0o777;
@@ -306,8 +308,8 @@ fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
     let parent = path.parent().unwrap_or(Path::new(""));
     let sync_name = || sync_directory(&Path::new(".").join(parent));
     if path.as_os_str().is_empty() || path.exists() {
-        // An empty directory may have been created by a node that was killed before it synced the parent directory.
-        // Errors are ignored: if someone else created the directory, its parent may be unreadable.
+        // If the directory is empty, sync its parent, because the node that created it may have been killed before
+        // doing so. Ignore errors, because the parent may be unreadable if someone else created the directory.
         if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
             let _ = sync_name();
         }
@@ -331,7 +333,7 @@ fn take_lock(path: &Path) -> Result<DataDirLock, DataDirError> {
     let mut lock = options.open(&file).map_err(failed)?;
     try_lock(&lock, path)?;
     let holder = format!("{} {}\n", std::process::id(), host());
-    // The text is only informational, and a full disk may have no room for it. Only the lock itself matters.
+    // Ignore a failure to record the lock holder, for example on a full disk. The text is only informational.
     let _ = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
     Ok(DataDirLock(lock))
 }
@@ -382,15 +384,16 @@ fn open_existing(file: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Opens the lock file to check whether it is locked. Over NFS, only a file open for
-/// writing can be locked. Nothing is written, and a read-only directory can be checked too.
+/// Opens the lock file, so that the caller can test whether it is locked. Tries write access first, because NFS can
+/// lock only files that are open for writing, and falls back to read access for a read-only directory. Writes nothing.
 #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 fn open_lock(file: &Path) -> io::Result<Option<File>> {
     let writable = OpenOptions::new().read(true).write(true).open(file);
     writable.map_or_else(|_| open_existing(file), |lock| Ok(Some(lock)))
 }
 
-/// The text of a small file. Invalid UTF-8 is replaced, and callers then reject the content.
+/// Reads up to 4 KiB of a file as text, or returns `None` if the file does not exist. Invalid UTF-8 becomes replacement
+/// characters, which callers reject when they parse the text.
 fn read_small(file: &Path) -> io::Result<Option<String>> {
     let Some(opened) = open_existing(file)? else { return Ok(None) };
     let mut bytes = Vec::new();
@@ -398,7 +401,8 @@ fn read_small(file: &Path) -> io::Result<Option<String>> {
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Like [`write_atomically`], but atomic only for concurrent readers. After a power cut, the file may be empty.
+/// Like [`write_atomically`], but without syncing. Readers never see a partly written file, but a power cut may leave
+/// the file empty.
 #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
 pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));

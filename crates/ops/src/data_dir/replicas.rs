@@ -13,7 +13,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 const REPLICAS: &str = "replicas.json";
-/// The maximum number of bytes read from the file. A node holds thousands of replicas, not millions.
+/// The maximum number of bytes read from `replicas.json`. It is enough for the thousands of replicas that a node holds.
 const REPLICAS_BYTES_MAX: u64 = 16 << 20;
 /// The first data directory format version in which changes are appended to the file instead of rewriting it.
 const APPENDED_SINCE: u32 = 3;
@@ -21,8 +21,8 @@ const APPENDED_SINCE: u32 = 3;
 /// and this size.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
 
-/// A replica assigned to the node. The record is written after the replica's directory has been marked as belonging to
-/// that replica, and before anything else is written there.
+/// The entry in `replicas.json` for one replica assigned to the node. It is written after the replica's directory has
+/// been marked as belonging to that replica, but before any data is written to that directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaRecord {
     /// The replica's Raft group.
@@ -32,7 +32,7 @@ pub struct ReplicaRecord {
     pub partition: u32,
     /// The replica's id.
     pub replica: ReplicaId,
-    /// The initial voters of the group, for a replica that has not voted yet.
+    /// The initial voters of the Raft group. The replica starts from this configuration if it has not voted yet.
     #[serde(default)]
     pub founders: Vec<ReplicaId>,
     /// The topic's settings that override the node's own settings.
@@ -53,9 +53,9 @@ pub struct Replicas {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicasChange {
-    /// Raises [`Replicas::seen_incarnation`].
+    /// The value to which [`Replicas::seen_incarnation`] is raised.
     pub seen_incarnation: u32,
-    /// New replicas, and those with new settings.
+    /// The replicas that are new or whose settings have changed.
     pub put: Vec<ReplicaRecord>,
     pub removed: Vec<ReplicaId>,
 }
@@ -63,7 +63,8 @@ pub struct ReplicasChange {
 /// The state of `replicas.json` as cached by a [`DataDir`].
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
-    /// The position for the next append. `None` forces a rewrite, because the end of the file may be incomplete.
+    /// The position at which the next change is appended. It is `None` if the file may end in an incomplete line, in
+    /// which case the next change rewrites the whole file.
     end: Option<ReplicaFileSize>,
     /// The durable content, or `None` if the file could not be read.
     known: Option<ReplicasById>,
@@ -76,7 +77,7 @@ struct ReplicaFileSize {
     bytes_max: u64,
 }
 
-/// [`Replicas`] by id.
+/// The content of [`Replicas`], indexed by replica id.
 #[derive(Debug, Clone)]
 struct ReplicasById {
     seen_incarnation: u32,
@@ -107,7 +108,7 @@ impl ReplicasById {
 }
 
 impl Replicas {
-    /// Reads the content of the file; `None` if it is damaged.
+    /// Parses `replicas.json`, including its appended changes. Returns `None` if the content is damaged.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut values = serde_json::Deserializer::from_slice(text).into_iter::<Self>();
         let list = values.next()?.ok()?;
@@ -125,7 +126,8 @@ impl Replicas {
 }
 
 impl ReplicaFile {
-    /// Reads the file of a locked directory. Errors are ignored here, and reported by [`DataDir::replicas`].
+    /// Loads `replicas.json` from a data directory that this process has locked. Errors are ignored here, because
+    /// [`DataDir::replicas`] reports them later.
     pub(super) fn open(path: &Path, cluster: Option<&Cluster>) -> Self {
         // An appended change is committed by its trailing line break, which the previous process may not have synced
         // before it was killed. Sync the file now, because this process will act on that change.
@@ -145,7 +147,7 @@ fn group_from_number<'de, D: Deserializer<'de>>(from: D) -> Result<GroupId, D::E
     group.ok_or_else(|| serde::de::Error::custom("invalid Raft group id"))
 }
 
-/// The replicas assigned to the node of a directory.
+/// Reads the list of assigned replicas from the data directory at `path`.
 pub(super) fn read_assigned_replicas(
     path: &Path,
     cluster: Option<&Cluster>,
@@ -166,26 +168,26 @@ pub(super) fn read_assigned_replicas(
 }
 
 impl DataDir {
-    /// The replicas assigned to the node. Blocks.
+    /// Reads the replicas assigned to the node from `replicas.json`. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The file cannot be read or is damaged, or it is missing although the node belongs to a cluster.
+    /// Fails if the file is unreadable or damaged, or if it is missing although the node belongs to a cluster.
     pub fn replicas(&self) -> Result<Replicas, DataDirError> {
         read_assigned_replicas(self.path(), self.cluster())
     }
 
-    /// Records the replicas assigned to the node. The write is atomic, and durable when this returns. Blocks.
+    /// Atomically replaces the list of replicas assigned to the node. Blocks until the new list is durable.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if `replicas.json` cannot be written.
     pub fn set_replicas(&self, replicas: &Replicas) -> Result<(), DataDirError> {
         self.write_replicas(&mut self.replica_file.lock(), replicas.clone())
     }
 
-    /// Records a change. The write is atomic, and durable when this returns. Blocks.
+    /// Atomically applies a change to the list of replicas assigned to the node. Blocks until the change is durable.
     ///
     /// # Errors
-    /// The file cannot be written. After a restart, the change may or may not be present.
+    /// Fails if `replicas.json` cannot be written. The change may then be either present or absent after a restart.
     pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
         let mut file = self.replica_file.lock();
         let line = serde_json::to_vec(&change).expect("the value serializes to JSON");

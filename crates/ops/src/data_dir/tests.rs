@@ -1,5 +1,5 @@
-//! Tests that only one node at a time uses a data directory, that
-//! its id stays, and that a rejected directory is not changed.
+//! Tests that only one node at a time can use a data directory, that the node's UUID survives restarts, and that a
+//! rejected directory is left unchanged.
 #![allow(clippy::disallowed_methods, reason = "tests look at the directory from outside")]
 
 use super::*;
@@ -193,10 +193,11 @@ fn a_disk_too_full_to_record_the_holder_of_the_lock_does_not_refuse_the_start() 
     drop(DataDir::open(base.path()).unwrap());
     fs::remove_file(base.path().join(LOCK)).unwrap();
     std::os::unix::fs::symlink("/dev/full", base.path().join(LOCK)).unwrap();
-    // Calls `take_lock` directly: the check of the directory would reject the link.
+    // Call `take_lock` directly, because `DataDir::open` would reject the symbolic link before it tries to lock.
     let opened = loop {
         match take_lock(base.path()) {
-            // The whole machine shares the device, so another run of this test may hold the lock.
+            // The lock file links to a device that the whole machine shares, so another run of this test may hold the
+            // lock.
             Err(DataDirError::Locked { .. }) => std::thread::yield_now(),
             opened => break opened,
         }

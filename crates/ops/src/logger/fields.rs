@@ -1,5 +1,5 @@
-//! The fields that a log line sets itself, and those that it inherits from its thread: the actor that wrote it, the
-//! message that was being handled, and the client request.
+//! The context fields of a log line: the actor that wrote it, the message being handled, and the client request. A line
+//! either sets these fields explicitly, or inherits them from its thread.
 
 use duramen_observe::{PathId, WorkScope};
 use slog::{KV, Key, OwnedKVList, Record, Serializer};
@@ -21,7 +21,7 @@ pub const REQUEST_KEY: &str = "request";
 const KEPT_BYTES: usize = 1024;
 
 thread_local! {
-    /// Buffers for a line's actor and message, so that a line that is filtered out allocates nothing.
+    /// Reusable buffers for a log line's actor path and message name, so that filtering a line needs no allocation.
     static ROOM: Cell<(String, String)> = const { Cell::new((String::new(), String::new())) };
 }
 
@@ -39,7 +39,7 @@ pub struct LineFields {
 impl LineFields {
     /// Reads the fields of a line and of its logger.
     pub fn from_record(record: &Record<'_>, values: &OwnedKVList) -> Self {
-        // The thread-local buffers are gone in a thread that is exiting.
+        // Fall back to new buffers if the thread is exiting and has already destroyed its thread-locals.
         let (actor, message) = ROOM.try_with(Cell::take).unwrap_or_default();
         let mut found = Self { actor, message, has_id: false, has_request: false };
         // The line's own fields take precedence over those of its logger. Neither call can fail.
@@ -96,8 +96,8 @@ impl Serializer for LineFields {
     }
 }
 
-/// The context fields that a log line inherits from its thread, unless it sets them itself. A line with an explicit
-/// `message` field inherits nothing, because it may describe another actor message than the one being handled.
+/// The context fields that a log line inherits from its thread if it does not set them explicitly. A line with its own
+/// `message` field inherits none of them, because it may be about a different message than the one being handled.
 pub struct InheritedFields<'a> {
     /// The context of the line's thread.
     pub scope: &'a WorkScope,

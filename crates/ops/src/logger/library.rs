@@ -1,7 +1,7 @@
 //! Writes the `tracing` events of libraries (h2, hyper, tonic, tower …) as log lines of the actor `library/<target>`.
 //!
-//! An event that is filtered out costs no more than without a subscriber, because each call site caches its interest
-//! until the levels change. Spans are ignored.
+//! Filtered events add no overhead, because each call site caches whether it is enabled until the log levels change.
+//! Spans are ignored.
 
 use super::fields::{ACTOR_KEY, MESSAGE_KEY};
 use super::spec::LIBRARY;
@@ -19,8 +19,8 @@ const VALUE_BYTES_MAX: usize = 512;
 /// Fields of an event beyond this number are left out.
 const FIELDS_MAX: usize = 16;
 
-/// Lets the libraries of this process log through `logger`, at the levels of
-/// `control`. Returns false if the process already has another `tracing` subscriber.
+/// Installs a global subscriber that forwards the `tracing` events of libraries to `logger`, filtered by the log levels
+/// in `control`. Returns `false` if the process already has a global subscriber.
 pub fn install(control: &LogControl, logger: Logger) -> bool {
     dispatcher::set_global_default(dispatch(control, logger)).is_ok()
 }
@@ -31,7 +31,7 @@ pub(super) fn dispatch(control: &LogControl, logger: Logger) -> Dispatch {
     Dispatch::new(TracingBridge { control: control.clone(), logger })
 }
 
-/// Makes all call sites re-evaluate their cached interest.
+/// Makes every `tracing` call site check again whether it is enabled, after the log levels have changed.
 pub(super) fn levels_changed() {
     tracing_core::callsite::rebuild_interest_cache();
 }
@@ -133,7 +133,8 @@ impl Visit for EventFields {
         let _ = write!(text, "{value:?}");
         match field.name() {
             "message" => self.message = text.0,
-            // Skip the names that log lines use themselves, and the fields that the `log` bridge repeats.
+            // Skip fields that would clash with the log line's own keys, and the redundant `log.*` fields that are
+            // added to events from the `log` crate.
             ACTOR_KEY | TIME_KEY | "level" | "msg" => {}
             name if name.starts_with("log.") => {}
             name if self.fields.len() < FIELDS_MAX => self.fields.push((name, text.0)),

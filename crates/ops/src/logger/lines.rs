@@ -1,6 +1,6 @@
 //! The formats of log lines: human-readable text, JSON and logfmt.
 //!
-//! No value can break a line in two: control characters are escaped.
+//! All formats escape control characters, so that no value can split a log line.
 
 use duramen_model::Timestamp;
 use duramen_model::escape::{is_odd, one_line};
@@ -105,7 +105,7 @@ fn push_pairs(line: &mut String, pairs: &[(Key, String)]) {
     }
 }
 
-/// Writes a value bare if its end is unambiguous, else in quotes.
+/// Appends `value` to `line`. Quotes the value if it is empty, or contains characters that would make it ambiguous.
 fn push_value(line: &mut String, value: &str) {
     let plain = |c: char| !c.is_whitespace() && !is_odd(c) && c != '"' && c != '=';
     if !value.is_empty() && value.chars().all(plain) {
@@ -115,7 +115,7 @@ fn push_value(line: &mut String, value: &str) {
     }
 }
 
-/// A line's values in the order in which they were given, those of the outermost logger first.
+/// The key-value pairs of a log line in their original order, starting with those of the outermost logger.
 #[derive(Default)]
 struct KeyValuePairs {
     pairs: Vec<(Key, String)>,
@@ -124,7 +124,8 @@ struct KeyValuePairs {
 impl KeyValuePairs {
     fn collect(record: &Record<'_>, values: &OwnedKVList) -> Self {
         let mut line = Self::default();
-        // slog returns both lists in reverse order. Collecting text cannot fail.
+        // slog emits the pairs of the record and of the logger backwards, so reverse them afterwards. The results are
+        // ignored, because collecting text cannot fail.
         let _ = record.kv().serialize(record, &mut line);
         let _ = values.serialize(record, &mut line);
         line.pairs.reverse();

@@ -3,10 +3,10 @@
 //!
 //! Each line automatically gets the context of its thread: actor, message, id and request (`duramen_observe::current`).
 //!
-//! Lines go to a thread of their own over a bounded channel. If it is full, they are
-//! dropped and counted, and the next line that gets through reports how many. The log
-//! levels can be changed while the node runs ([`LoggerHandle::set_spec`]). User data
-//! never appears in a line: types that hold it do not print it (`model::Payload`).
+//! A bounded channel carries the lines to a dedicated writer thread. If the channel is full, lines are dropped, and the
+//! next line that gets through reports how many. The log levels can be changed while the node runs
+//! ([`LoggerHandle::set_spec`]). User data never appears in the log, because the types that hold it, such as
+//! `model::Payload`, do not print their content.
 
 mod fields;
 mod library;
@@ -96,7 +96,8 @@ where
         .build_with_guard()
 }
 
-/// A writer that counts completed writes, which show that the log is still being read.
+/// A writer that counts its completed writes. At shutdown, the count shows whether the output is progressing or
+/// blocked.
 struct CountingWriter<W> {
     inner: W,
     writes: Arc<AtomicU64>,
@@ -202,8 +203,7 @@ impl MessageFilter for LogControl {
 impl LoggerState {
     fn set_spec(&self, spec: LevelSpec) {
         let most_detailed = spec.most_detailed().as_usize();
-        // Without the lock, two concurrent calls could store the spec of one call with the most detailed level of the
-        // other.
+        // Update `spec` and `most_detailed` under one lock, so that concurrent calls cannot leave them inconsistent.
         let setting = self.setting.lock();
         self.spec.store(Arc::new(spec));
         self.most_detailed.store(most_detailed, Ordering::Release);
@@ -218,10 +218,10 @@ impl LoggerState {
 #[derive(Debug)]
 struct LoggerState {
     spec: ArcSwap<LevelSpec>,
-    /// Held while the spec and its most detailed level change together.
+    /// The lock that keeps `spec` and `most_detailed` consistent while they are updated.
     setting: AssertUnwindSafe<Mutex<()>>,
-    /// The spec's most detailed level, as a number. A more detailed line is discarded after comparing with this value
-    /// alone.
+    /// The most verbose level that `spec` enables anywhere, as a number. It lets the logger discard more verbose lines
+    /// with a single comparison, without matching any patterns.
     most_detailed: AtomicUsize,
     /// Notifies the actors' message recorders when the log levels change, so that they recheck which messages to log.
     attention: Arc<Attention>,
@@ -231,18 +231,18 @@ struct LoggerState {
     dropped: AtomicU64,
 }
 
-/// Filters lines on the caller's thread, then passes them on.
+/// A drain that filters log lines on the calling thread, and sends the remaining lines to the writer thread.
 struct FilteringDrain {
     shared: Arc<LoggerState>,
     /// The clock that timestamps each line when it is logged, rather than when the writer thread writes it.
     clock: AssertUnwindSafe<Arc<dyn Clock>>,
     core: AsyncCore,
-    /// Dropped lines that were not reported yet.
+    /// The number of dropped lines that the log has not reported yet.
     unlogged: AtomicU64,
 }
 
 impl FilteringDrain {
-    /// Passes a line on, with the time and the context of its thread.
+    /// Sends a log line to the writer thread, adding the current time and the calling thread's context fields.
     fn forward_line(
         &self,
         record: &Record<'_>,
@@ -310,7 +310,8 @@ impl Drain for FilteringDrain {
     }
 }
 
-/// Returns the level for a line, based on the actor and message that it names, or else on those of its thread.
+/// Returns the level filter that applies to a log line. It depends on the actor and the message, which are taken from
+/// the line's own fields if present, and otherwise from the thread's scope.
 fn level_of(spec: &LevelSpec, named: &LineFields, scope: &WorkScope) -> slog::FilterLevel {
     let message = if named.message.is_empty() { scope.name } else { &named.message };
     if named.actor.is_empty() && scope.actor != duramen_observe::PathId::NOBODY {

@@ -13,8 +13,8 @@ use std::str::FromStr;
 /// `Append` is handled. A pattern that contains `*` or `/` and has no level means `trace`. The last matching pattern
 /// wins.
 ///
-/// Lines of libraries have paths below `library`. They are limited to warnings unless a pattern begins
-/// with `library`, so that asking for more detail of a node does not include that of all libraries.
+/// Third-party libraries log under paths below `library`. Only a pattern that begins with `library` can make them more
+/// verbose than `warning`, so that raising the node's log level does not flood the log with their output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LevelSpec {
     default: FilterLevel,
@@ -35,7 +35,7 @@ impl LevelDirective {
 
 /// The first segment of the actor paths under which libraries log.
 pub const LIBRARY: &str = "library";
-/// The level of libraries that no pattern names.
+/// The most verbose log level for a library that no `library` pattern matches.
 const LIBRARY_LEVEL: FilterLevel = FilterLevel::Warning;
 
 fn is_library(path: &str) -> bool {
@@ -77,7 +77,7 @@ impl Default for LevelSpec {
 }
 
 impl LevelSpec {
-    /// The most detailed level of any actor. Lines beyond it are never written.
+    /// Returns the most verbose level that is enabled for any actor. More verbose lines are never written.
     pub fn most_detailed(&self) -> FilterLevel {
         self.rules.iter().map(|rule| rule.level).fold(self.default, Ord::max)
     }
@@ -87,12 +87,12 @@ impl LevelSpec {
         !self.rules.is_empty()
     }
 
-    /// The level of the actor or message at `path`; `""` means lines without an actor.
+    /// Returns the log level for the actor or message at `path`. Pass `""` for lines written outside any actor.
     pub fn level_of(&self, path: &str) -> FilterLevel {
         self.level_of_message(path, "")
     }
 
-    /// The level of lines that the actor at `path` writes while it handles this message; `""` means no message.
+    /// Returns the log level for the actor at `path` while it handles `message`. Pass `""` if it is handling none.
     pub fn level_of_message(&self, path: &str, message: &str) -> FilterLevel {
         let covers = |rule: &&LevelDirective| rule.pattern.covers_message(path, message);
         let matching = self.rules.iter().rev().find(covers);

@@ -304,7 +304,7 @@ fn a_stalled_reader_blocks_no_thread_and_dropped_lines_are_counted() {
     assert_eq!(handle.dropped_count(), 5);
     *open.0.lock() = true;
     open.1.notify_all();
-    // One line leaves the channel at a time, so there is soon room for the next.
+    // Keep logging until the writer has made room in the channel, and a line gets through that reports the loss.
     while !text_of(&output).contains("dropped_lines=") {
         info!(logger, "again");
         std::thread::yield_now();

@@ -1,4 +1,4 @@
-//! Types of settings that only clusters need: hosts by name, lists of them, labels, and the key that protects gossip.
+//! The value types of cluster settings: host addresses, address lists, node labels, and the gossip encryption key.
 
 use super::value::{TomlKind, Value};
 use base64::Engine;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 /// The maximum number of addresses in one list.
 const ADDRESSES_MAX: usize = 64;
-/// The maximum number of labels of one node. They are part of its gossip, which has room for 512 bytes.
+/// The maximum number of labels of one node. The labels must fit into the node's gossip metadata of 512 bytes.
 const LABELS_MAX: usize = 8;
 
 /// A host (address or name) with a port. Names are resolved when they are used.
@@ -52,7 +52,7 @@ impl Value for HostPort {
         let (host, port) = text.rsplit_once(':')?;
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
         let is_name = (1..=253).contains(&host.len()) && host.bytes().all(allowed);
-        // Digits and dots alone are an invalid address, not a name.
+        // Require a letter, so that a malformed IP address is not accepted as a host name.
         let has_letter = host.bytes().any(|byte| byte.is_ascii_alphabetic());
         let has_port = port.parse::<u16>().is_ok_and(|port| port != 0);
         (is_name && has_letter && has_port).then(|| Self(text.into()))
@@ -120,7 +120,7 @@ impl GossipKey {
     }
 }
 
-/// Does not show the key, as settings appear in log lines and reports.
+/// Hides the key, because settings are printed in logs and crash reports.
 impl fmt::Debug for GossipKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("GossipKey(not shown)")

@@ -5,9 +5,9 @@
 //! heartbeat_ticks: u32 = 2, in 1..=100;                name, type, default and limits
 //! ```
 //!
-//! From this the macro makes a field of the section's struct, its default, and a row in `FIELDS`. A change applies
-//! after a restart. If it applies earlier, the declaration ends with `applies` and a variant of
-//! [`Applies`](super::fields::Applies).
+//! From this declaration, the macro generates a field in the section's struct, the field's default, and a row in
+//! `FIELDS`. By default, a changed value takes effect after a restart. For a setting that can change at runtime, end
+//! the declaration with `applies` and a variant of [`Applies`](super::fields::Applies).
 
 use super::Value;
 use std::ops::RangeInclusive;
@@ -29,7 +29,7 @@ macro_rules! settings {
             }
         )*
     ) => {
-        /// All settings of a node. Read once, validated once, then passed on by section.
+        /// All settings of a node. They are validated when they are loaded, and each component receives its section.
         #[derive(Debug, Clone, PartialEq)]
         pub struct Settings {
             $($(#[doc = $top_doc])+ pub $top: $top_type,)*
@@ -91,7 +91,7 @@ macro_rules! field {
     };
 }
 
-/// Expands to the last of one or two expressions: a default, and an optional override.
+/// Expands to `$given` if that argument is present, and to `$default` otherwise.
 macro_rules! last {
     ($default:expr) => {
         $default
@@ -109,7 +109,7 @@ pub(super) fn show_limits<V: Value>(limits: RangeInclusive<V>) -> String {
     format!("{} to {}", limits.start().show(), limits.end().show())
 }
 
-/// Whether a value is within its limits; a missing one always is.
+/// Returns whether a setting's value is within `limits`. An unset optional value always passes.
 pub(super) fn is_within<V: PartialOrd>(
     value: impl Into<Option<V>>,
     limits: RangeInclusive<V>,

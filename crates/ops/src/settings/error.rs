@@ -1,4 +1,4 @@
-//! Errors in settings. Each names its origin, and all are reported at once.
+//! The errors in a node's settings. All errors are reported together, each with the file, variable or flag at fault.
 
 use super::Origin;
 use std::fmt;
@@ -14,7 +14,7 @@ pub enum SettingProblem {
         file: PathBuf,
         source: std::io::Error,
     },
-    /// The file is not valid TOML, or YAML if its name says so.
+    /// The configuration file has a TOML or YAML syntax error.
     #[error("{}:{line}: {message}", file.display())]
     Syntax {
         file: PathBuf,
@@ -34,7 +34,8 @@ pub enum SettingProblem {
         /// The most similar known key.
         nearest: Option<&'static str>,
     },
-    /// A variable names no setting, and `DURAMEN_REJECT_UNKNOWN_VARIABLES` is set.
+    /// A `DURAMEN_*` environment variable matches no setting. This is an error only if
+    /// `DURAMEN_REJECT_UNKNOWN_VARIABLES` is set.
     #[error("unknown environment variable {variable}{hint}")]
     UnknownVariable {
         variable: String,
@@ -64,7 +65,7 @@ pub enum SettingProblem {
         /// A description of the allowed values.
         rule: String,
     },
-    /// `DURAMEN_RPC_ADDR` names nodes to connect to, as for client commands, instead of an address to listen on.
+    /// `DURAMEN_RPC_ADDR` holds addresses for client commands to connect to, but a node needs an address to listen on.
     #[error(
         "DURAMEN_RPC_ADDR is \"{value}\": that names nodes for commands to connect to, but a node \
          listens on a single IP address; set the listen address with --rpc-addr, and list the \

@@ -7,10 +7,10 @@ use super::Settings;
 use super::value::TomlKind;
 use std::net::SocketAddr;
 
-/// One setting, without its value.
+/// The definition of a setting, with functions that access its value in `Settings`.
 #[derive(Debug)]
 pub struct Field {
-    /// The dotted key, `section.name`, or `name` alone.
+    /// The setting's key, which is `section.name`, or just `name` for a top-level setting.
     pub key: &'static str,
     /// The setting's description.
     pub sentence: &'static str,
@@ -96,7 +96,8 @@ pub fn is_secret(key: &str) -> bool {
     SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
 }
 
-/// The settings `SECTION.addr` and `kafka.listeners` with their addresses; `none` and `auto` name no address.
+/// Returns the listening addresses in all `SECTION.addr` settings and in `kafka.listeners`, each with its setting's
+/// key. Settings with the value `none` or `auto` are skipped.
 pub fn addresses(settings: &Settings) -> impl Iterator<Item = (&'static str, SocketAddr)> {
     let fields = FIELDS.iter().filter(|field| field.key.ends_with(".addr"));
     let ports = fields.filter_map(|field| Some((field.key, (field.show)(settings).parse().ok()?)));

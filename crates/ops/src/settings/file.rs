@@ -1,5 +1,5 @@
-//! Reads the configuration file, TOML or YAML by its extension, as a flat
-//! list of keys, values and lines. The meaning of the keys is not known here.
+//! Parses the configuration file into a flat list of keys, values and line numbers, without interpreting the keys. The
+//! file's extension decides whether it is parsed as TOML or YAML.
 
 use super::error::SettingProblem;
 use super::fields::FIELDS;
@@ -18,14 +18,14 @@ pub struct FileEntry {
     pub value: FileValue,
 }
 
-/// A value, by its type in the file.
+/// A value from the configuration file, classified by its TOML or YAML type.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FileValue {
     /// A string.
     Text(String),
     /// A whole number, as written.
     Integer(String),
-    /// Another number, as written.
+    /// A floating-point number, as written.
     Float(String),
     /// True or false.
     Boolean(bool),
@@ -35,7 +35,7 @@ pub enum FileValue {
     Other(&'static str),
 }
 
-/// The values in a file, in their order.
+/// Parses `text`, the content of the configuration file `file`, and returns its entries in file order.
 pub fn read(file: &Path, text: &str) -> Result<Vec<FileEntry>, SettingProblem> {
     let is_yaml = file.extension().is_some_and(|ending| {
         ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
@@ -44,7 +44,8 @@ pub fn read(file: &Path, text: &str) -> Result<Vec<FileEntry>, SettingProblem> {
     read.map_err(|(line, message)| SettingProblem::Syntax { file: file.to_owned(), line, message })
 }
 
-/// Whether a key is a section. An unknown section is one error, not one for each key in it.
+/// Returns whether `key` names a known section. Only known sections are flattened into their keys, so that an unknown
+/// section causes one error instead of one per key.
 fn is_section(key: &str) -> bool {
     FIELDS.iter().any(|field| field.section_and_name().0 == key)
 }
@@ -93,8 +94,8 @@ fn flatten_toml(
     }
 }
 
-/// The maximum number of indentation and nesting characters at the start of a YAML line. Settings need only a few, and
-/// dropping a document uses stack space for each level.
+/// The maximum number of indentation and nesting characters at the start of a YAML line. The limit prevents a stack
+/// overflow, because dropping a parsed document recurses once per nesting level. Valid settings need only a few levels.
 const YAML_DEPTH_MAX: usize = 100;
 
 fn from_yaml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {

@@ -1,5 +1,5 @@
-//! Replaces `~` at the beginning of a path with the home directory where
-//! no shell has done so: in files, in variables, and after `--data-dir=`.
+//! Expands a leading `~` in a path to the home directory. This is needed for paths that no shell has expanded, such as
+//! those in configuration files, in environment variables, and after `--data-dir=`.
 
 use std::path::{Path, PathBuf};
 
@@ -12,9 +12,11 @@ pub fn home_dir() -> Option<PathBuf> {
     std::env::home_dir().filter(|home| home.is_absolute())
 }
 
-/// Replaces a leading `~` in `path` with `home`. Returns `None` if the home directory is needed but unknown. `./~`
-/// names a file called `~`. Version 0.1.0 did not expand `~`, so a data directory that it created under a directory
-/// literally named `~` stays in use.
+/// Replaces a leading `~` in `path` with `home`. Returns `None` if the home directory is needed but unknown. To refer
+/// to a file that is literally named `~`, users can write `./~`.
+///
+/// The path is not expanded if a data directory already exists at the literal path. Version 0.1.0 did not expand `~`,
+/// and the directories that it created must stay in use.
 pub fn resolved(path: &Path, home: Option<&Path>) -> Option<PathBuf> {
     match path.strip_prefix("~") {
         Err(_) => Some(path.to_owned()),

@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 /// The maximum number of listeners in addition to `kafka.addr`. Each listener is announced to the cluster as a node
 /// label, and a node can have only a limited number of labels.
 const LISTENERS_MAX: usize = 4;
-/// The maximum length of a listener's name. The name and the advertised address must fit into the node label that
-/// announces the listener to the cluster.
+/// The maximum length of a listener's name, which must fit into the node label that announces the listener.
 const NAME_BYTES_MAX: usize = 26;
+/// The maximum length of a listener's advertised address, which must fit into the same node label.
 const ADVERTISED_BYTES_MAX: usize = 255;
 
 /// An additional listener for Kafka clients.
@@ -35,7 +35,7 @@ pub enum KafkaAddr {
 }
 
 impl KafkaAddr {
-    /// The port that Kafka's clients try first.
+    /// The default listening address, which is also where Kafka clients connect by default.
     pub const DEFAULT: SocketAddr =
         SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9092);
 

@@ -1,7 +1,7 @@
 //! Merges the four layers that a setting may come from: defaults, the configuration file, environment variables and
 //! flags.
 //!
-//! [`SettingSources::gather`] reads the environment and the file. The rest works on what it returns.
+//! [`SettingSources::gather`] reads the environment and the file. Merging then works on that captured input.
 
 use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};
@@ -132,10 +132,11 @@ impl Loaded {
 }
 
 impl SettingSources {
-    /// Reads the environment and the configuration file: `config`, or the one that `DURAMEN_CONFIG` names. Blocks.
+    /// Reads the environment and the configuration file. The file is `config` if given, and otherwise the one that
+    /// `DURAMEN_CONFIG` names. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The configuration file cannot be read.
+    /// Fails if the configuration file cannot be read.
     pub fn gather(flags: Vec<SettingFlag>, config: Option<&Path>) -> Result<Self, SettingsError> {
         let environment: Vec<(String, String)> = std::env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
@@ -150,9 +151,9 @@ impl SettingSources {
         Ok(Self { flags, environment, file, home })
     }
 
-    /// Removes `DURAMEN_RPC_ADDR` if its value can only be meant for client commands: it
-    /// names several nodes, or one by its host's name. A node does not start with such a
-    /// value, but commands that only show settings can ignore it. Returns the removed value.
+    /// Removes and returns `DURAMEN_RPC_ADDR` if its value can only be meant for client commands, because it lists
+    /// several nodes or uses a host name. A node refuses to start with such a value. Commands that only show settings
+    /// call this method to ignore the value instead.
     pub fn take_client_rpc_addr(&mut self) -> Option<String> {
         let is_it =
             |(name, value): &(String, String)| name == SERVERS_VARIABLE && is_for_clients(value);
@@ -160,7 +161,8 @@ impl SettingSources {
         Some(self.environment.remove(at).1)
     }
 
-    /// The node's data directory, for commands that only read it. Errors in other settings do not matter to them.
+    /// Resolves only the `data_dir` setting, for commands that read the data directory. Errors in other settings are
+    /// ignored.
     ///
     /// # Errors
     /// Fails if `data_dir` is invalid, or if the configuration file has an error and may be the source of `data_dir`.
@@ -196,7 +198,7 @@ impl SettingSources {
             layers.apply_file(file, text);
         }
         for (variable, value) in &self.environment {
-            // A flag overrides the variable, even if the variable's value is invalid.
+            // Skip a variable whose setting is also given as a flag, so that an invalid value in it causes no error.
             let is_said = |flag: &SettingFlag| {
                 fields::find(flag.key).is_some_and(|field| field.variable() == *variable)
             };
@@ -212,7 +214,7 @@ impl SettingSources {
     }
 }
 
-/// Whether a value is not an address to listen on, but one or several to connect to.
+/// Returns whether `value` is valid as a list of nodes to connect to, but not as an address to listen on.
 fn is_for_clients(value: &str) -> bool {
     let nodes = Vec::<HostPort>::read(value).unwrap_or_default();
     SocketAddr::read(value).is_none() && !nodes.is_empty()
@@ -275,7 +277,8 @@ impl SettingsMerger {
         if (field.set)(&mut self.settings, &text) {
             self.origins.insert(field.key, origin);
         } else {
-            // Do not show a rejected store URL, because it may contain a key anywhere.
+            // Keep rejected secrets and `store.*` values out of the error. A malformed object store URL could contain
+            // credentials at any position.
             let found = if fields::is_secret(field.key) || field.key.starts_with("store.") {
                 "not one".to_owned()
             } else {
@@ -302,8 +305,9 @@ impl SettingsMerger {
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
             return self.faults.push(SettingProblem::ForClients { value: value.into() });
         }
-        // `DURAMEN_TLS_DIR` may be set only for client commands. If the configuration file sets both `tls.dir` and
-        // `tls.cert_file`, ignore the variable, which would otherwise replace the node's CAs and revocation list.
+        // The user may have exported `DURAMEN_TLS_DIR` with only client commands in mind. If the configuration file
+        // sets both `tls.dir` and `tls.cert_file`, ignore the variable, so that it does not replace the node's CAs and
+        // revocation list.
         let is_in_file = |key: &str| matches!(self.origins.get(key), Some(Origin::File { .. }));
         if variable == TLS_DIR_VARIABLE && is_in_file("tls.dir") && is_in_file("tls.cert_file") {
             return self.warnings.push(format!(
@@ -383,8 +387,8 @@ impl SettingsMerger {
     }
 
     fn finish(mut self, file: Option<PathBuf>) -> Result<Loaded, SettingsError> {
-        // A value that failed to parse was not applied. Skip validation, because errors about the fallback value would
-        // only confuse.
+        // Validate only if all values were parsed. A setting that failed to parse still has its earlier value, and
+        // errors about that value would confuse the user.
         if self.faults.is_empty() {
             for (key, rule) in rules::find_violations(&self.settings) {
                 let field = fields::find(key).expect("rules name fields that exist");

@@ -44,8 +44,8 @@ impl NodeSettings {
         self.name.clone().or_else(host).unwrap_or_else(|| "unnamed".into())
     }
 
-    /// Returns the number of shard threads: `shards`, or else half of the CPU cores, at most 8. A cgroup's CPU limit is
-    /// respected.
+    /// Returns the number of shard threads. If `shards` is not set, this is half of the available CPU cores, but at
+    /// most 8. The core count respects a cgroup's CPU limit.
     pub fn shard_count(&self) -> usize {
         const BY_DEFAULT_MAX: usize = 8;
         let processors = || std::thread::available_parallelism().map_or(1, usize::from);
@@ -55,7 +55,7 @@ impl NodeSettings {
 }
 
 impl TlsSettings {
-    /// Whether TLS is on: everything is encrypted.
+    /// Returns whether the node is configured to use TLS.
     pub fn is_on(&self) -> bool {
         self.dir.is_some()
             || [&self.ca_file, &self.cert_file, &self.key_file].into_iter().any(Option::is_some)

@@ -3,7 +3,7 @@
 use super::value::{TomlKind, Value};
 use std::collections::BTreeMap;
 
-/// Plugins by name, each written as `NAME=VALUE`.
+/// A setting with one value per plugin. Each entry is written as `NAME=VALUE`, where `NAME` is the plugin's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named<V>(pub BTreeMap<String, V>);
 
@@ -34,12 +34,12 @@ impl<V: Value> Value for Named<V> {
     }
 }
 
-/// A program and its arguments, quoted as for a shell. No shell runs it.
+/// A program and its arguments. The text uses shell quoting, but the program is started directly, without a shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandLine(String);
 
 impl CommandLine {
-    /// The program, then its arguments.
+    /// Splits the command line into the program followed by its arguments.
     pub fn words(&self) -> Vec<String> {
         shlex::split(&self.0).unwrap_or_default()
     }
@@ -58,12 +58,12 @@ impl Value for CommandLine {
     }
 }
 
-/// The handling of records while one of their plugins is unavailable.
+/// What happens to produced records while a plugin that should process them is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenUnavailable {
     /// The producer gets an error that it can retry.
     Reject,
-    /// The records are stored without that plugin.
+    /// The unavailable plugin is skipped, and the records are stored anyway.
     Skip,
 }
 

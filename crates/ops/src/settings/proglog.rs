@@ -45,7 +45,7 @@ pub fn translate_keys(
     for mut entry in entries {
         let origin = || Origin::File { file: file.to_owned(), line: entry.line };
         if let Some((_, key)) = SAME.iter().find(|(theirs, _)| *theirs == entry.key) {
-            // In proglog's files, an empty file name means none.
+            // In proglog's configuration, an empty file name means that the setting is unset.
             if key.ends_with("_file") && entry.value == FileValue::Text(String::new()) {
                 continue;
             }

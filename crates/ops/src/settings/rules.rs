@@ -6,9 +6,9 @@ use duramen_metadata::access::is_subject;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The overhead of a batch beyond one record of the largest size.
+/// The room for framing that a batch needs on top of its largest record, and a segment on top of its largest batch.
 const BATCH_OVERHEAD: ByteSize = ByteSize(4 << 10);
-/// The overhead of a gRPC message beyond one batch of the largest size.
+/// The room for framing that a gRPC message needs on top of one batch of the maximum size.
 const MESSAGE_OVERHEAD: ByteSize = ByteSize(64 << 10);
 
 /// Returns every violated rule, as the key to change and a description of what is allowed.
@@ -79,7 +79,8 @@ fn check_sizes(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     must_hold("replicator.queue_bytes_max", queue, batch.0, batch.1, MESSAGE_OVERHEAD);
 }
 
-/// Checks every address on which the node listens. A non-loopback address requires TLS, unless it has its own rule.
+/// Checks every address on which the node listens. A non-loopback address generally requires TLS, but some ports, such
+/// as gossip and DNS, have their own requirements.
 fn check_addresses(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
     let mut taken = BTreeMap::new();

@@ -3,7 +3,7 @@
 use super::Settings;
 use super::fields::{Applies, FIELDS};
 
-/// A TOML file with every setting at its default, and its description, limits and variable.
+/// Generates a TOML file that lists every setting with its default, description, limits and environment variable.
 pub fn sample_file() -> String {
     let mut text = String::from(
         "# Every setting of a duramen node, with its default. A line may be left out.\n\

@@ -1,15 +1,15 @@
-//! The settings of the object store: their types, their rules, and the store that they describe.
+//! Parses and validates the object store's settings, and opens the store that they configure.
 
 use super::{Settings, StoreSettings, Value};
 use duramen_store::{Location, Secret, Store, StoreError, StoreOptions, is_endpoint};
 use std::path::Path;
 
 impl Settings {
-    /// The store of `store.url`, if there is one. This reads key files and the `AWS_*` variables,
-    /// and makes no request.
+    /// Opens the object store at `store.url`, or returns `None` if that setting is unset. This reads credentials from
+    /// files and from the `AWS_*` variables, but does not contact the store.
     ///
     /// # Errors
-    /// A file cannot be read, or a bucket has no keys.
+    /// Fails if a configured file cannot be read, or if no access keys are configured for an S3 bucket.
     pub fn store(&self) -> Result<Option<Store>, StoreError> {
         let Some(location) = &self.store.url else { return Ok(None) };
         let options = self.store.options()?.or(StoreOptions::from_environment());

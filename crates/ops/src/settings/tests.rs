@@ -1,4 +1,5 @@
-//! Tests of settings: layers for each key, errors with their origin and the most similar name, units.
+//! Tests the precedence of the settings' layers, the origins and suggestions in error messages, and the parsing of
+//! units.
 
 use super::fields::FIELDS;
 use super::value::Value;
@@ -405,7 +406,7 @@ fn the_books_access_files_are_read_under_both_of_its_spellings() {
     }
     let none = yaml("acl-model-file: \"\"\nacl-policy-file: \"\"\n").merge_and_validate().unwrap();
     assert_eq!(none.settings.access, AccessSettings::default());
-    // A casbin model without a policy, or the reverse, would protect nothing but look as if it did.
+    // A casbin model and its policy must be given together. Either file alone would look like protection but give none.
     for half in ["acl-model-file: /etc/model.conf\n", "acl-policy-file: /etc/policy.csv\n"] {
         assert!(faults(&yaml(half)).contains("requires access."), "{half}");
     }

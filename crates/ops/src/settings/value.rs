@@ -14,7 +14,7 @@ use std::time::Duration;
 pub enum TomlKind {
     /// A string, in quotes.
     Text,
-    /// A string that is a path: `~` at its beginning is the home directory.
+    /// A string that holds a path. A leading `~` stands for the home directory.
     Path,
     /// A whole number.
     Integer,
@@ -39,7 +39,7 @@ pub trait Value: Sized {
     fn show(&self) -> String;
 }
 
-/// Makes values of these types optional: a missing one is written as `none`.
+/// Implements `Value` for `Option<T>` for each listed type. The text `none` stands for `None`.
 macro_rules! optional {
     ($($type:ty: $expected:literal;)*) => {$(
         impl Value for Option<$type> {
@@ -104,7 +104,7 @@ impl ByteSize {
         self.0
     }
 
-    /// The number of bytes as a length in memory, or the largest length if it does not fit.
+    /// Returns the number of bytes as a `usize`, saturating at `usize::MAX`.
     pub fn len(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
@@ -196,7 +196,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     (!text.is_empty()).then(|| Duration::from_nanos(nanos))
 }
 
-/// Writes a duration as [`parse_duration`] reads it, in the largest unit that divides it.
+/// Formats a duration in the largest unit that represents it exactly. [`parse_duration`] accepts the result.
 pub fn show_duration(duration: Duration) -> String {
     let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
     let whole = |unit: &&(&str, u64)| nanos >= unit.1 && nanos.is_multiple_of(unit.1);

@@ -1,8 +1,8 @@
 //! Exports spans and metrics to an OpenTelemetry collector (OTLP over gRPC), or to files for inspecting them without a
 //! collector. Start reading at `Telemetry::start`.
 //!
-//! One thread exports everything; there is none if nothing is exported. Spans reach it through
-//! a bounded queue. Spans that do not fit, or that no destination accepts, are dropped and counted.
+//! A single thread does all exports, and is started only if a destination is configured. Spans reach it through a
+//! bounded queue. A span is dropped and counted if the queue is full, or if no destination accepts it.
 
 mod files;
 mod otlp;
@@ -49,7 +49,7 @@ pub struct TelemetryOptions {
 }
 
 impl TelemetryOptions {
-    /// Whether anything is exported.
+    /// Returns whether any export destination is configured.
     pub fn is_wanted(&self) -> bool {
         self.otlp_endpoint.is_some() || self.debug_dir.is_some()
     }
@@ -68,7 +68,7 @@ pub enum TelemetryError {
         /// The system's error.
         source: std::io::Error,
     },
-    /// No thread can be started.
+    /// The exporter thread cannot be started.
     #[error("cannot start a thread for telemetry")]
     Thread {
         /// The system's error.
@@ -133,7 +133,7 @@ impl Telemetry {
         Arc::clone(&self.spans) as _
     }
 
-    /// Sets the source of the metrics. Only the first call counts.
+    /// Sets the source of the exported metrics. Calls after the first have no effect.
     pub fn set_metrics_source(&self, measure: Arc<dyn MetricsSource>) {
         self.measure.get_or_init(|| measure);
     }
@@ -142,7 +142,7 @@ impl Telemetry {
     pub async fn shutdown(&self, patience: Duration) {
         self.stop.send_replace(true);
         let mut done = self.done.clone();
-        // An error means that the thread is gone, or that the time is up.
+        // Ignore the result. There is nothing left to do if the exporter thread has died or the timeout has expired.
         let _ = timeout(patience, done.wait_for(|done| *done)).await;
     }
 }
@@ -239,7 +239,7 @@ impl Exporter {
         }
     }
 
-    /// Returns whether any destination accepted the spans.
+    /// Exports a batch of spans, and returns whether any destination accepted it.
     async fn export_spans(&mut self, batch: &mut Vec<SpanRecord>) -> bool {
         let spans = std::mem::take(batch);
         let count = spans.len() as u64;
@@ -273,8 +273,8 @@ impl Exporter {
         }
     }
 
-    /// Counts and logs a failure, and returns whether the export succeeded. Only the 1st, 2nd, 4th, 8th … failure is a
-    /// warning, so that a long collector outage does not flood the log.
+    /// Returns whether an export succeeded, and otherwise counts and logs the failure. It logs a warning only when the
+    /// failure count is a power of two, so that a long collector outage does not flood the log.
     fn record_outcome<E: fmt::Display>(&self, to: &str, outcome: Result<(), E>) -> bool {
         let Err(error) = outcome else { return true };
         self.counts.export_failures.one();

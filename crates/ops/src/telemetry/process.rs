@@ -38,7 +38,8 @@ pub fn thread_cpu_seconds(thread: u32) -> Option<f64> {
     cpu_seconds(&read(&format!("task/{thread}/stat"))?)
 }
 
-/// Sums `utime` and `stime`, fields 14 and 15 of `stat`. Field 2, in parentheses, may contain any character.
+/// Returns the CPU time in a `/proc` `stat` line, which is the sum of `utime` and `stime` (fields 14 and 15). Fields
+/// are counted from the last `)`, because the command name in field 2 may contain any character.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace().skip(11);

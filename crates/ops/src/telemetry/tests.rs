@@ -37,7 +37,7 @@ fn nowhere() -> TelemetryOptions {
 
 #[tokio::test]
 async fn while_the_collector_is_away_every_span_is_dropped_and_counted() {
-    // Bound but not listening: connections are refused, and no other process gets the port.
+    // Bind a port without listening on it, so that connections are refused and no other process can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let closed = socket.local_addr().unwrap();

@@ -1,9 +1,9 @@
-//! Comments in a schema's JSON, which Avro's Java library permits.
+//! Removes comments from an Avro schema. JSON has no comments, but Avro's Java library accepts them.
 
 use std::borrow::Cow;
 
-/// Replaces `// …` and `/* … */` outside strings by spaces, so that errors keep their lines and columns. A comment
-/// that is not closed stays, and the JSON parser reports it.
+/// Blanks out `// …` and `/* … */` comments outside strings with spaces, so that parse errors still report the right
+/// line and column. An unterminated comment is left in place for the JSON parser to reject.
 pub fn without_comments(source: &str) -> Cow<'_, str> {
     let mut output = String::new();
     let mut copied = 0;

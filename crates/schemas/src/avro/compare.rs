@@ -116,7 +116,8 @@ impl<'s> Comparison<'s> {
         for Field { name, aliases, of, default, .. } in reads {
             self.budget.spend(1 + aliases.len())?;
             let place = Some((record, name.as_str()));
-            // If several writer fields match, implementations differ in which one they use, so each must be readable.
+            // Through its aliases, a reader field can match several writer fields. Avro implementations differ in which
+            // one they use, so all of them must be readable.
             let sources = std::iter::once(name).chain(aliases).filter_map(|name| written.get(name));
             let before = self.open.len();
             self.open.extend(sources.map(|wrote| (*of, *wrote, place)));

@@ -13,10 +13,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The maximum memory for one decoded datum. Without a limit, four bytes can stand for a billion nulls.
+/// The maximum memory for one decoded datum. Without a limit, a few bytes could declare an array of a billion nulls.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
-/// The recursion limit for `apache-avro`. This crate counts records, arrays and maps as levels. For each level, and for
-/// the innermost value, the library also counts a union and a reference to a named type.
+/// The recursion limit that lets `apache-avro` decode `DEPTH_MAX` nested records, arrays or maps. The library recurses
+/// up to three times for each level and for the innermost value, because it also counts unions and references to named
+/// types.
 const LIBRARY_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
 impl AvroSchema {
@@ -40,8 +41,8 @@ impl AvroSchema {
     }
 }
 
-/// Prints an Avro value as JSON. It writes text directly, because whether a union value must be wrapped in its branch's
-/// name depends on the printed text of that value.
+/// Prints an Avro value as JSON. It writes text instead of building a JSON tree, because it must inspect a union
+/// value's printed text to decide whether that value needs a `{"NAME": …}` wrapper.
 struct Printer<'s> {
     schema: &'s AvroSchema,
     output: Vec<u8>,
@@ -160,8 +161,9 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Returns whether the value that was printed from `start` on must be wrapped in `{"NAME": …}`. That is so if the
-    /// union has several records or maps, or if the encoder would write the bare text as something else.
+    /// Returns whether a union value, printed at `self.output[start..]`, needs a `{"NAME": …}` wrapper to identify its
+    /// branch. It does if it is an object and the union has several records or maps, or if encoding the unwrapped JSON
+    /// would yield a different branch or value.
     fn needs_name(&mut self, union: &Union, position: usize, value: &Value, start: usize) -> bool {
         let printed = &self.output[start..];
         let has_rival = |kind| union.candidates(kind).first() != Some(&position);
@@ -171,14 +173,14 @@ impl Printer<'_> {
                 .is_some_and(|key| union.position_of(key, &self.schema.types).is_some()),
             Some(b'"') => has_rival(JsonKind::String),
             Some(b'-' | b'0'..=b'9') => has_rival(JsonKind::Number),
-            // Only one branch can take null, a boolean or an array.
+            // Nulls, booleans and arrays are never ambiguous, because a union has at most one branch for each.
             _ => false,
         };
         is_doubtful && self.schema.is_misread(union, position, printed, &mut self.budget)
     }
 }
 
-/// Returns the key of a record or map that has exactly one.
+/// Returns the field name of a record with exactly one field, or the key of a map with exactly one entry.
 fn only_key<'v>(of: &'v Type, value: &'v Value) -> Option<&'v str> {
     match (&of.kind, value) {
         (AvroTypeKind::Record(fields), _) if fields.len() == 1 => Some(&fields[0].name),

@@ -14,7 +14,8 @@ use std::borrow::Cow;
 /// The number of digits that the JSON parser preserves in a number with a fraction.
 const EXACT_DIGITS_MAX: usize = 15;
 
-/// The magnitude from which a number that is written with a fraction or an exponent may have lost digits.
+/// The magnitude from which an `f64` cannot represent every integer. A JSON number this large may have lost digits in
+/// parsing if it was written with a fraction or an exponent.
 const EXACT_FLOAT_LIMIT: f64 = (1_u64 << 53) as f64;
 /// The work budget that is charged for each union branch that a value fails to match. Most of that work is formatting
 /// the error.
@@ -27,10 +28,11 @@ struct Writer<'w> {
     symbols: &'w SymbolIndex,
     output: &'w mut Vec<u8>,
     budget: &'w mut SchemaWorkBudget,
-    /// Whether the value is a field default. Defaults follow Avro's specification: bytes are code points, and logical
-    /// types are ignored.
+    /// Whether the value being encoded is a field's default. Avro's specification gives defaults their own JSON form,
+    /// in which each character of a string stands for one byte of binary data, and logical types are ignored.
     is_default: bool,
-    /// Whether `1.0` is rejected as an integer. Unions try strict mode first, so that `1.0` prefers a double to a long.
+    /// Whether integer types reject a number written like `1.0`. Unions try this mode first, so that `1.0` is encoded
+    /// as a double rather than as a long.
     is_strict: bool,
 }
 
@@ -336,8 +338,8 @@ impl Writer<'_> {
         Err(reason.unwrap_or_else(|| no_branch_fits(union, value, types)))
     }
 
-    /// Tries to write `value` as one branch. The inner error says why the value does not fit, and leaves the output
-    /// unchanged. The outer error means that a limit was exceeded.
+    /// Tries to encode `value` as the union branch at `position`. If the value does not fit that branch, the output is
+    /// left unchanged and the inner error gives the reason. The outer error means that a limit was exceeded.
     fn try_branch(
         &mut self,
         union: &Union,

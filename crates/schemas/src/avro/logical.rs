@@ -8,7 +8,7 @@ use jiff::fmt::temporal::Pieces;
 use num_bigint::{BigInt, Sign};
 use serde_json::{Map, Value};
 
-/// The maximum number of digits in a decimal, because conversion takes quadratic time.
+/// The maximum number of digits in a decimal. It bounds the conversion time, which is quadratic in the digit count.
 const DIGITS_MAX: usize = 1_000;
 const NANOS_PER_DAY: i128 = 86_400_000_000_000;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
@@ -156,7 +156,7 @@ impl AvroLogicalType {
     }
 }
 
-/// Parses a date and time with `Z` or an offset.
+/// Parses a date and time that ends in `Z` or a UTC offset, and returns the duration since the Unix epoch.
 fn instant_since_epoch(text: &str) -> Option<SignedDuration> {
     let pieces = Pieces::parse(text).ok()?;
     let local = pieces.date().to_datetime(pieces.time()?);

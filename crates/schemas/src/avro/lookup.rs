@@ -1,6 +1,7 @@
-//! The form in which Avro schemas are compared when a client looks up a schema in the registry. The form holds only the
-//! details that Avro's Java library preserves, because the Java serializer sends the schema as that library prints it.
-//! It omits where a type was defined, so a schema with references equals the same schema with the references inlined.
+//! Builds the *lookup form* of an Avro schema, which the registry compares to find out whether a client's schema is
+//! already registered. The form keeps only the details that Avro's Java library preserves, because the Java serializer
+//! sends the schema as that library prints it. The form also ignores where each type is defined, so a schema with
+//! references matches the same schema with those references inlined.
 
 use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId};
 use crate::text;
@@ -52,7 +53,7 @@ impl FormWriter<'_> {
             _ => Value::Null,
         };
         let mut attributes = of.attributes.clone();
-        // Java keeps the documentation only of named types and of fields.
+        // Ignore `doc` here, because Avro's Java library keeps it only on named types and fields.
         attributes.remove("doc");
         Value::Array(vec![of.name.as_str().into(), parts, attributes.into()])
     }
@@ -91,7 +92,7 @@ impl FormWriter<'_> {
     }
 
     fn default_value(&self, of: TypeId, default: &Value) -> Value {
-        // Java reads the default "1.5" of a float or double as a number.
+        // Avro's Java library converts a quoted default such as "1.5" to a number for a float or double field.
         let number = match (&self.types[of].kind, default) {
             (AvroTypeKind::Float | AvroTypeKind::Double, Value::String(text)) => {
                 text.parse::<f64>().ok()

@@ -22,7 +22,8 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use union::{JsonKind, SymbolIndex, Union};
 
-/// The maximum number of field copies in `apache-avro`, which copies each field once for every enclosing record.
+/// The maximum number of field copies that a schema may cause in `apache-avro`. The limit bounds memory use, because
+/// the library copies each field once for every enclosing record.
 const COPIES_MAX: u64 = 500_000;
 
 /// The index of a type in `AvroSchema::types`.
@@ -71,7 +72,7 @@ struct Field {
 #[derive(Debug)]
 pub struct AvroSchema {
     types: Vec<Type>,
-    /// The id of the schema's first own type. Earlier types come from references.
+    /// The id of the first type that this schema defines itself. Types with lower ids come from referenced schemas.
     first_own: TypeId,
     root: TypeId,
     symbols: SymbolIndex,
@@ -111,7 +112,8 @@ impl AvroSchema {
         }
     }
 
-    /// Checks names as Avro's Java library does by default: letters and digits of any script, and any namespace.
+    /// Validates the schema's names as Avro's Java library does by default. Names may use letters and digits of any
+    /// script, and namespaces are not checked.
     pub fn check_names(&self) -> Result<(), Error> {
         for of in &self.types[self.first_own..] {
             match &of.kind {
@@ -210,7 +212,7 @@ fn first_duplicate<'i, T: Ord>(mut items: impl Iterator<Item = &'i T>) -> Option
     items.find(|item| !seen.insert(*item))
 }
 
-/// Inserts a key without copying the value, which `json!` would do.
+/// Returns `object` with `key` set to `value`. Unlike `json!`, this moves the value instead of copying it.
 fn object(mut object: Value, key: &str, value: Value) -> Value {
     object[key] = value;
     object

@@ -1,5 +1,5 @@
-//! Resolves the names in an Avro schema, and rewrites it to its normal form: with full names, and without implied
-//! values. Hashes of the normal form are stored, so it must never change.
+//! Parses an Avro schema, and rewrites it to its normal form, which uses full names and omits implied values. The
+//! registry stores hashes of that form, so the form must never change between releases.
 
 use super::logical::AvroLogicalType;
 use super::union::Union;
@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 
 type Object = Map<String, Value>;
 
-/// The keys that describe the structure of a type, and those of a field.
+/// The JSON keys that describe the structure of a type. Its other keys are kept as attributes.
 const TYPE_KEYS: [&str; 9] =
     ["type", "name", "namespace", "aliases", "fields", "symbols", "size", "items", "values"];
+/// The JSON keys that describe the structure of a field. Its other keys are kept as attributes.
 const FIELD_KEYS: [&str; 4] = ["type", "name", "aliases", "default"];
 
 #[derive(Default)]
@@ -213,7 +214,7 @@ fn strings(value: &Value, key: &str) -> Result<Vec<String>, Error> {
     strings.ok_or_else(|| Error::new(format!("\"{key}\" must be an array of strings")))
 }
 
-/// Returns the qualified, sorted aliases, and rewrites them in `object` in that form.
+/// Fully qualifies and sorts the aliases in `object`, and returns them.
 fn take_aliases(object: &mut Object, namespace: &str) -> Result<Vec<String>, Error> {
     let Some(given) = object.remove("aliases") else { return Ok(Vec::new()) };
     let aliases = strings(&given, "aliases")?.into_iter().map(|it| qualified(&it, namespace));

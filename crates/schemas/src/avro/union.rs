@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 /// uses this ratio to choose between the two.
 const ENUMS_PER_SEARCH: usize = 8;
 
-/// Maps each symbol to the schema's enums that contain it. One index serves all unions, which may share large enums.
+/// Maps each symbol to the enums that contain it. The index is built once per schema rather than per union, because
+/// many unions may use the same large enum.
 #[derive(Debug)]
 pub struct SymbolIndex(BTreeMap<String, Vec<TypeId>>);
 
@@ -35,7 +36,7 @@ pub struct Union {
     by_unqualified_name: Vec<usize>,
     /// For each [`JsonKind`], the branches that can take such a value, in the order in which they are tried.
     by_json_kind: [Vec<usize>; JsonKind::ALL.len()],
-    /// The branches that can take a string, without the enums.
+    /// The positions of the non-enum branches that accept a JSON string.
     for_any_string: Vec<usize>,
 }
 
@@ -112,7 +113,8 @@ impl Union {
         &self.by_json_kind[kind as usize]
     }
 
-    /// Like [`Union::candidates`], but if the union has many enums, leaves out those that lack the value.
+    /// Returns the positions of the branches to try for `value`. Unlike [`Union::candidates`], this skips the enums
+    /// that do not have `value` as a symbol, if the union has many enums.
     pub fn candidates_for(
         &self,
         value: &Value,
@@ -157,8 +159,8 @@ impl Union {
         self.by_unqualified_name.get(first).filter(|it| unqualified(name_at(it)) == key).copied()
     }
 
-    /// Returns the key that names a branch. A union may hold both a map and a record named `map`, and likewise for
-    /// `array`. The second of the two gets a leading dot.
+    /// Returns the `NAME` that selects the branch at `position` in `{"NAME": value}`. Two branches can share a name,
+    /// because a record may be called `map` or `array` like the built-in type. The second one then gets a leading dot.
     pub fn key_of(&self, position: usize, types: &[Type]) -> String {
         let name = &types[self.branches[position]].name;
         if self.position_of(name, types) == Some(position) {

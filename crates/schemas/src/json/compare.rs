@@ -10,8 +10,8 @@ use crate::Error;
 use crate::limits::{DEPTH_MAX, SchemaWorkBudget, deeper};
 use std::collections::BTreeSet;
 
-/// The claim that a subschema of the reader accepts all values that a subschema of the writer permits, as far as they
-/// have one of `types`.
+/// A statement to be proven: the reader's subschema `reads` accepts every value that the writer's subschema `wrote`
+/// permits. Only values whose JSON type is in `types` are considered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CompatibilityClaim {
     reads: SubschemaId,
@@ -35,7 +35,8 @@ impl CompatibilityClaim {
 struct Comparison<'s> {
     /// The reader's schema and the writer's schema, in that order.
     schemas: [&'s CompiledJsonSchema; 2],
-    /// The claims that are proven or being proven. They are assumed to hold, because schemas may be recursive.
+    /// The claims that are proven or currently being proven. A claim that comes up again is assumed to hold, so that
+    /// the comparison of recursive schemas terminates.
     assumed: BTreeSet<CompatibilityClaim>,
     /// The assumed claims in insertion order. When a claim fails, all later claims are retracted too, because they may
     /// rely on it.
@@ -150,7 +151,8 @@ impl<'s> Comparison<'s> {
                 }
             });
         }
-        // The branches of the writer's anyOf may overlap, which the reader's oneOf rejects.
+        // Do not prove a writer's `anyOf` branch by branch against a reader's `oneOf`. A written value may match
+        // several branches, and `oneOf` rejects such a value.
         let may_overlap =
             !reads.one_of.is_empty() && wrote.one_of.is_empty() && wrote.any_of.len() > 1;
         let mut of_branches = None;

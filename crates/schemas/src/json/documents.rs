@@ -17,10 +17,11 @@ pub struct SchemaDocuments<'d> {
     pub root: SubschemaRef<'d>,
     /// Schemas indexed by reference name and by `$id`.
     by_name: BTreeMap<&'d str, &'d Value>,
-    /// Schemas indexed by the last path segment of their name, for references that spell the name differently. `None`
-    /// if the segment is ambiguous.
+    /// Schemas indexed by the last path segment of their name, as a fallback for a `$ref` that uses a different path to
+    /// the same file. The value is `None` if several schemas share that segment.
     by_file: BTreeMap<&'d str, Option<&'d Value>>,
-    /// The base for relative names in each schema: its `$id`, or else its name.
+    /// The location against which each schema's relative references are resolved. It is the schema's `$id` if it has
+    /// one, and otherwise its name.
     locations: BTreeMap<*const Value, &'d str>,
     /// Anchors indexed by [`SubschemaScope::resource`], as the specification defines them.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
@@ -101,10 +102,11 @@ fn id_of(value: &Value) -> Option<&str> {
 }
 
 impl<'d> SubschemaRef<'d> {
-    /// Returns the reference for `value`, a subschema nested in `self`.
+    /// Returns the `SubschemaRef` for `value`, a subschema nested in `self`.
     pub fn inner(self, value: &'d Value) -> Self {
         let is_own = value["$id"].as_str().is_some_and(|id| !id.starts_with(['#', '/']));
-        // Schema generators give each property an id, but still use `#` to mean the whole file.
+        // An `$id` starts a new base only if the subschema also has its own definitions. Some schema generators give
+        // every property an `$id`, but still use `#` to mean the whole file.
         let has_definitions = value["$defs"].is_object() || value["definitions"].is_object();
         Self { value, base: if is_own && has_definitions { value } else { self.base } }
     }
@@ -158,7 +160,7 @@ impl<'d> SchemaDocuments<'d> {
         self.scopes.get(&(referring.value as *const Value))
     }
 
-    /// Returns whether the keywords beside a `$ref` count. Before draft 2019-09 they have no effect.
+    /// Returns whether other keywords in the same object as a `$ref` apply. Drafts before 2019-09 ignore them.
     pub fn applies_ref_siblings(&self, referring: SubschemaRef<'d>) -> bool {
         let draft = self.scope(referring).and_then(|scope| scope.draft);
         draft.is_some_and(|draft| draft.contains("/draft/20"))

@@ -17,8 +17,9 @@ use std::sync::OnceLock;
 
 /// The index of a subschema in its [`CompiledJsonSchema`].
 type SubschemaId = usize;
-/// The ids of the boolean schemas: `true` accepts anything, and `false` accepts nothing.
+/// The id of the boolean schema `true`, which accepts every value.
 const ANYTHING: SubschemaId = 0;
+/// The id of the boolean schema `false`, which rejects every value.
 const NOTHING: SubschemaId = 1;
 
 /// A set of JSON types, as a bit mask. Integers and fractional numbers have separate bits.
@@ -42,8 +43,8 @@ const TYPE_NAMES: [(&str, JsonTypeSet); 7] = [
     ("object", OBJECT),
 ];
 
-/// The cost in budget steps and the size limit in bytes of each attempt to compile a regular expression. The first
-/// attempt is enough for ordinary patterns. The second is for patterns that repeat a Unicode class hundreds of times.
+/// The attempts to compile a regular expression, each as a cost in budget steps and a size limit in bytes. The cheap
+/// first attempt suffices for ordinary patterns. The second is for those that repeat a Unicode class hundreds of times.
 const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 20)];
 
 /// A schema and all its subschemas.
@@ -51,7 +52,7 @@ const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 2
 pub struct CompiledJsonSchema {
     all: Vec<CompiledSubschema>,
     root: SubschemaId,
-    /// The JSON types that the root is intended for, computed lazily.
+    /// The cached result of `intended_types` for the root schema: the JSON types that its records are meant to have.
     root_types: OnceLock<JsonTypeSet>,
 }
 
@@ -62,7 +63,7 @@ struct CompiledSubschema {
     excluded: JsonTypeSet,
     /// The values that `enum` and `const` permit.
     values: Option<Vec<Value>>,
-    /// The keywords that have a number, such as `minimum` and `maxLength`.
+    /// The numeric constraints by keyword, such as `minimum` and `maxLength`.
     bounds: BTreeMap<&'static str, f64>,
     pattern: Option<LazyRegex>,
     is_unique: bool,
@@ -81,8 +82,8 @@ struct CompiledSubschema {
     any_of: Vec<SubschemaId>,
     one_of: Vec<SubschemaId>,
     not: Option<SubschemaId>,
-    /// Keywords that must be equivalent in compatible versions, such as `if`. For `dependentSchemas`, the key also
-    /// holds the property name.
+    /// The subschemas of keywords such as `if`, which must stay equivalent for two schema versions to be compatible.
+    /// The map's key is the keyword, paired with the property name in the case of `dependentSchemas`.
     others: BTreeMap<(&'static str, String), SubschemaId>,
 }
 
@@ -107,7 +108,8 @@ impl LazyRegex {
     fn matches(&self, text: &str, budget: &mut SchemaWorkBudget) -> Result<bool, Error> {
         budget.spend(1 + text.len() / 4)?;
         let compiled = self.compiled.get_or_init(|| {
-            // In ECMA-262, `\d` and `\w` match only ASCII. Spelling them out also keeps the compiled pattern small.
+            // Replace `\d` and `\w` with ASCII classes, which is their meaning in ECMA-262. The `regex` crate would use
+            // Unicode classes, which also make the compiled pattern much larger.
             let ascii = self
                 .text
                 .replace(r"\\", r"\x5c")

@@ -20,9 +20,9 @@ impl CompiledJsonSchema {
         }
     }
 
-    /// Returns the JSON types that a subschema is meant for, which may be fewer than it accepts. For example, a
-    /// subschema with `properties` and no `type` also accepts any string, but a line of plain text is then a mistake
-    /// rather than a record.
+    /// Returns the JSON types that a subschema is evidently meant for, which may be fewer than it formally accepts. For
+    /// example, a subschema with `properties` but no `type` accepts any string, yet is meant for objects. A line of
+    /// plain text should then be rejected instead of being stored as a string record.
     fn intended_types(
         &self,
         id: SubschemaId,
@@ -55,7 +55,7 @@ impl CompiledJsonSchema {
     }
 
     pub fn field_accepts(&self, name: &str, value: &Value) -> bool {
-        // If a limit is exceeded, the cell is left unchanged, and validating the record reports the limit.
+        // If the check exceeds a limit, accept the CSV cell as it is. Validating the whole record reports that error.
         self.property_accepts(self.root, name, value, &mut SchemaWorkBudget::default(), 0)
             .unwrap_or(true)
     }

@@ -28,7 +28,7 @@ pub fn is_multiple(number: f64, of: f64) -> bool {
     (times - times.round()).abs() <= times.abs() * 4.0 * f64::EPSILON
 }
 
-/// Compares as JSON Schema does: 1 equals 1.0, also within arrays and objects.
+/// Returns whether two values are equal by JSON Schema's rules, under which `1` equals `1.0` at any nesting depth.
 pub fn is_equal(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(one), Value::Number(other)) => {

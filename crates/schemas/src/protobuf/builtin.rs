@@ -1,4 +1,5 @@
-//! The files below `google/type/` and `confluent/`, which serializers import without a reference.
+//! Built-in copies of the `.proto` files under `google/type/` and `confluent/`. Clients' schemas import these files
+//! without registering them as schema references.
 
 /// The built-in `.proto` files, concatenated. Each file starts with a line that has `==` and its path, followed by its
 /// declarations. The file's folder determines its package.

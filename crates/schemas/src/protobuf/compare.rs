@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 type MessagePair = (Option<MessageDescriptor>, MessageDescriptor);
 
 impl ProtobufSchema {
-    /// Adds the incompatibilities to `found`. Imported messages are compared only if a field uses them.
+    /// Adds to `found` the incompatibilities that prevent this schema from reading records of `writer`. Imported
+    /// messages are compared only if a field uses them.
     pub fn compare(
         &self,
         writer: &Self,
@@ -100,7 +101,8 @@ fn find_incompatibilities(
     found
 }
 
-/// Returns the names of the writer's oneofs that the reader still has: by name, or renamed with some of their members.
+/// Returns the names of the writer's oneofs that still exist in the reader's message. A oneof still exists if the
+/// reader has one with the same name, or one with another name that contains some of the same fields.
 fn surviving_oneofs(reads: &MessageDescriptor, wrote: &MessageDescriptor) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for read in reads.fields() {
@@ -136,7 +138,8 @@ fn mismatch(
             mismatch(&reads.map_entry_value_field(), &wrote.map_entry_value_field(), open)
         });
     }
-    // An enum is encoded as a number regardless of its name, and a message may move to another package.
+    // Compare message names without their package, because a message may move to another package. Enum names are not
+    // compared at all, because every enum is encoded as a number.
     let messages = reads.as_message().zip(wrote.as_message());
     let is_other = messages.is_some_and(|(reads, wrote)| local_name(reads) != local_name(wrote));
     if is_other || encoding(&reads) != encoding(&wrote) || read.is_group() != written.is_group() {

@@ -7,9 +7,9 @@ use serde_json::Value as Json;
 const FLOAT_VALUE: &str = "google.protobuf.FloatValue";
 const DOUBLE_VALUE: &str = "google.protobuf.DoubleValue";
 
-/// Writes the names of non-finite numbers into `json`, the printed form of `message`, and returns whether it changed
-/// anything. `prost-reflect` prints a non-finite `FloatValue` or `DoubleValue` as null, which would mean that it is
-/// missing.
+/// Corrects the non-finite `FloatValue` and `DoubleValue` fields in `json`, the JSON form of `message`. `prost-reflect`
+/// prints them as null, as if they were unset, so this writes `NaN`, `Infinity` or `-Infinity` instead. Returns whether
+/// `json` changed.
 pub fn name_non_finite(json: &mut Json, message: &DynamicMessage) -> bool {
     if matches!(message.descriptor().full_name(), FLOAT_VALUE | DOUBLE_VALUE) {
         let Some(value) = message.get_field_by_number(1) else { return false };
@@ -56,8 +56,8 @@ fn name_non_finite_in(json: Option<&mut Json>, value: &Value) -> bool {
     has_changed
 }
 
-/// Replaces the printed form of the largest `float` with its exact value, and returns whether it changed anything. That
-/// float prints as 3.4028235e38, which is slightly larger, so `prost-reflect` rejects it.
+/// Replaces 3.4028235e38 in `float` fields with the exact value of `f32::MAX`, and returns whether `json` changed.
+/// `f32::MAX` is printed as that slightly larger number, which `prost-reflect` would reject as out of range.
 pub fn round_largest(json: &mut Json, kind: &Kind) -> bool {
     let is_float = match kind {
         Kind::Message(message) => message.full_name() == FLOAT_VALUE,

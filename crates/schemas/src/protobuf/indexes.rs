@@ -1,8 +1,9 @@
-//! Message indexes. A record begins with the path to its message: the number of levels, and an index for each level.
+//! Reads and writes the *message indexes* of Confluent's wire format, which identify a Protobuf record's message type
+//! within its schema. They consist of the number of nesting levels, followed by the message's index at each level.
 //!
-//! Confluent's Java serializers define the rule: an index counts the messages of the schema's text. A map entry that
-//! the text spells out takes an index, and a `map<K, V>` field takes none. A compiled descriptor does not keep that
-//! difference, so [`MessageIndexes`] does.
+//! This module follows Confluent's Java serializers, which count the messages as they appear in the schema's source. An
+//! explicitly declared map entry message has an index, but the implicit entry of a `map<K, V>` field has none. A
+//! compiled descriptor cannot tell the two apart, so [`MessageIndexes`] remembers which entries are implicit.
 
 use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, Value};
@@ -22,7 +23,7 @@ pub enum MapEntryIndexing {
 #[derive(Debug)]
 pub struct MessageIndexes {
     file: FileDescriptor,
-    /// The full names of the entries of `map<K, V>` fields.
+    /// The full names of the entry messages that the compiler generated for `map<K, V>` fields.
     implicit_entries: BTreeSet<String>,
 }
 
@@ -44,7 +45,8 @@ impl MessageIndexes {
         })
     }
 
-    /// Returns the message that a record names, and the bytes after its indexes.
+    /// Parses the message indexes at the start of `body`. Returns the message type that they identify, and the
+    /// remaining bytes.
     pub fn read<'b>(
         &self,
         mut body: &'b [u8],

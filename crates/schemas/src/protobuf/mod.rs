@@ -23,7 +23,7 @@ use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMe
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use std::collections::BTreeMap;
 
-/// The name of the schema's own file, as in Confluent's registry.
+/// The file name under which the schema itself is compiled. Confluent's registry uses the same name.
 const ROOT: &str = "default";
 const SYNTAXES: &str = "; only proto2 and proto3 are supported";
 
@@ -31,7 +31,7 @@ const SYNTAXES: &str = "; only proto2 and proto3 are supported";
 pub struct ProtobufSchema {
     file: FileDescriptor,
     indexes: MessageIndexes,
-    /// Whether records may have been written with indexes that count all map entries.
+    /// Whether some records may come from clients that also count implicit map entries in their message indexes.
     is_ambiguous: bool,
     /// The message type that `encode` writes.
     chosen: Option<MessageDescriptor>,
@@ -80,7 +80,8 @@ fn of_descriptor(bytes: &[u8]) -> Result<File, Error> {
     let mut descriptor = reflected(bytes)?;
     descriptor.clear_field_by_name("source_code_info");
     nesting::check_descriptor(&descriptor, 0)?;
-    // The library panics on any other syntax, including an empty one, which means proto2.
+    // The Protobuf library panics on any syntax other than `proto2` and `proto3`. An empty value is valid and means
+    // proto2, so clear the field in that case.
     match descriptor.get_field_by_name("syntax").as_deref().and_then(Value::as_str) {
         Some("proto2" | "proto3") => {}
         Some("") | None => descriptor.clear_field_by_name("syntax"),
@@ -131,7 +132,8 @@ impl FileResolver for ProtoSourceFiles {
         if name == ROOT {
             return Ok(self.root.clone());
         }
-        // The well-known types take precedence over references, because the library relies on their fields.
+        // Look among the well-known types first, so that a schema reference cannot replace them. `prost-reflect`
+        // relies on their standard fields.
         GoogleFileResolver::new().open_file(name).or_else(|missing| {
             let source = self.sources.get(name).cloned().or_else(|| builtin::source(name));
             let file = source::parse(name, &source.ok_or(missing)?)?;
@@ -143,7 +145,8 @@ impl FileResolver for ProtoSourceFiles {
 }
 
 impl ProtobufSchema {
-    /// Returns the schema as Confluent prints it, followed by the index of each nested message.
+    /// Returns the key for finding this schema in the registry. It consists of the schema as Confluent prints it, and
+    /// the message index of each nested message.
     pub fn lookup_form(&self, normalize: bool) -> String {
         let order = if normalize { DeclarationOrder::Sorted } else { DeclarationOrder::OneofsLast };
         let mut form = print::for_comparison(&self.file, order);

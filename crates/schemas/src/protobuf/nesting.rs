@@ -1,10 +1,11 @@
-//! Rejects input that would make the compiler recurse without a limit: deeply nested options, and long paths.
+//! Rejects schemas that would make the Protobuf compiler recurse too deeply, such as those with deeply nested options
+//! or with names of very many components.
 
 use crate::Error;
 use prost_reflect::{DynamicMessage, Value};
 
-/// The maximum depth of brackets, and the maximum number of components in a name. `protoc` permits the same depth of
-/// messages.
+/// The maximum nesting depth of brackets, and the maximum number of components in a dotted name. The value matches
+/// `protoc`'s limit on message nesting.
 const LEVELS_MAX: usize = 32;
 /// The maximum length of a name. It bounds memory, because the full name of each field and type repeats the names of
 /// all enclosing messages.

@@ -177,8 +177,8 @@ impl Printer {
         }
     }
 
-    /// If `field` implicitly declares a nested message, as a `map<K, V>` field or a group does, prints the nested
-    /// messages that must precede that message.
+    /// Keeps nested messages in their original order when `field` itself declares one, as a `map<K, V>` field or a
+    /// proto2 group does. Prints the messages in `nested` that come before the one that `field` declares.
     fn nested_before(
         &mut self,
         field: &FieldDescriptor,
@@ -191,8 +191,8 @@ impl Printer {
             && let Some(position) = nested.iter().position(|message| *message == own)
         {
             nested.remove(position);
-            // A group's message is printed together with its field, so it cannot be printed early for the sake of a
-            // map.
+            // When printing the messages that precede a map's entry, stop at the first proto2 group, because a group's
+            // message can only be printed together with its own field.
             let can_precede =
                 |it: &&MessageDescriptor| field.is_group() || !groups.contains(it.full_name());
             let count = nested.iter().take(position).take_while(can_precede).count();
@@ -243,7 +243,8 @@ impl Printer {
                 self.line(&format!("map<{key}, {value}> {} {rest};", field.name()));
             }
             Kind::Message(group) if field.is_group() => {
-                // A descriptor may mark any message as a group, even the enclosing one.
+                // Print the body only if the proto2 group really belongs to this field. A descriptor may mark any
+                // message as a group, even the enclosing one, which would cause endless recursion.
                 let is_own = group.parent_message().as_ref() == Some(field.parent_message());
                 let is_named = group.name().to_ascii_lowercase() == field.name();
                 self.block(&format!("{label}group {} {rest}", group.name()), |printer| {
@@ -259,7 +260,7 @@ impl Printer {
     fn extensions(&mut self, all: impl Iterator<Item = ExtensionDescriptor>) {
         let mut all = self.sorted_by(all, ExtensionDescriptor::number);
         if self.order != DeclarationOrder::Declared {
-            // Confluent prints one block for each message that is extended.
+            // Sort by extended message, because Confluent prints all extensions of one message in a single block.
             all.sort_by_cached_key(|it| it.containing_message().full_name().to_owned());
         }
         all.iter().for_each(|extension| self.extension(extension));
@@ -305,7 +306,8 @@ impl Printer {
     }
 }
 
-/// Returns the oneof that the schema declares around a field. The compiler adds others for `optional` in proto3.
+/// Returns the explicitly declared oneof that contains `field`. Ignores the synthetic oneofs that the compiler
+/// generates for proto3 `optional` fields.
 pub fn real_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
 }
@@ -375,8 +377,8 @@ fn entries(message: &DynamicMessage, of_extension: fn(&str) -> String, sign: &st
     fields.chain(extensions).flat_map(entry).collect()
 }
 
-/// Returns the literal for a value, or one literal for each item of a list or map. The library would print a map in
-/// random order.
+/// Formats a value as a Protobuf literal, or as one literal per item if it is a list or map. `prost-reflect`'s own
+/// formatting is unsuitable, because it prints map entries in random order.
 fn literals(value: &Value, kind: &Kind) -> Vec<String> {
     match (value, kind) {
         (Value::List(items), _) => items.iter().flat_map(|item| literals(item, kind)).collect(),

@@ -1,4 +1,5 @@
-//! Converts Protobuf records to and from JSON. Each record begins with the indexes of its message in the file.
+//! Converts Protobuf records to and from JSON. Each record begins with message indexes, which identify its message type
+//! within the schema.
 
 use super::indexes::MapEntryIndexing;
 use super::{ProtobufSchema, floats};
@@ -9,8 +10,8 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
-/// The maximum size of a decoded record. For many small messages, the library needs up to 200 bytes of memory per input
-/// byte.
+/// The maximum size of a Protobuf record to decode. The limit is low, because `prost-reflect` needs up to 200 bytes of
+/// memory per input byte for a record with many small nested messages.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// A message type that a record's message indexes may refer to, and the record's bytes after the indexes.
@@ -35,22 +36,22 @@ impl ProtobufSchema {
         if let Some(readings) = self.ambiguous_candidates(body) {
             return decode_ambiguous(readings);
         }
-        // If the indexes name no message by Confluent's rule, they come from a client that counts map entries
-        // differently.
+        // Interpret the message indexes by Confluent's rule first. If they match no message, try the rules of the
+        // clients that count map entries differently.
         let countings =
             [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
         let named = countings.into_iter().find_map(|counting| self.indexes.read(body, counting));
         let (message, bytes) = match named {
             Some(reading) => reading,
-            // The registry client of KafkaJS writes no message indexes. The first field tag of its records reads as a
-            // path of four or more levels.
+            // Assume that the record has no message indexes, as with KafkaJS's registry client, and use the first
+            // message. Such a record gets here because its first field tag parses as a path of four or more levels.
             None => (self.file.messages().next().ok_or_else(no_message)?, body),
         };
         to_json(DynamicMessage::decode(message, bytes).map_err(Error::new)?)
     }
 
-    /// Returns both message types that a record's indexes can refer to, if this schema id is shared by clients that
-    /// count map entries differently and the two ways of counting give different messages.
+    /// Returns the two message types that an ambiguous record could have, or `None` if the record is unambiguous.
+    /// Ambiguity arises when clients share this schema id but count map entries differently in message indexes.
     fn ambiguous_candidates<'b>(&self, body: &'b [u8]) -> Option<[CandidateMessage<'b>; 2]> {
         if !self.is_ambiguous {
             return None;

@@ -4,8 +4,9 @@ use protox::file::File;
 use regex::{Captures, Regex};
 use std::sync::LazyLock;
 
-/// Matches a list of extension ranges that ends with a single number and has options. It also matches comments and
-/// strings, so that their contents are passed over. They match even if unterminated, which keeps the search linear.
+/// Matches an `extensions` statement whose options follow a single number, as in `extensions 1000 [...]`. The pattern
+/// also consumes comments and strings, so that nothing inside them is mistaken for such a statement. It does so even if
+/// they are unterminated, which keeps the search time linear.
 static EXTENSION_NUMBER_WITH_OPTIONS: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r#"(?x)
         //.* | /\*(?s:.*?)(?:\*/|\z) | "(?:\\.|[^"\\\n])*"? | '(?:\\.|[^'\\\n])*'?
@@ -14,9 +15,9 @@ static EXTENSION_NUMBER_WITH_OPTIONS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(pattern).expect("the pattern is valid")
 });
 
-/// Parses a file. `protox` accepts options after a range of extensions, but not after a single extension number, as in
-/// `google/protobuf/descriptor.proto`. If parsing fails, such numbers are therefore rewritten as ranges, without
-/// changing line numbers.
+/// Parses a `.proto` file. `protox` accepts options after an extension range, but wrongly rejects them after a single
+/// extension number, which `google/protobuf/descriptor.proto` uses. If parsing fails, this function therefore rewrites
+/// each such number `N` as `N to N`, and tries again. The rewrite preserves line numbers.
 pub fn parse(name: &str, source: &str) -> Result<File, protox::Error> {
     File::from_source(name, source).or_else(|_| {
         let as_range = |found: &Captures<'_>| match found.name("number") {

@@ -1,5 +1,6 @@
-//! Random Avro schemas and data. The data is written here, without the encoder, and its values are chosen to look like
-//! those of other types. Encoding what was decoded must give the same bytes, and so the same values and branches.
+//! Round-trip tests with random Avro schemas and data. Decoding a datum to JSON and encoding it again must give the
+//! same bytes, and thus the same values and union branches. The data is generated without the encoder under test, from
+//! values that are easily mistaken for those of another type.
 
 use crate::{Format, Schema, without_comments};
 use duramen_model::Chance;
@@ -131,7 +132,8 @@ impl Generator {
         if self.random.coin() { any } else { self.pick(&INTEGERS) }
     }
 
-    /// Returns a datum in the one encoding that the encoder chooses: one block, sorted keys, shortest decimals.
+    /// Generates a random encoded datum of the type `of`. Where Avro allows several encodings, this uses the same one
+    /// as the encoder: a single block per collection, sorted map keys, and the shortest form of decimals.
     fn datum(&mut self, of: &Value) -> Vec<u8> {
         if let Some(branches) = of.as_array() {
             let position = self.random.below(branches.len() as u64);

@@ -1,4 +1,4 @@
-//! Input at and beyond each limit.
+//! Tests schemas and records that reach or exceed each of the crate's limits.
 
 use super::{obstacles, schema, with_imports};
 use crate::Format::{Avro, Json, Protobuf};

@@ -13,7 +13,7 @@ mod released;
 use crate::{Format, Import, Schema, SchemaWorkBudget};
 use regex::{Captures, Regex};
 
-/// Expands the short forms of `pairs.txt`.
+/// Expands a schema from the tests' shorthand notation, as used in `pairs.txt`, into its full text.
 fn expanded(format: Format, short: &str) -> String {
     let replace = |text: &str, pattern: &str, with: &dyn Fn(&str) -> String| {
         Regex::new(pattern)

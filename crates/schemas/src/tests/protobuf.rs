@@ -27,7 +27,7 @@ fn descriptor_of(schema: &Schema) -> FileDescriptorProto {
         .unwrap()
 }
 
-/// The descriptor that `protoc` makes of a map that is followed by nested messages.
+/// Returns the descriptor that `protoc` would generate for a message with a map field followed by nested messages.
 fn compiled_event() -> FileDescriptorProto {
     descriptor_of(&event(&[SPELLED_MAP, ENTRY, NESTED]))
 }
@@ -41,7 +41,7 @@ fn served_order(schema: &Schema) -> Vec<String> {
     descriptor.message_type[0].nested_type.iter().map(|nested| nested.name().to_owned()).collect()
 }
 
-/// The body of a record of the nested message at `index`, whose field 1 is 9.
+/// Returns a record body whose message indexes select the nested message at `index`, with field 1 set to 9.
 fn body_at(index: u8) -> [u8; 5] {
     [4, 0, 2 * index, 8, 9]
 }
@@ -113,7 +113,8 @@ fn spellings_of_a_map_are_one_schema_only_if_the_indexes_agree() {
 
 #[test]
 fn lookups_ignore_what_confluent_ignores() {
-    // Two bodies of a message, and whether they are the same schema without and with `normalize`.
+    // Each row has two message bodies, and whether they count as the same schema, first without and then with
+    // `normalize`.
     let table = [
         (
             "oneof o { int32 a = 1; } optional int32 b = 2;",

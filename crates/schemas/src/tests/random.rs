@@ -1,5 +1,6 @@
-//! Random Avro schemas, changes of them, and data. Whenever a pair counts as compatible, the resolution of
-//! `apache-avro`, which the comparison does not use, must read the data. `.ci/check schema-clients` does the same with fastavro.
+//! Tests the Avro compatibility check against an independent implementation, using random schemas and random changes to
+//! them. Whenever the check finds two schemas compatible, `apache-avro` must be able to read the writer's data with the
+//! reader's schema. `.ci/check schema-clients` runs the same test against fastavro.
 
 use super::obstacles;
 use crate::{Format, Schema};
@@ -11,8 +12,8 @@ const SEEDS: u64 = 2_000;
 const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
-/// Generates random schemas. Two runs with the same `shape` give the same schema, except for the choices that `change`
-/// makes.
+/// Generates random schemas. The random source `shape` determines the schema, and the optional source `change`
+/// overrides some of its choices to produce a modified version of that schema.
 struct Generator {
     shape: Chance,
     change: Option<Chance>,

@@ -159,7 +159,7 @@ fn random_value(kind: &Kind, depth: u32, chance: &mut Chance) -> Value {
         Kind::Double => Value::F64(pick(chance, &[0.0, real, 5e-324, f64::MAX, f64::NEG_INFINITY])),
         Kind::String => Value::String(pick(chance, &["", "a", "1", "größe \"\n\u{0}"]).into()),
         Kind::Bytes => Value::Bytes(bits.to_le_bytes()[..chance.below(9) as usize].to_vec().into()),
-        // The enum has no name for the number 7.
+        // Include 7 to cover a number that the enum does not define.
         Kind::Enum(_) => Value::EnumNumber(pick(chance, &[0, 1, -2, 7])),
         Kind::Message(of) => Value::Message(random_message(of, depth, chance)),
     }

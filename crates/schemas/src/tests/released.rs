@@ -1,5 +1,5 @@
-//! The normal forms of Avro and JSON Schema whose hashes released versions have stored. If one of them changed, a
-//! schema would get a second id. Add rows; never edit one.
+//! Tests that the normal forms of Avro and JSON schemas are the same as in earlier releases. Registries have stored
+//! their hashes, so a changed form would give a registered schema a second id. Add new cases, but never edit old ones.
 
 use super::with_imports;
 use crate::Format::{Avro, Json};

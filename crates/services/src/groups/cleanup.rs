@@ -11,7 +11,7 @@ use std::time::Duration;
 const EVERY: Duration = Duration::from_secs(10 * 60);
 /// The maximum number of groups that one step visits.
 const GROUPS_MAX: usize = 1_000;
-/// The number of changes at which a step stops early.
+/// The number of changed records after which a cleanup step stops visiting further groups.
 const CHANGES_MAX: usize = 1_000;
 
 /// The progress of the periodic cleanup.
@@ -34,7 +34,7 @@ impl OffsetCleanup {
 }
 
 impl GroupCoordinatorState {
-    /// Runs one cleanup step, if a round is due or in progress.
+    /// Cleans up the committed offsets of the next batch of groups, if a scan over all groups is due or in progress.
     pub(super) fn clean(&mut self, turn: &mut GroupStep) {
         if self.cleanup.next.is_none() && self.cleanup.due <= turn.now.monotonic {
             self.cleanup =

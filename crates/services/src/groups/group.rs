@@ -19,11 +19,12 @@ use std::time::Duration;
 
 /// The length at which a client's reason for joining or leaving is truncated.
 const REASON_CHARS_MAX: usize = 255;
-/// Part of the reason with which Java's client leaves when its application has stopped polling.
+/// A substring of the leave reason that the Java client sends when its application has stopped polling.
 const POLL_TIMEOUT_REASON: &str = "poll timeout";
 
-/// A group with its committed offsets. The members and the generation are stored when the leader has assigned the
-/// partitions, and when the last member leaves. A coordinator change in between restores the previous generation.
+/// A consumer group with its committed offsets. The members and the generation are stored only when the group's leader
+/// has assigned the partitions, or when the last member leaves. If the coordinator changes during a rebalance, the new
+/// coordinator therefore resumes from the previous generation.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub id: Arc<str>,
@@ -38,7 +39,8 @@ pub(super) struct Group {
     pub record: Option<Bytes>,
     /// The group's KIP-848 state, if it uses that protocol. In that case `members` is empty.
     pub consumers: Option<Box<ConsumerGroupState>>,
-    /// The stored records of KIP-848 members by member id, kept until this replica becomes the leader.
+    /// The encoded records of KIP-848 members, by member id. They are decoded when this replica becomes the
+    /// coordinator.
     pub member_records: BTreeMap<String, Bytes>,
     pub positions: BTreeMap<TopicPartition, CommittedOffsetEntry>,
     /// The catalogue version that the committed offsets were last checked against, and whether the controller had
@@ -134,7 +136,7 @@ impl Group {
         !self.members.is_empty() || self.consumers.as_ref().is_some_and(|all| all.has_members())
     }
 
-    /// Checks that `member` belongs to the group, and that it holds `instance` if one is given.
+    /// Checks that `member` belongs to the group. If `instance` is given, the member must have that static instance id.
     pub fn check(&self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
         let is_same = |known: &ClassicMemberState| {
             instance.is_none() || known.instance.as_deref() == instance
@@ -236,8 +238,8 @@ impl Group {
         }
     }
 
-    /// Starts a rebalance if members were removed. Otherwise tries to complete the current rebalance, which may now
-    /// have one member fewer to wait for.
+    /// Starts a rebalance if members were removed, in which case `cause` is set. Otherwise tries to complete the
+    /// current rebalance, which may have been waiting for a client whose unused member id was just discarded.
     fn after_removal(&mut self, cause: Option<String>, turn: &mut GroupStep) {
         match cause {
             Some(cause) => self.rebalance(cause, turn),

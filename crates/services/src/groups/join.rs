@@ -34,7 +34,8 @@ impl Group {
         let is_repeated = match self.phase {
             RebalancePhase::Empty | RebalancePhase::Preparing { .. } => false,
             RebalancePhase::Completing => is_unchanged,
-            // The leader rejoins to trigger a new assignment, for example for the partitions of a new topic.
+            // Never treat the leader's join as a mere retry. It rejoins to trigger a new assignment, for example for
+            // the partitions of a new topic.
             RebalancePhase::Stable => is_unchanged && id != self.leader,
         };
         if is_repeated {
@@ -46,7 +47,8 @@ impl Group {
         Ok(None)
     }
 
-    /// Checks that the group has room for the joining member, and that they share an assignment protocol.
+    /// Checks that the group has room for the joining member, and that the member supports an assignment protocol that
+    /// all other members support too.
     fn check_can_join(&self, join: &JoinGroup) -> Result<(), GroupError> {
         let others = self.members.iter().filter(|(id, member)| {
             **id != join.member && (join.instance.is_none() || member.instance != join.instance)
@@ -128,8 +130,8 @@ impl Group {
         if was_leader && may_skip_assignment {
             joined.skips_assignment = true;
         } else if was_leader {
-            // An older client would compute an assignment that no member would receive. Reporting its old id as the
-            // leader makes it believe that another member leads.
+            // Keep an older client from computing an assignment that no member would receive. Reporting its previous
+            // member id as the leader makes it believe that another member leads the group.
             old.clone_into(&mut joined.leader);
             joined.members.clear();
         }

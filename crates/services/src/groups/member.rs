@@ -20,8 +20,8 @@ pub(super) struct ClassicMemberState {
     pub protocols: Vec<AssignmentProtocol>,
     /// The subscription parsed from `protocols`. Meaningful only in a group of consumers.
     pub subscription: Subscription,
-    /// The authenticated client that sent the member's join request. `None` if the member joined at an earlier
-    /// coordinator, or if access control is off.
+    /// The authenticated client that sent the member's join request. It is `None` if access control is off, or if the
+    /// member joined before this node became the coordinator.
     pub owner: Option<MemberPrincipal>,
     pub assignment: Payload,
     /// The monotonic time at which the session expires unless it is renewed.
@@ -79,7 +79,7 @@ impl ClassicMemberState {
             client: join.client,
             host: join.host,
             session_timeout: join.session_timeout,
-            // With a timeout of zero, a rebalance would complete before any member could join.
+            // Replace a timeout of zero, which would end a rebalance before any member could join.
             rebalance_timeout: rebalance_timeout(join.rebalance_timeout),
             subscription: Subscription::of(&join.protocols),
             protocols: join.protocols,
@@ -134,8 +134,8 @@ pub(super) fn bytes_of(protocols: &[AssignmentProtocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }
 
-/// Returns the effective rebalance timeout for a requested one. Zero means that the client gave none, and would remove
-/// the member before it could send its next request.
+/// Returns the rebalance timeout to use for a member that requested `asked`. Zero means that the client gave no
+/// timeout. It is replaced by a default, because the member would otherwise be removed before its next request.
 pub(super) fn rebalance_timeout(asked: Duration) -> Duration {
     if asked.is_zero() { SESSION_TIMEOUT_MIN } else { asked }
 }

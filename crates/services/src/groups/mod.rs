@@ -63,7 +63,8 @@ use std::time::Duration;
 use stored::GroupRecordKey;
 use turn::GroupStep;
 
-/// The candidate names of the internal topic. Kafka's tools know the first, but a user's topic may already have it.
+/// The possible names of the group coordinator's internal topic. The first is the one that Kafka's tools expect, and
+/// the second is the fallback if a user topic already has that name.
 pub const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
 /// The service name that marks the internal topic of consumer groups.
 pub const SERVICE: &str = duramen_metadata::cluster::GROUPS_SERVICE;
@@ -99,9 +100,10 @@ pub enum GroupCoordinatorRequest {
     Transactional(String, TxnOffsetsRequest, CallerPermissions),
     /// Restores committed offsets into the named group. The response is a [`GroupCoordinatorResponse::Group`].
     Restore(String, RestoredGroupOffsets),
-    /// Lists all groups of this partition.
+    /// Lists all groups that are stored in this partition of the internal topic.
     List,
-    /// Checks all groups against this node's catalogue, which the controller has just confirmed.
+    /// Starts a cleanup of all groups, which removes the committed offsets of deleted topics. Send it only after the
+    /// controller has confirmed that this node's catalogue is current.
     CleanUp,
 }
 
@@ -131,8 +133,8 @@ pub struct GroupCoordinatorState {
     topics: Arc<dyn TopicLookup>,
     /// A snapshot of `topics`, created once a group needs it.
     topic_list: Option<Arc<TopicList>>,
-    /// Whether a [`GroupCoordinatorRequest::CleanUp`] has arrived since this replica became the leader, which confirms
-    /// that this node's catalogue is current.
+    /// Whether this node's catalogue has been confirmed as current since this replica became the leader. The
+    /// confirmation arrives as a [`GroupCoordinatorRequest::CleanUp`].
     are_topics_confirmed: bool,
     chance: Chance,
     groups: BTreeMap<Arc<str>, Group>,
@@ -144,13 +146,13 @@ pub struct GroupCoordinatorState {
     shares: share::ShareGroupTable,
     /// Records written by a newer release. They are kept unchanged, and their groups are not touched.
     unreadable: BTreeMap<Bytes, Bytes>,
-    /// Counts the generations that have begun.
+    /// The metric that counts rebalances. It is incremented whenever a group begins a new generation.
     rebalances: Arc<Counter>,
 }
 
 impl GroupCoordinatorState {
-    /// Creates a coordinator without groups. Every coordinator needs its own seed, so that no two members get the same
-    /// id. Each rebalance is counted in `rebalances`.
+    /// Creates a coordinator without groups. Member ids are generated from `seed`, so every coordinator needs a
+    /// different seed to keep them unique. Each rebalance is counted in `rebalances`.
     pub fn new(
         options: Options,
         topics: Arc<dyn TopicLookup>,
@@ -243,7 +245,7 @@ impl GroupCoordinatorState {
         self.reschedule_group(id);
     }
 
-    /// Sets the group's timer, or drops the group if nothing is left of it.
+    /// Schedules the group's next tick, or removes the group from memory if it has no state left.
     fn reschedule_group(&mut self, id: &str) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let due = group.next_due();
@@ -486,8 +488,9 @@ impl Service for GroupCoordinatorState {
         self.finish(turn)
     }
 
-    /// Exempts share group responses without records or acknowledgements from leadership confirmation. Idle members
-    /// fetch twice a second, and such a response makes no claim that could be stale.
+    /// Skips leadership confirmation for share group responses that carry neither records nor acknowledgements. Such a
+    /// response contains nothing that could be stale. Confirming it would be wasteful, because idle members fetch twice
+    /// a second.
     fn is_hint(answer: &GroupCoordinatorResponse) -> bool {
         match answer {
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)) => true,

@@ -1,6 +1,6 @@
-//! Offsets committed within transactions. They wait in one record for each group and producer until the transaction
-//! marker arrives. The record then keeps the transaction's number for a while, so that a delayed commit cannot create
-//! pending offsets that no marker will resolve.
+//! Offsets that producers commit within transactions. They are stored as *pending*, in one record per group and
+//! producer, until the transaction marker arrives. After that, the record keeps the ended transaction's number for a
+//! while, so that a delayed offset commit is rejected instead of creating pending offsets that no marker will resolve.
 
 use super::group::Group;
 use super::permission::check_all;
@@ -35,10 +35,11 @@ const EXPIRED_MAX: usize = 1_000;
 type GroupProducerKey = (String, i64);
 type OffsetsByPartition = BTreeMap<TopicPartition, CommittedOffsetEntry>;
 
-/// The transactions of all groups on one partition of the internal topic. A key is in at most one of the maps.
+/// The transactional offset commits of all groups on one partition of the internal topic. A pair of group and producer
+/// is never in both `open` and `ended`.
 #[derive(Debug, Default)]
 pub(super) struct PendingTransactionOffsets {
-    /// The number and the pending offsets of each open transaction.
+    /// The transaction number and the pending offsets of each open transaction.
     open: BTreeMap<GroupProducerKey, (u32, OffsetsByPartition)>,
     /// The transaction number and arrival time of each producer's last marker.
     ended: BTreeMap<GroupProducerKey, (u32, Timestamp)>,
@@ -47,7 +48,7 @@ pub(super) struct PendingTransactionOffsets {
 }
 
 impl PendingTransactionOffsets {
-    /// Applies a record. Returns false if it is of another kind, or unreadable.
+    /// Applies a committed record of pending offsets. Returns `false` if the record is of another kind or unreadable.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
         let Some(key) = read_key(key) else { return false };
         self.open.remove(&key);
@@ -122,7 +123,8 @@ impl PendingTransactionOffsets {
         !self.partitions(id).is_empty()
     }
 
-    /// Deletes a group together with its pending offsets, whose commit would otherwise recreate it.
+    /// Deletes a group together with its pending transactional offsets. If those offsets stayed, committing their
+    /// transaction would recreate the group.
     pub fn delete_group(
         &mut self,
         group: &mut Group,
@@ -209,8 +211,8 @@ fn field<'v>(rest: &mut &'v [u8]) -> Option<&'v [u8]> {
 }
 
 impl GroupCoordinatorState {
-    /// Handles a transaction's request. Returns partitions for [`TxnOffsetsRequest::Pending`], and an empty list
-    /// otherwise.
+    /// Handles a request about a group's transactional offsets. For [`TxnOffsetsRequest::Pending`], returns the
+    /// partitions that have pending offsets. For other requests, returns an empty list.
     pub(super) fn handle_transactional_request(
         &mut self,
         id: &str,
@@ -267,11 +269,12 @@ impl GroupCoordinatorState {
         if let Some(client) = by {
             group.authorize(&GroupRequest::Commit(commit.clone()), &**client)?;
         }
-        // A producer that names no member is fenced by its transactional id alone.
+        // Check group membership only if the commit names a member. Otherwise only the producer's transactional id
+        // provides fencing.
         if commit.by.is_some() {
             match group.check_committer(&commit, turn) {
-                // A rebalance is no obstacle: the member's generation is current, and the partition's next owner waits
-                // for the transaction marker.
+                // Accept the commit during a rebalance too. The member's generation is still current, and the
+                // partition's next owner waits for the transaction marker before it reads the offset.
                 Ok(()) | Err(GroupError::RebalanceInProgress) => {}
                 Err(error) => return Err(error),
             }
@@ -284,7 +287,7 @@ impl GroupCoordinatorState {
         let open = pending.open.get(&key).filter(|(open, _)| *open == number);
         let mut positions = open.map(|(_, positions)| positions.clone()).unwrap_or_default();
         for (at, position) in commit.positions {
-            // The topic was deleted after the front end looked it up, so its offsets are dropped.
+            // Skip the offset if its topic was deleted after the front end looked it up.
             let topic @ Some(_) = turn.topics.number(&at.topic) else { continue };
             let committed =
                 CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic: true };
@@ -308,7 +311,8 @@ impl GroupCoordinatorState {
         {
             let id = key.0.as_str();
             let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
-            // The group's next request removes the offsets of topics that were deleted in the meantime.
+            // A topic may have been deleted during the transaction, so make the group's next request check its offsets
+            // against the catalogue again.
             group.reconciled = None;
             for (at, committed) in positions {
                 if group.positions.get(&at).is_some_and(|known| known.topic > committed.topic) {

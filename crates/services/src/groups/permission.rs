@@ -20,8 +20,8 @@ pub(super) struct MemberPrincipal {
 }
 
 impl Group {
-    /// Checks that the client may make this request. The front ends remove from the response whatever the client may
-    /// not see. For a join request, returns the owner of the new member.
+    /// Checks that the client may make this request. For a join request, returns the principal to record as the new
+    /// member's owner. Responses are not filtered here, because the front ends remove what the client may not see.
     pub fn authorize(
         &self,
         request: &GroupRequest,
@@ -54,7 +54,7 @@ impl Group {
         Ok(None)
     }
 
-    /// Checks that the client may affect these members.
+    /// Checks that the client may affect these members, which requires permission to consume the topics that they read.
     fn check_members<'m>(
         &self,
         members: impl IntoIterator<Item = &'m ClassicMemberState>,
@@ -68,12 +68,12 @@ impl Group {
         if all.is_empty() {
             return client.check_consume(None);
         }
-        // Usually all members have the same owner and subscription.
+        // Skip duplicates to save checks, because all members usually have the same owner and subscription.
         all.dedup();
         all.into_iter().try_for_each(|(owner, subscribed)| match owner {
             Some(owner) if owner.name != client.name() => check_all(&owner.reads, client),
             Some(_) => check_own(subscribed, client),
-            // The member joined at an earlier coordinator, so its client is unknown.
+            // The member joined before this node became the coordinator, so its owner is unknown.
             None => check_one(subscribed, client),
         })
     }
@@ -118,8 +118,8 @@ pub(super) fn check_all<'t>(
     topics.into_iter().try_for_each(|topic| client.check_consume(Some(topic)))
 }
 
-/// Like [`check_one`], for the client's own subscription. A denial is then reported for the topics rather than for the
-/// group.
+/// Like [`check_one`], but for the client's own subscription. A denial is reported as a lack of permission for the
+/// topics rather than for the group.
 pub(super) fn check_own(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
     let checked = check_one(topics, client);
     if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }

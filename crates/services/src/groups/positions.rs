@@ -1,5 +1,5 @@
-//! A group's committed offsets. Each has its own record, which is kept while members read its topic and for a retention
-//! period afterwards.
+//! A consumer group's committed offsets, each stored in its own record. An offset is kept while members of the group
+//! read its topic, and for a retention period afterwards.
 
 use super::group::{Group, RebalancePhase};
 use super::stored;
@@ -12,7 +12,7 @@ use duramen_api::groups::{
 use duramen_model::{Timestamp, TopicId, TopicName};
 use std::collections::BTreeSet;
 
-/// The interval at which an unchanged offset is stored again when members recommit it, so that it does not expire.
+/// The age after which recommitting an unchanged offset rewrites its record, so that the offset does not expire.
 const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
 
 /// A stored committed offset.
@@ -20,7 +20,8 @@ const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
 pub(super) struct CommittedOffsetEntry {
     pub position: CommittedOffset,
     pub at: Timestamp,
-    /// The id of the topic. If the record has none, this is `None` until [`Group::reconcile`] runs.
+    /// The id of the offset's topic. Older records do not store it, so for them it is `None` until
+    /// [`Group::reconcile`] fills it in.
     pub topic: Option<TopicId>,
     /// Whether the record includes the topic id.
     pub stores_topic: bool,
@@ -43,7 +44,7 @@ impl Group {
             if has_members && known.is_some_and(|known| known.position == position) {
                 continue;
             }
-            // The topic was deleted after the front end looked it up, so its offsets are dropped.
+            // Skip the offset if its topic was deleted after the front end looked it up.
             let topic @ Some(_) = turn.topics.number(&partition.topic) else { continue };
             let committed =
                 CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic };
@@ -110,7 +111,7 @@ impl Group {
         GroupResponse::Positions(found.collect())
     }
 
-    /// Deletes all records of a group without members.
+    /// Deletes the group and all its stored records. The group must have no members.
     pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupResponse, GroupError> {
         self.check_empty()?;
         self.remove_offsets(|_, _| true, turn);
@@ -139,17 +140,17 @@ impl Group {
         }
     }
 
-    /// Removes offsets that were not committed during the whole retention period: those of topics that no member reads,
-    /// or all of them if the group had no members in that period. Such a group is removed too once it has no offsets
-    /// left.
+    /// Removes expired offsets, which are those last committed before the retention period. While the group has
+    /// members, only the offsets of topics that no member reads can expire. Once the group has been empty for the whole
+    /// period, any offset can expire, and the group itself is removed when it has no offsets left.
     pub fn expire(&mut self, turn: &mut GroupStep) {
         let retention = i64::try_from(turn.options.retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
         if self.has_members() {
             let is_stable = self.phase == RebalancePhase::Stable || self.consumers.is_some();
             if is_stable && let Some(read) = self.topics_read() {
-                // Old records, which have no topic id, were not refreshed when the same offset was committed again.
-                // Their timestamp may therefore be older than the last commit.
+                // Never expire an offset in the old record format, which has no topic id. Such records were not
+                // rewritten when the same offset was committed again, so their timestamp may predate the last commit.
                 let is_old =
                     |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;
                 self.remove_offsets(|at, known| is_old(known) && !read.contains(&at.topic), turn);

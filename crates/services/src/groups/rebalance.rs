@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 impl Group {
-    /// Starts a rebalance in which all members must rejoin, unless they are already joining.
+    /// Starts a rebalance, which requires all members to rejoin. If the group is already waiting for members to join,
+    /// that rebalance continues instead.
     pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
         let since = turn.now.monotonic;
         if !matches!(self.phase, RebalancePhase::Preparing { .. }) {
@@ -66,7 +67,7 @@ impl Group {
         }
     }
 
-    /// Begins the next generation with the members that have joined. Of the others, only static members stay.
+    /// Begins the next generation. Members that have not rejoined are removed, unless they are static members.
     fn next_generation(&mut self, turn: &mut GroupStep) {
         let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
@@ -88,7 +89,7 @@ impl Group {
         let mut waiting = Vec::new();
         for (id, member) in &mut self.members {
             let waits = member.waits.take();
-            // An absent static member need not sync: its session timeout decides how long it is kept.
+            // Expect no `SyncGroup` from a static member that has not rejoined. Only its session timeout removes it.
             member.has_synced = waits.is_none();
             if let Some(waits) = waits {
                 member.renew(turn.now.monotonic);
@@ -151,7 +152,7 @@ impl Group {
         }
     }
 
-    /// Handles a sync request. Returns `None` if the response is deferred until the leader's assignments are stored.
+    /// Handles `SyncGroup`. Returns `None` if the response is deferred until the leader's assignments are stored.
     pub fn sync(
         &mut self,
         ticket: RequestTicket,

@@ -6,24 +6,25 @@ use bytes::Bytes;
 use duramen_api::groups::TopicPartition;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 
-/// An offset older than this counts as committed at the time of the restore. Otherwise the offsets of an old backup
-/// would expire immediately.
+/// The age above which a restored offset's commit time is reset to the time of the restore. Without this, the offsets
+/// in an old backup would expire immediately.
 const RENEWED_AFTER_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// The record to append after the newest record of a key.
+/// A correction to a restored group record. It is appended with the same key, so that it supersedes that record.
 #[derive(Debug, PartialEq, Eq)]
 pub struct RestoredRecordCorrection {
     /// The corrected value. `None` removes the key.
     pub value: Option<Bytes>,
-    /// The group, partition, old value and new value of a committed offset that was beyond its partition's end.
+    /// Set if a committed offset was lowered to its partition's end. Holds the group, the partition, and the old and
+    /// new offsets.
     pub lowered: Option<(String, TopicPartition, i64, Offset)>,
 }
 
 /// Looks up the id of a topic and the end offset of one of its partitions.
 pub type EndOffsetLookup<'e> = &'e dyn Fn(&TopicName, u32) -> Option<(TopicId, Offset)>;
 
-/// Returns the correction that a record needs, if any. The coordinator itself removes the offsets of topics that no
-/// longer exist.
+/// Returns the correction that a restored group record needs, if any. Offsets of topics that no longer exist need none,
+/// because the coordinator removes them itself.
 pub fn correction(
     key: &[u8],
     value: &[u8],

@@ -1,4 +1,5 @@
-//! Converts committed offsets for backups, and sets them in topics that are being restored.
+//! Decodes and encodes committed offset records for backups, and restores a group's offsets for a topic that is being
+//! restored.
 
 use super::group::Group;
 use super::positions::CommittedOffsetEntry;

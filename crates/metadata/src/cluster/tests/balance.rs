@@ -27,7 +27,7 @@ impl Controller {
         self.settle()
     }
 
-    /// Takes all steps that are due now, and returns them.
+    /// Applies all placement steps that are due now, and returns their commands.
     fn settle(&mut self) -> Vec<Command> {
         let mut taken = Vec::new();
         while taken.len() < 5_000 {
@@ -87,7 +87,7 @@ fn topics_that_come_and_go_move_no_other_partition() {
     for number in 0..16 {
         assert_eq!(controller.apply(&create(&format!("t{number}"), 1, 3)), []);
     }
-    // Every fourth topic has the same nodes, so this order leaves the largest imbalance.
+    // Every fourth topic is placed on the same nodes, so deleting those topics together causes the largest imbalance.
     for number in (0..16).map(|step| step % 4 * 4 + step / 4) {
         controller.now += Duration::from_secs(10);
         let name = topic(&format!("t{number}"));

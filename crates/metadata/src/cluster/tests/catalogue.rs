@@ -1,5 +1,5 @@
 //! Tests of which commands the catalogue accepts and rejects, and with which messages. They also check that every node
-//! builds the same catalogue, wherever it starts reading.
+//! builds the same catalogue, regardless of the offset from which it replays the controller's log.
 
 use super::*;
 use duramen_model::{NodeNotFound, Offset};
@@ -99,7 +99,7 @@ fn topics_are_bounded_and_their_settings_known() {
         ("durability", "maybe"),
         ("segment_bytes_max", ""),
         ("retention_bytes", "1.MiB"),
-        // Nodes could not parse the following values.
+        // The catalogue must reject the following values, because nodes would fail to parse them.
         ("retention_bytes", "1.5B"),
         ("retention_age", "4294967295d"),
     ];
@@ -330,7 +330,7 @@ proptest! {
                 other.apply_record(Offset(offset as u64), record).unwrap();
             }
             let knows = start == 0 || start <= written_at && written_at < records.len() - 1;
-            // A reader that starts at the reported snapshot misses nothing: the log may begin there.
+            // The log may be truncated up to the reported snapshot offset, so a replay from there must miss nothing.
             let found_at = other.snapshot_offset();
             prop_assert!(found_at.is_none_or(|found_at| found_at == Offset(written_at as u64)));
             prop_assert_eq!(found_at.is_some(), start <= written_at && written_at < records.len() - 1);

@@ -1,10 +1,10 @@
-//! The plan raises the replication factor of the topics that all applications share.
+//! Tests that the placement planner raises the replication factor of the topics that all applications share.
 
 use super::*;
 
 const SHARED: [&str; 3] = ["groups", "transactions", "_audit"];
 
-/// Three nodes, with an internal topic for each service, named after it.
+/// Creates a three-node cluster with one internal topic per service. Each topic is named after its service.
 fn world() -> CatalogueHarness {
     let mut world = CatalogueHarness::of(3);
     for (service, replication_factor) in

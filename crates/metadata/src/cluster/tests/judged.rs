@@ -5,7 +5,7 @@ use super::*;
 use crate::access::{Action, Policy};
 use duramen_model::Offset;
 
-/// A log from which a catalogue is built.
+/// An in-memory stand-in for the controller's log, with the catalogue that its records build.
 struct Log {
     replay: CatalogueReplay,
     records: Vec<bytes::Bytes>,
@@ -61,7 +61,7 @@ fn a_right_counts_until_the_record_that_takes_it() {
         (RejectionKind::Denied, "alice not permitted to create to b-1")
     );
     log.policy("p, root, *, *");
-    // The node that got the request does not know of the change.
+    // The command is denied even though the node that received the request did not know of the policy change.
     assert_eq!(kind(log.fold(create("a-2", 1, 1), by("alice"))), Some(RejectionKind::Denied));
     let topics = &log.replay.catalogue().unwrap().topics;
     assert_eq!(topics.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["a-1", "log"]);
@@ -80,7 +80,7 @@ fn it_counts_from_the_record_that_turns_access_control_on() {
     log.policy("p, root, *, *");
     log.fold(create("early", 1, 1), nobody()).unwrap();
     log.fold(create("also", 1, 1), by("alice")).unwrap();
-    // A node whose own settings enforce the policy is stricter than the cluster.
+    // If the receiving node's own settings enforce the policy, it applies even while the cluster does not enforce it.
     let strict = Some(OnBehalf { always: true, ..by("alice").unwrap() });
     assert_eq!(kind(log.fold(create("x", 1, 1), strict)), Some(RejectionKind::Denied));
     log.switch(true);
@@ -88,7 +88,8 @@ fn it_counts_from_the_record_that_turns_access_control_on() {
         assert_eq!(kind(log.fold(create("x", 1, 1), user)), Some(RejectionKind::Denied));
     }
     log.fold(create("late", 1, 1), by("root")).unwrap();
-    // A command without a client was issued by the node itself, or permitted by the node's own settings.
+    // A command that names no client needs no permission. It was issued by the node itself, or permitted by the node's
+    // own settings.
     log.fold(create("own", 1, 1), None).unwrap();
     log.switch(false);
     log.fold(create("again", 1, 1), by("alice")).unwrap();
@@ -125,7 +126,7 @@ fn each_command_of_a_client_needs_its_right_and_what_nodes_do_needs_none() {
         log.switch(true);
         let refused = log.fold(command.clone(), by("mallory"));
         assert_eq!(kind(refused), Some(RejectionKind::Denied), "{command:?}");
-        // With the permission, only the catalogue itself may reject the command.
+        // With the required permission, the command may still be rejected, but never as `Denied`.
         log.policy(&format!("p, root, *, *\np, mallory, *, {action}"));
         assert_ne!(kind(log.fold(command, by("mallory"))), Some(RejectionKind::Denied));
     }
@@ -146,7 +147,7 @@ fn old_records_are_read_and_a_cluster_with_an_old_protocol_gets_no_new_fields() 
     assert_eq!(&*for_older.encode(), old);
     let for_own = CatalogueRecord::command(command, Vec::new(), by("alice"), PROTOCOL).encode();
     assert!(String::from_utf8_lossy(&for_own).contains(r#""by":{"subject":"alice""#));
-    // A snapshot has no client.
+    // A snapshot record that names a requesting client is invalid.
     let forged = br#"{"v":1,"by":{"subject":"x"},"snapshot":{},"at":1}"#;
     assert!(CatalogueRecord::decode(forged).is_err());
 }

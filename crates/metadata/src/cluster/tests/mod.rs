@@ -47,7 +47,7 @@ fn founded() -> Catalogue {
 struct CatalogueHarness {
     catalogue: Catalogue,
     liveness: NodeLiveness,
-    /// The voters of each group, which the catalogue may not know yet.
+    /// The actual voters of each Raft group, which may not have been reported to the catalogue yet.
     voters: BTreeMap<GroupId, Vec<ReplicaId>>,
 }
 
@@ -73,7 +73,7 @@ impl CatalogueHarness {
         2 * alive.count() > voters.len()
     }
 
-    /// New groups start with the replicas that the catalogue lists as members.
+    /// Starts each new Raft group, using the replicas that the catalogue lists as members as its voters.
     fn groups_begin(&mut self) {
         for (group, _, _, placement) in self.catalogue.partitions() {
             let members = placement.replicas.iter().filter(|r| r.state == ReplicaState::Member);
@@ -82,7 +82,7 @@ impl CatalogueHarness {
         }
     }
 
-    /// Each group with a majority adopts the members that the catalogue wants, and reports them.
+    /// Makes each Raft group that has a live majority adopt its desired members, and report them to the catalogue.
     fn groups_follow(&mut self) {
         self.groups_begin();
         let mut reports = Vec::new();
@@ -109,8 +109,8 @@ impl CatalogueHarness {
         }
     }
 
-    /// Takes steps until none is left, and returns their number. Each
-    /// step must be accepted, and none may cost a group its majority.
+    /// Applies the planner's steps until it proposes no more, and returns their number. Asserts that the catalogue
+    /// accepts each step, and that no step makes a Raft group lose its majority.
     fn converge(&mut self) -> usize {
         for taken in 0..5_000 {
             let mut before = None;
@@ -128,7 +128,7 @@ impl CatalogueHarness {
         panic!("there is no end: {:?}", next_step(&self.catalogue, &self.liveness));
     }
 
-    /// Groups that can elect a leader, also after the leaving replicas are gone.
+    /// Returns the Raft groups that can elect a leader both now and after their leaving replicas have been removed.
     fn able_groups(&self) -> Vec<GroupId> {
         let able = self.catalogue.partitions().filter(|(group, .., placement)| {
             let left: Vec<_> = placement

@@ -1,4 +1,4 @@
-//! Partitions on nodes that a client has named.
+//! Tests of creating partitions with an explicit replica assignment from the client.
 
 use super::*;
 

@@ -272,7 +272,7 @@ fn happen(world: &mut CatalogueHarness, number: u32, event: Event) {
                 world.liveness.alive.insert(NodeId(node));
             }
         }
-        // The catalogue rejects this if no active node would be left.
+        // Ignore the result, because the catalogue rightly rejects `Leave` for the last active node.
         Event::Leave(node) => drop(world.catalogue.apply(&Command::Leave { node: NodeId(node) })),
         Event::GiveUp(node) => drop(world.liveness.given_up.insert(NodeId(node))),
         Event::Create(partitions, factor) => {

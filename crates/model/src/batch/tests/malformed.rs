@@ -1,4 +1,4 @@
-//! Invalid input is rejected, without a panic or a large allocation.
+//! Tests that invalid batches are rejected without a panic or a large allocation.
 
 use super::*;
 

@@ -65,7 +65,7 @@ fn check(bytes: &[u8]) -> Result<ValidBatches, BatchError> {
     validate(Bytes::copy_from_slice(bytes), &BatchLimits::default())
 }
 
-/// Writes the right CRC, so that the checks after the CRC check are reached.
+/// Recomputes the CRC of a modified batch, so that validation gets past the CRC check to the check under test.
 fn resealed(mut batch: Vec<u8>) -> Vec<u8> {
     header::seal(&mut batch);
     batch

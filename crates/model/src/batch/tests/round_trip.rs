@@ -1,4 +1,4 @@
-//! Records are read back as written.
+//! Tests that decoding a batch returns the records from which it was built.
 
 use super::*;
 
@@ -129,7 +129,8 @@ fn the_bytes_of_a_small_batch_are_as_the_format_says() {
         0, 0, 0, 0, 0, 0, 0x0a, 0x0b,  0, 0, 0, 60,  0, 0, 0, 0x0c,  2,  bytes[17], bytes[18],
         bytes[19], bytes[20],  0, 0,  0, 0, 0, 0,  0, 0, 0, 0, 0, 0, 1, 2,  0, 0, 0, 0, 0, 0, 1, 2,
         255, 255, 255, 255, 255, 255, 255, 255,  255, 255,  255, 255, 255, 255,  0, 0, 0, 1,
-        // length 10: attributes, timestamp, offset, key, null value, one header, null value
+        // The record: its length (10), attributes, timestamp delta, offset delta, the key `k`, a null value, and one
+        // header `h` with a null value.
         20, 0, 0, 0, 2, b'k', 1, 2, 2, b'h', 1,
     ];
     assert_eq!(&bytes[..], &expected[..]);

@@ -1,4 +1,4 @@
-//! A batch's latest timestamp is compared with its records, and corrected.
+//! Tests that validation corrects a batch's maximum timestamp if it does not match the batch's records.
 
 use super::*;
 

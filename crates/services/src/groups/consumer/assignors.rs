@@ -93,7 +93,7 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
     let mut pools = BTreeMap::<_, PartitionPool>::new();
     let mut loads = vec![0; readers.len()];
     for (topic, count, subscribers) in topics {
-        // Pools with few subscribers come first, because they have the least choice.
+        // Order the pools by subscriber count, so that partitions with the fewest possible owners are assigned first.
         let pool = pools.entry((subscribers.len(), subscribers)).or_default();
         for at in (0..count).map(|partition| (topic, partition)) {
             match owners.get(&at) {

@@ -38,7 +38,7 @@ impl ConsumerGroupState {
     pub fn to_description(&self, now: Duration) -> DescribedGroup {
         let list = &*self.list;
         let members = self.members.iter().map(|(id, member)| {
-            // A free partition is attributed to the member that gets it with its next heartbeat.
+            // Show an unowned partition under the member that will receive it with its next heartbeat.
             let coming = member.target.iter().filter(|at| !self.held.contains(at));
             let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
             let reads = by_topic(&reads.copied().collect(), list);

@@ -49,7 +49,7 @@ pub(super) fn check(beat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
 }
 
 impl ConsumerGroupState {
-    /// Handles a heartbeat that has passed [`check`]. An error leaves all records as they are.
+    /// Handles a heartbeat that has passed [`check`]. If it returns an error, the group's stored state is unchanged.
     pub(super) fn heartbeat(
         &mut self,
         beat: &ConsumerHeartbeat,
@@ -95,8 +95,8 @@ impl ConsumerGroupState {
         if member.owner.is_none() {
             member.owner = client.map(|client| client.name().to_owned());
         }
-        // A heartbeat with the previous epoch was delayed, or its sender missed a response. In that case the assignment
-        // is left unchanged, so that the last response is repeated.
+        // Leave the assignment unchanged if the heartbeat carries the member's previous epoch. Such a heartbeat was
+        // delayed, or its sender missed the last response, so that response must be repeated.
         if beat.epoch == JOINS || beat.epoch == member.epoch {
             changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
         }
@@ -144,8 +144,8 @@ impl ConsumerGroupState {
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance))
     }
 
-    /// Adds a member. If it was already known under the id `before`, it owns no partitions now, and is assigned its
-    /// previous ones again.
+    /// Adds a member to the group. For a rejoining member, `before` is its previous member id. Such a member is assumed
+    /// to have stopped reading all its partitions, and is given its previous assignment again.
     fn join(
         &mut self,
         id: &str,
@@ -192,7 +192,8 @@ impl ConsumerGroupState {
         let kept = if beat.epoch == JOINS { None } else { member.assignor };
         let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
-        // The member's target may include a new topic that the member turns out not to be authorized for.
+        // Also compare the member's target assignment with its subscription. The target may already include a new topic
+        // that the member turns out not to be authorized for.
         let has_other_topics = subscription.as_ref().is_some_and(|new| {
             new.topics != member.subscription.topics
                 || !member.target.iter().all(|at| new.has(at.0))
@@ -214,7 +215,7 @@ impl ConsumerGroupState {
             member.subscription = new;
         }
         if is_resolved {
-            // Drop unsubscribed topics right away, because computing new targets may be delayed.
+            // Remove unsubscribed topics from the target assignment now, because its recomputation may be delayed.
             member.target.retain(|at| member.subscription.has(at.0));
         }
         if let Some(timeout) = beat.rebalance_timeout.map(rebalance_timeout) {

@@ -1,4 +1,5 @@
-//! The state of a member: its metadata, its current assignment, and its progress towards its target.
+//! The state of a KIP-848 group member: its metadata, its current assignment, and its progress towards its target
+//! assignment.
 
 use super::assignors::Assignor;
 use super::subscription::Subscription;
@@ -24,7 +25,7 @@ pub(super) struct ConsumerMemberState {
     pub assignor: Option<Assignor>,
     pub subscription: Subscription,
     pub epoch: i32,
-    /// The epoch that the member still uses if the last response was lost.
+    /// The member's previous epoch, which it keeps sending if it has missed the last heartbeat response.
     pub previous_epoch: i32,
     /// The earliest epoch with which the member may commit offsets. The member has lost no partition since then, so
     /// such commits cannot overwrite those of another member.
@@ -37,16 +38,16 @@ pub(super) struct ConsumerMemberState {
     pub revoking: TopicIdPartitionSet,
     /// For each assigned or revoking partition, the epoch since which the member has held it without interruption.
     pub assigned_in: BTreeMap<(TopicId, u32), i32>,
-    /// Whether the member's record includes `assigned_in`. If not, a new coordinator uses `commits_from` for every
-    /// partition.
+    /// Whether the member's stored record includes `assigned_in`. Without it, a new coordinator assumes that every
+    /// partition was assigned in the epoch `commits_from`.
     pub stores_epochs: bool,
     pub target: TopicIdPartitionSet,
-    /// The authenticated name of the member's client. `None` without access control, and until a new coordinator hears
-    /// from the member.
+    /// The authenticated name of the member's client. It is `None` if access control is off, or if the member has not
+    /// sent a heartbeat since the coordinator changed.
     pub owner: Option<String>,
     /// The monotonic time of the last heartbeat.
     pub heard_at: Duration,
-    /// The monotonic time at which the member is removed unless `revoking` is empty.
+    /// The monotonic deadline by which the member must release the partitions in `revoking`, or else be removed.
     pub release_due: Duration,
     /// The monotonic time before which no partition is revoked from the member; see [`CONFIRMATION_WAIT`].
     pub unconfirmed_until: Duration,
@@ -69,8 +70,8 @@ impl ConsumerMemberState {
         if self.revoking.is_empty() { session_ends } else { session_ends.min(self.release_due) }
     }
 
-    /// Advances the member to its next epoch. With `has_released`, commits from earlier epochs are valid only for the
-    /// partitions that it keeps.
+    /// Advances the member to its next epoch. Set `has_released` if the member has given up partitions. Offset commits
+    /// with an earlier epoch are then accepted only for the partitions that it still holds.
     pub fn advance(&mut self, generation: i32, has_released: bool) {
         self.previous_epoch = self.epoch;
         self.epoch = self.epoch.saturating_add(1).max(generation);
@@ -82,8 +83,8 @@ impl ConsumerMemberState {
         self.assigned_in = held.map(|at| (*at, since(at))).collect();
     }
 
-    /// Returns whether the member has held a partition since `epoch`, in which case no other member has committed for
-    /// it since.
+    /// Returns whether the member has held the partition `at` continuously since `epoch`. If so, an offset commit with
+    /// that epoch cannot overwrite a newer commit of another member.
     pub fn holds_since(&self, at: (TopicId, u32), epoch: i32) -> bool {
         let is_held = self.assigned.contains(&at) || self.revoking.contains(&at);
         is_held

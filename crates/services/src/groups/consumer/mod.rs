@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Every transition raises the member's epoch, and is stored in the member's record before any later response is sent.
-//! No partition therefore has two owners, whichever coordinator responds. Targets are not stored: they are recomputed
-//! from the stored state.
+//! A partition therefore never has two owners, even across a change of coordinator. Target assignments are not stored,
+//! because they can be recomputed from the stored state.
 
 mod assignors;
 mod describe;
@@ -54,7 +54,7 @@ pub(super) struct ConsumerGroupState {
     group: Arc<str>,
     /// The cluster's topics, as of the request or timer being handled.
     list: Arc<TopicList>,
-    /// The group epoch, in Kafka's terms. It increases when targets change.
+    /// Kafka's group epoch, which increases whenever the target assignments change.
     generation: i32,
     /// The highest epoch of any removed member. New members start above it, so that a delayed request from a member's
     /// earlier incarnation is rejected.
@@ -65,9 +65,9 @@ pub(super) struct ConsumerGroupState {
     /// The partitions that are assigned to a member, or being revoked from one.
     held: TopicIdPartitionSet,
     assignor: Assignor,
-    /// Whether the targets must be recomputed.
+    /// Whether the target assignments must be recomputed.
     is_outdated: bool,
-    /// The earliest monotonic time at which the targets may be recomputed.
+    /// The earliest monotonic time at which the target assignments may be recomputed.
     assigns_at: Duration,
     /// The partition counts that the target assignments were computed for, and the fingerprint of the topic list that
     /// they were last checked against.
@@ -79,7 +79,7 @@ pub(super) struct ConsumerGroupState {
     /// The cause of the last rebalance, and the monotonic time at which it began.
     cause: (String, Duration),
     last_exit: Option<MemberExit>,
-    /// The monotonic time before which no member can time out.
+    /// The monotonic time of the next check for timed-out members. No member can time out earlier.
     checks_at: Option<Duration>,
 }
 
@@ -88,7 +88,7 @@ impl ConsumerGroupState {
         !self.members.is_empty()
     }
 
-    /// Checks that this member may commit with this epoch.
+    /// Checks that `by` is an active member of the group, and that its epoch is valid for committing offsets.
     pub fn check_epoch(&self, by: &GroupMemberIdentity) -> Result<(), ConsumerError> {
         let member = self.members.get(&by.member).filter(|member| !member.is_paused);
         let member = member.ok_or(GroupError::UnknownMember)?;
@@ -127,7 +127,7 @@ impl ConsumerGroupState {
         self.checks_at.into_iter().chain(self.is_outdated.then_some(self.assigns_at)).min()
     }
 
-    /// Removes members that have timed out, and recomputes the targets if that is due.
+    /// Removes members that have timed out, and recomputes the target assignments if that is due.
     fn tick(&mut self, turn: &mut GroupStep) {
         let now = turn.now.monotonic;
         let session = turn.options.session_timeout;
@@ -140,7 +140,8 @@ impl ConsumerGroupState {
                 } else {
                     "did not release its partitions in time"
                 };
-                // A paused member was a static member whose client closed cleanly, and that no new client has replaced.
+                // Do not report a paused member as timed out. It is a static member whose client closed cleanly and
+                // was never replaced.
                 let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
                 self.remove(&id, what, turn);
                 if !was_closed {
@@ -157,7 +158,8 @@ impl ConsumerGroupState {
         self.checks_at = Some(self.checks_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Marks the targets for recomputation. Must be called before the change that makes it necessary.
+    /// Marks the target assignments for recomputation, and records `cause` as the reason for the rebalance. Call this
+    /// before changing any member, because it inspects the members to tell whether a rebalance is already in progress.
     fn invalidate_targets(&mut self, cause: String, now: Duration) {
         let goes_on =
             self.is_outdated || !self.members.values().all(ConsumerMemberState::is_settled);

@@ -1,9 +1,9 @@
 //! Topic patterns in Kafka's RE2 syntax (RE2/J). They are translated for the `regex` crate, which interprets classes,
 //! braces, escapes and flags differently.
 //!
-//! A pattern matches whole topic names, which are ASCII without line breaks. Therefore only the flag `i` has an effect,
-//! groups need not capture, repetitions need not be lazy, and one byte that never occurs in a name can stand for all
-//! non-ASCII characters.
+//! A pattern is matched against whole topic names, which are ASCII without line breaks. This simplifies the
+//! translation. It drops all flags except `i`, ignores capturing and laziness, and represents every non-ASCII character
+//! by one byte that never occurs in a name.
 
 use duramen_api::groups::assigned::{ConsumerError, PATTERN_BYTES_MAX};
 use regex::bytes::{Regex, RegexBuilder};
@@ -14,10 +14,10 @@ const COMPILED_BYTES_MAX: usize = 256 << 10;
 /// The byte that represents every non-ASCII character in a translated pattern.
 const OTHER: &str = r"\xff";
 
-/// Compiles a pattern that matches whole names.
+/// Compiles a subscription pattern into a regular expression that must match a whole topic name.
 ///
 /// # Errors
-/// [`ConsumerError::InvalidPattern`].
+/// Returns [`ConsumerError::InvalidPattern`] if the pattern is malformed or too large.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         let why = format!("it has more than {PATTERN_BYTES_MAX} bytes");
@@ -37,8 +37,8 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
     if let Some(Ok(regex)) = translated.map(|it| build(&format!("^(?:{it})$"))) {
         return Ok(regex);
     }
-    // Members may have stored a pattern that is valid only in the `regex` crate's syntax. Compile it on its own first,
-    // because `a)|(b` would be valid inside the parentheses.
+    // Fall back to the `regex` crate's own syntax, because stored subscriptions may use it. Validate the pattern before
+    // anchoring it, because an unbalanced pattern such as `a)|(b` would become valid inside the added parentheses.
     build(pattern)?;
     build(&format!("^(?:{pattern})$"))
 }
@@ -91,8 +91,8 @@ impl<'p> Translator<'p> {
     /// Parses a repetition operator. A brace that does not begin a valid count is a literal character.
     fn repetition(&mut self) -> Option<&'p str> {
         if self.eat("?") {
-            // Emit `{0,1}`, because once flags are dropped, a `?` may follow another repetition and would be read as
-            // "lazy".
+            // Emit `{0,1}` instead of `?`. The translation drops inline flags, so a `?` could end up directly after
+            // another repetition operator, where it would mean "lazy".
             return Some("{0,1}");
         }
         if !self.rest.starts_with('{') {
@@ -186,7 +186,7 @@ impl<'p> Translator<'p> {
             return self.next().map(u32::from);
         }
         let digits = self.rest.bytes().take(3).take_while(|it| matches!(it, b'0'..=b'7')).count();
-        // A single nonzero digit would be a backreference.
+        // Parse an octal escape. A single nonzero digit is not one, because it would denote a backreference.
         if digits > 1 || self.rest.starts_with('0') {
             return u32::from_str_radix(self.take(digits)?, 8).ok();
         }

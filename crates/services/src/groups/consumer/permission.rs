@@ -8,8 +8,8 @@ use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
 use duramen_api::groups::{GroupError, GroupRequest, Permissions};
 
 impl ConsumerGroupState {
-    /// Authorizes a heartbeat. Joining, leaving and changing a subscription move the partitions of all members, so they
-    /// are checked against all members.
+    /// Authorizes a heartbeat. Joining, leaving or changing a subscription can move any member's partitions, so for
+    /// those the client needs permission to affect every member of the group.
     pub(super) fn authorize_heartbeat(
         &self,
         beat: &ConsumerHeartbeat,
@@ -26,7 +26,7 @@ impl ConsumerGroupState {
         if beat.epoch > JOINS && !is_changed {
             return check_members(member, client, list);
         }
-        // A pattern matches only topics that the client may consume.
+        // A pattern needs no per-topic check here, because it is resolved only to topics that the client may consume.
         let has_pattern = beat.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty());
         match beat.names.as_deref() {
             Some(names) if !has_pattern => check_own(names, client)?,
@@ -53,14 +53,14 @@ impl ConsumerGroupState {
     }
 }
 
-/// Checks that the client may affect these members.
+/// Checks that the client may affect these members, which requires permission to consume the topics that they read.
 fn check_members<'m>(
     members: impl IntoIterator<Item = &'m ConsumerMemberState>,
     client: &dyn Permissions,
     list: &TopicList,
 ) -> Result<(), GroupError> {
     let mut all: Vec<_> = members.into_iter().collect();
-    // Usually all members have the same owner and subscription.
+    // Skip duplicates to save checks, because all members usually have the same owner and subscription.
     all.dedup_by(|a, b| a.owner == b.owner && a.subscription.topics == b.subscription.topics);
     all.into_iter().try_for_each(|member| {
         let reads = member.subscription.existing_topic_names(list);

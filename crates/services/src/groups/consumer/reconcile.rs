@@ -26,7 +26,7 @@ pub(super) enum HeartbeatEffect {
 }
 
 impl ConsumerGroupState {
-    /// Recomputes the targets if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
+    /// Recomputes the target assignments if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
     pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
         let list = Arc::clone(&self.list);
         let now = turn.now.monotonic;
@@ -60,7 +60,7 @@ impl ConsumerGroupState {
         }
     }
 
-    /// Sets all targets, and returns whether any of them changed.
+    /// Computes every member's target assignment, and returns whether any of them changed.
     fn assign(&mut self) -> bool {
         let votes = |wanted| self.members.values().filter(|m| m.assignor == Some(wanted)).count();
         let is_range = votes(Assignor::Range) > votes(Assignor::Uniform);
@@ -74,7 +74,8 @@ impl ConsumerGroupState {
         }
         let expected = self.expected_topics();
         let mut members: Vec<_> = self.members.values_mut().zip(&expected).collect();
-        // A member with an instance id keeps its range when it comes back with another member id.
+        // Sort by instance id, so that a static member gets the same partition range after rejoining with a new member
+        // id.
         members.sort_by(|(a, _), (b, _)| a.instance.cmp(&b.instance));
         let readers = members
             .iter()
@@ -88,8 +89,8 @@ impl ConsumerGroupState {
         is_changed
     }
 
-    /// Moves a member that knows its current assignment one step towards its target. `owned` has the partitions that it
-    /// has just reported.
+    /// Moves a member one step towards its target assignment. The member must already have received its current
+    /// assignment. `owned` holds the partitions that its heartbeat reports as owned.
     pub(super) fn reconcile(
         &mut self,
         member: &mut ConsumerMemberState,
@@ -147,8 +148,8 @@ impl ConsumerGroupState {
         !released.is_empty()
     }
 
-    /// Frees the partitions in `taker`'s target that paused members hold. A paused member reads nothing, so it need not
-    /// confirm their release.
+    /// Frees the partitions in `taker`'s target assignment that are held by paused members (static members whose client
+    /// has stopped). A paused member is not reading, so there is no need to wait for it to release them.
     fn take_from_paused(&mut self, taker: &ConsumerMemberState, turn: &mut GroupStep) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
         let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));

@@ -119,8 +119,8 @@ impl Group {
         Ok(answer)
     }
 
-    /// Converts the group to a classic group, unless it has KIP-848 members. The group's record is stored with the
-    /// first generation.
+    /// Converts the group to the classic protocol, or fails if it still has KIP-848 members. The conversion is not
+    /// persisted until the group's first classic generation is stored.
     pub fn become_classic(&mut self) -> Result<(), GroupError> {
         if self.consumers.as_ref().is_some_and(|consumers| consumers.has_members()) {
             return Err(GroupError::InconsistentProtocol);
@@ -129,7 +129,7 @@ impl Group {
         Ok(())
     }
 
-    /// Removes members of either type.
+    /// Removes members from the group, whether it uses the classic or the KIP-848 protocol.
     pub fn remove_members(
         &mut self,
         members: Vec<LeavingMember>,
@@ -152,7 +152,7 @@ impl Group {
         self.store_consumers(turn);
     }
 
-    /// Stores the group's own record, if that has changed.
+    /// Stores the group-level record of a KIP-848 group, if its epochs have changed.
     fn store_consumers(&mut self, turn: &mut GroupStep) {
         let Some(consumers) = self.consumers.as_mut().filter(|all| all.is_record_due) else {
             return;

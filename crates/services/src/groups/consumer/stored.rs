@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The version of a group record that marks the group as a KIP-848 group.
 pub(super) const GROUP_VERSION: u8 = 2;
 const MEMBER_VERSION: u8 = 1;
-/// The version of a member's record that ends with the epoch of each partition.
+/// The format version of a member record that also stores the epoch in which each partition was assigned.
 const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
 
 pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Bytes {
@@ -25,7 +25,7 @@ pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Byt
     value.into()
 }
 
-/// Decodes a group without its members, and the time at which it was stored.
+/// Decodes a group record. Returns the group's state without members, and the time at which the record was written.
 pub(super) fn read_group(
     value: Bytes,
 ) -> Result<(ConsumerGroupState, Timestamp), UnreadableGroupRecord> {

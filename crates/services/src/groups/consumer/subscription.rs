@@ -55,8 +55,8 @@ impl Subscription {
 }
 
 impl ConsumerGroupState {
-    /// Resolves the member's subscription after this heartbeat. Returns `None` if nothing that it depends on has
-    /// changed.
+    /// Resolves the member's subscription to a list of topics, taking any changes in `beat` into account. Returns
+    /// `None` if the previous resolution is still valid.
     pub(super) fn resolve(
         &mut self,
         id: Option<&str>,
@@ -106,9 +106,10 @@ impl ConsumerGroupState {
         Ok(Some(new))
     }
 
-    /// Returns each member's topics, plus the new topics that another member has resolved and that this member will
-    /// resolve with its next heartbeat. Otherwise the first member to see a topic would get all of its partitions, and
-    /// then have to give most of them up.
+    /// Returns the topics for which each member's target assignment is computed. Besides the member's resolved topics,
+    /// these include new topics that another member has already resolved and that this member will resolve with its
+    /// next heartbeat. Without them, the first member to see a new topic would get all of its partitions, only to give
+    /// most of them up again.
     pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
         let list = &*Arc::clone(&self.list);
         let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);

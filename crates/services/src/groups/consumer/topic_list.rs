@@ -40,8 +40,8 @@ impl TopicList {
         let topics = catalogue.topics.iter().map(|(name, topic)| ListedTopic {
             id: topic.id,
             name: name.clone(),
-            // Subscriptions check only the topics with a higher id than they have seen, so they would miss a topic that
-            // appears late. A topic that is hidden during its restore is therefore listed already, without partitions.
+            // List a topic that is being restored right away, but without partitions. Subscriptions examine only topic
+            // ids above the highest that they have seen, so they could miss the topic if it appeared later.
             partitions: topic.settings.restoring().map_or(topic.partitions.len() as u32, |_| 0),
             is_namespace: topic.internal() == Some(queue::SERVICE),
         });

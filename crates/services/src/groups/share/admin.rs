@@ -127,9 +127,9 @@ impl ShareGroupState {
         all.into_iter().cloned().collect()
     }
 
-    /// Checks that the client may add these topics to the group. Changing or deleting a group requires permission for
-    /// all of its topics, so a client that adds a topic could lock the group's owner out. Unless an ACL grants the
-    /// group to the client, the client must therefore be permitted to consume all topics that the group already has.
+    /// Checks that the client may add these topics to the share group. The client needs either an ACL for the group, or
+    /// permission to consume all of the group's existing topics. Without this check, any client could lock the group's
+    /// owner out by adding a topic, because changing or deleting a group requires permission for all of its topics.
     pub(super) fn check_new_topics<'t>(
         &self,
         topics: impl IntoIterator<Item = &'t TopicName>,
@@ -182,8 +182,9 @@ impl ShareGroupState {
         Ok(())
     }
 
-    /// Sets the group's missing start offsets in a topic that is being restored, which no member reads yet. A new group
-    /// also gets its settings, because with the defaults it would skip the partitions that it had not started to read.
+    /// Restores the share group's start offsets for a topic that is being restored, and that no member reads yet.
+    /// Existing start offsets are kept. A new group also gets its settings from the backup, because the default
+    /// settings would make it skip the records of partitions that it had not started to read.
     pub(super) fn restore_start_offsets(
         &mut self,
         RestoredGroupOffsets { topic: (name, number), mut positions, settings, .. }: RestoredGroupOffsets,
