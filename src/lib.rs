@@ -1,12 +1,12 @@
-//! duramen: a commit log of supervised actors, for a single node or a cluster.
+//! duramen is a commit log built from supervised actors. It runs as a single node or as a cluster.
 //!
-//! These modules, and the types that they name, stay compatible from release to release:
+//! These modules, and the types in their public interfaces, stay compatible from release to release:
 //!
 //! - [`node`]: builds a node from its settings; also the in-process API.
 //! - [`wire::client`]: the client. A program that needs nothing else should depend on the crate `duramen-client`.
 //! - [`log`]: the commit log as a plain library.
 //! - [`guards`]: TLS certificates, rate limiters, circuit breaker, retries.
-//! - [`testing`]: nodes in the process of a test: faults, waits, checks.
+//! - [`testing`]: runs nodes inside a test's process, with fault injection and helpers that wait for and check results.
 //!
 //! `ARCHITECTURE.md` explains the crates and their modules.
 

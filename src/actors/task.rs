@@ -1,9 +1,8 @@
-//! The actor that runs one future: a front end, or a background task. It owns the future's lifetime, the future owns
-//! everything else. A task makes its work visible as [`TaskStep`]s.
+//! An actor that puts one future, either a front end or a background task, under supervision. The actor only starts and
+//! stops the future, which holds all the state. A task reports its work as [`TaskStep`]s.
 //!
-//! A front end's listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a
-//! connection closes only that connection. A crash of this actor closes them all, and clients reconnect to its
-//! successor.
+//! A front end's listening socket outlives the actor, so clients in the accept backlog survive a restart. A panic in a
+//! connection closes only that connection. A crash of this actor closes all connections, and clients then reconnect.
 
 use actix::prelude::*;
 use duramen_model::Disposition;
@@ -44,7 +43,7 @@ pub struct TaskFactory {
 }
 
 impl TaskFactory {
-    /// Wraps the function that serves. It is called on the actor's thread.
+    /// Creates a factory that calls `serve` on the actor's thread to build the future.
     pub fn new(serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static) -> Self {
         Self { serve: Arc::new(serve), at_failure: Disposition::RebuildActor }
     }
@@ -92,7 +91,7 @@ impl Actor for TaskActor {
         }));
     }
 
-    /// Begins the drain. The actor stops when the drain is complete.
+    /// Signals the future to finish its work, and keeps the actor running until the future has completed.
     fn stopping(&mut self, _: &mut Self::Context) -> Running {
         if self.finished {
             return Running::Stop;
@@ -126,8 +125,8 @@ pub fn recorder() -> Option<Arc<Recorder>> {
 pub struct TaskStep(Option<(Arc<Recorder>, Receipt)>);
 
 impl TaskStep {
-    /// Begins a step. `show` is called only while the task is being observed. Outside a task's own future, nothing is
-    /// recorded.
+    /// Records the start of a step. `show` describes the step, and is called only while the task is being observed.
+    /// Nothing is recorded if the caller is not running in a task's own future.
     ///
     /// # Panics
     /// If a test injected a panic.
@@ -145,7 +144,7 @@ impl TaskStep {
         Self::begin(name, || name.to_owned())
     }
 
-    /// Continues the message whose handler is running, for a request whose response is sent after the handler has
+    /// Creates a step for the message that is being handled, so that its outcome can be recorded after the handler has
     /// returned.
     pub fn of_current_message(recorder: &Arc<Recorder>) -> Self {
         Self(Some((Arc::clone(recorder), Receipt::of_current())))

@@ -10,7 +10,7 @@ use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
-/// The maximum number of recent backups that are searched for an earlier backup of the cluster being backed up.
+/// The maximum number of recent backups that are examined to find one of the same cluster.
 pub(super) const EARLIER_MAX: usize = 100;
 
 pub(super) struct IncrementalBase {
@@ -19,8 +19,8 @@ pub(super) struct IncrementalBase {
 }
 
 impl IncrementalBase {
-    /// Finds the base for a new backup. `complete` lists the store's complete backups, oldest first. A full backup
-    /// builds only on a failed full backup.
+    /// Finds the backups whose files a new backup can reuse. `complete` lists the store's complete backups, oldest
+    /// first. If `is_full` is set, only the files of a failed full backup are reused.
     pub async fn find(
         store: &Store,
         complete: &[String],
@@ -56,7 +56,8 @@ impl IncrementalBase {
         Ok(base)
     }
 
-    /// Returns the names of the backups whose files the lease must protect.
+    /// Returns the names of the backups that wrote the reusable files. The new backup's lease must protect these files
+    /// from deletion.
     pub fn writers(&self) -> BTreeSet<&str> {
         let earlier = self.earlier.iter().flat_map(|it| &it.partitions);
         let all = earlier.chain(self.failed.iter().flat_map(|it| it.partitions.values()));
@@ -71,8 +72,8 @@ impl IncrementalBase {
         notes: &ProgressNoteWriter,
         meter: &ProgressReporter,
     ) -> Result<StoredPartitions, BackupError> {
-        // A deletion removes manifests and progress notes before it checks for leases. If the base's manifest or notes
-        // still exist, a deletion has either not begun or will see our lease.
+        // Guard against a concurrent deletion, which removes manifests and progress notes before it checks for leases.
+        // If the base's manifest or notes still exist now, any deletion will see our lease and keep the files.
         let mut partitions: Vec<Partition> = Vec::new();
         if let Some(earlier) = self.earlier.take()
             && store.has(&manifest_key(&earlier.name)).await?

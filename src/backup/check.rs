@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 const READS_MAX: usize = 4;
 /// The maximum number of concurrent requests for a file's length.
 const QUESTIONS_MAX: usize = 16;
-/// The number of a backup's oldest files whose length is requested individually, even if the store's listing shows
-/// them. Only such a request reveals that a file has moved to an archive storage class, where it cannot be read.
+/// The number of a backup's oldest files that are probed individually to see whether they are readable. A listing does
+/// not reveal that a file has moved to an archive storage class.
 const OLDEST_ASKED_MAX: usize = 64;
 
 /// The thoroughness of a backup check.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-/// The maximum number of consecutive read attempts while the replica restarts or its tiered objects are unreachable.
+/// The maximum number of attempts at one read. Reads fail while the replica restarts or cannot reach its object store.
 const TRIES_MAX: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The timeout for receiving the next batches from a node.

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 /// The maximum number of attempts at one backup.
 const ATTEMPTS_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
-/// If the store delays a backup for this long, the backup takes new retention holds, because a node releases a hold
-/// after one minute without a request.
+/// The longest that a backup may wait for the object store before it must ask the nodes again to suspend retention. A
+/// node resumes retention after one minute without a request from the backup.
 const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Backs up a running cluster. The backup starts over if a node that it reads from stops, or if a topic is deleted.

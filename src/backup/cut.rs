@@ -1,10 +1,10 @@
 //! Takes the cut: an end offset for every partition, chosen so that together they form a consistent state from which
 //! the cluster can continue.
 //!
-//! Commits are paused during the cut, so each transaction is either fully included or fully left out. Partitions that
-//! track progress are cut before the data they refer to: first groups, then queues, then topics. As a result, no
-//! committed offset is ahead of its records, and no finished job lacks its result. Schemas are cut last, so that no
-//! record lacks its schema.
+//! Transaction commits are paused during the cut, so each transaction is either fully included or fully left out. End
+//! offsets are collected first for consumer groups, then for work queues, and then for ordinary topics. This order
+//! ensures that no committed offset is ahead of its records, and that no finished job lacks its result. The schema
+//! registry comes last, so that no record lacks its schema.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
@@ -24,11 +24,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of attempts to choose consistent end offsets before the whole backup starts over. Transaction
-/// commits are paused during each attempt, and catch up between attempts.
+/// commits are paused during each attempt, and resume between attempts.
 const TRIES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
-/// The maximum time for which nodes pause transaction commits. If leaders take longer to report their end offsets,
-/// every pause would expire before the cut is complete.
+/// The time within which leaders must report their end offsets. Nodes pause transaction commits for at most this long,
+/// so with slower leaders the pause would always expire before all offsets were collected.
 const REPORTS_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of leaderless partitions that an error message names.
 const NAMED_MAX: usize = 5;
@@ -83,8 +83,8 @@ pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<Consisten
     Err(interrupted(format!("no consistent cut was possible: {}", reasons.join("; "))))
 }
 
-/// Makes all nodes record the cut's id on disk. This is the last step of a cut, so any copy of a leader's disk that
-/// contains the id also contains the records up to the cut.
+/// Makes all nodes save an id for this backup's end offsets (its cut), so that a later backup can detect a disk that
+/// was rolled back. The id is saved last, so a leader's disk that has the id also has the records up to the cut.
 async fn record_cut_id(
     cluster: &mut ClusterRetentionHold,
     mut cut: ConsistentCut,
@@ -232,8 +232,8 @@ async fn add_schemas(
     }
 }
 
-/// Resets the partitions' start offsets to those in `before`. Records deleted since then may extend beyond the groups'
-/// committed offsets in the cut.
+/// Resets the partitions' start offsets to those in the earlier catalogue `before`. If records were deleted in the
+/// meantime, the newer start offsets could lie beyond the consumer groups' committed offsets in the backup.
 fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
     for (name, topic) in &mut catalogue.topics {
         let Some(was) = before.topics.get(name).filter(|was| was.id == topic.id) else { continue };
@@ -269,7 +269,7 @@ async fn add_ends(
     Ok(())
 }
 
-/// Runs a step that must succeed on all nodes.
+/// Sends a request of the backup protocol to every node, and fails unless all of them succeed.
 async fn run_on_all_nodes(
     cluster: &mut ClusterRetentionHold,
     step: &pb::HoldRequest,

@@ -1,8 +1,9 @@
 //! Deletes backups. The manifest is removed first, followed by the files that no complete or running backup needs. An
 //! interrupted deletion therefore leaves only unused files, which the next deletion removes.
 //!
-//! A listing may be incomplete. No file is removed until every backup named by the index or by an unused file has been
-//! looked up by key, and the listings have shown probe objects that were written just before them.
+//! An object store's listing may be incomplete, which would make needed files look unused. Two checks therefore precede
+//! the removal of any file. Each unlisted backup that the index or an unused file names is looked up by its key, and
+//! the listings must include probe objects that were written just before.
 
 use super::check::StoredObjects;
 use super::error::interrupted;
@@ -36,8 +37,8 @@ pub struct GarbageCollectionStats {
     pub running: u64,
 }
 
-/// Returns the backups older than the newest `keep` of each cluster, oldest first. If `cluster_id` is given, only that
-/// cluster is considered.
+/// Returns the backups to delete so that each cluster keeps its newest `keep` backups, oldest first. If `cluster_id` is
+/// given, only that cluster is considered.
 ///
 /// # Errors
 /// A manifest cannot be read, or the store failed. Also fails if a cluster's newest backup lacks a file, because the
@@ -83,7 +84,7 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
             return Err(unknown_backup_error(store, name));
         }
     }
-    // Add the known backups to the index first, because a later listing may omit those that remain.
+    // Record all known backups in the index first, so that the remaining ones are found even if a listing omits them.
     index::update(store, &known, &[]).await?;
     for name in backups {
         store.delete(&manifest_key(name)).await?;
@@ -94,12 +95,14 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
 /// Removes the files that no backup needs. A running backup whose lease is older than `lease` counts as killed.
 ///
 /// # Errors
-/// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
+/// Fails without removing a file if a manifest cannot be read or the listings stay incomplete. Also fails if a request
+/// to the store fails.
 pub async fn collect(
     store: &Store,
     lease: Duration,
 ) -> Result<GarbageCollectionStats, BackupError> {
-    // List the files before the leases: any backup that wrote a listed file had already taken its lease.
+    // List the files before the leases. A backup takes its lease before it writes, so this order finds the lease of
+    // every running backup that wrote a listed file.
     let listing = StoredObjects::of(store).await?;
     let mut searches = 0;
     let UnusedFileScan { unused, running, present, gone } = loop {
@@ -128,8 +131,9 @@ pub async fn collect(
 struct UnusedFileScan<'l> {
     unused: Vec<&'l Object>,
     running: u64,
-    /// The names of the backups that are complete or running. `gone` names those of which at most data files remain.
+    /// The names of the backups that are complete or running.
     present: Vec<String>,
+    /// The names of the backups that no longer exist, although some of their data files may remain.
     gone: Vec<String>,
 }
 
@@ -156,8 +160,8 @@ async fn search<'l>(
     let backups = listed_names(store).await?;
     let noted = unfinished::list_notes(store).await?;
     let Leases { running, leased } = leases(store, &backups, lease).await?;
-    // A backup that has finished since the first listings has left a manifest or progress notes. A backup that starts
-    // later builds on the backups that were listed.
+    // List again to detect backups that ended during the search, which leave a manifest or progress notes. A backup
+    // that starts later is safe, because it can only build on the backups that were listed.
     if listed_names(store).await? != backups
         || !unfinished::list_notes(store).await?.keys().eq(noted.keys())
     {
@@ -228,8 +232,8 @@ async fn list_with_probe(
     }
 }
 
-/// Returns, for each listed file, whether one of the backups needs it. Returns `None` if one of the backups has
-/// disappeared, because a running incremental backup may still be reusing its files.
+/// Returns, for each listed file, whether one of `backups` needs it. Returns `None` if one of these backups has just
+/// been deleted. The search must then be repeated, because a running backup may be reusing the deleted backup's files.
 async fn mark_needed_files(
     store: &Store,
     backups: &[String],

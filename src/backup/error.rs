@@ -29,7 +29,7 @@ pub enum BackupError {
         "no topic was restored, because the records' schemas cannot be added to this cluster:\n{reason}"
     )]
     Schemas { reason: String },
-    /// A standby's disk has no room for the next backup in addition to its current one.
+    /// A standby's disk has no room to download the next backup while it keeps the current backup.
     #[error("the next backup needs {needed_bytes} more bytes, and the disk has {free_bytes} free")]
     NoRoom { needed_bytes: u64, free_bytes: u64 },
     /// The store has no complete backup.
@@ -59,8 +59,8 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Returns whether the store itself failed, so that the object's state is unknown. An archived object counts as a
-    /// defect of its backup instead.
+    /// Returns whether this error is a failure of the object store, which says nothing about the backup's integrity.
+    /// Returns `false` for an archived object, because that makes the backup itself unusable.
     pub fn is_of_store(&self) -> bool {
         matches!(self, Self::Store(error) if !error.is_archived())
     }

@@ -162,8 +162,8 @@ impl BackupFollower {
     /// Removes everything that neither the local copy nor the next backup needs. Returns the keys of the remaining
     /// files.
     async fn keep_only(&self, next: Option<&Manifest>) -> Result<BTreeSet<String>, BackupError> {
-        // This loop also removes a newer manifest whose upload appeared to fail, because its files are about to be
-        // deleted.
+        // Remove all manifests except the current one. This includes a newer manifest that was stored although its
+        // write reported an error, since its files are about to be deleted.
         for name in listed_names(&self.local).await? {
             if self.held.as_ref().is_none_or(|held| held.name != name) {
                 self.local.delete(&manifest_key(&name)).await?;

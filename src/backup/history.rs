@@ -30,10 +30,10 @@ pub(super) async fn matching_files(
     let Some(last) = files.last() else { return Ok(files) };
     let batches = Reader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
-    // Check the newest files first, because a diverged history differs at its end.
+    // Compare the newest files first. If the partition has diverged from the backup, their last records differ.
     for number in (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.noted.as_deref()))
     {
-        // Include the offset gap before the file, where the partition must not have any records either.
+        // Also compare the offset gap before the file. The backup has no records there, so the partition must not.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
         is_same =
             is_same && has_same_records(to, admin, at, &earlier, &files[number], from).await?;

@@ -1,7 +1,7 @@
-//! The index is a single object with the names of all backups, complete or not. It reveals backups that a listing
-//! omits.
+//! The backup index, a single object with the names of all backups, complete or not. It is used to find backups that
+//! are missing from an incomplete listing of the object store.
 //!
-//! The index only supplements listings. Older versions do not write it, and one of two concurrent updates may be lost.
+//! The index cannot replace listings, because older releases do not write it and concurrent updates may be lost.
 
 use super::BackupError;
 use super::layout::is_name;
@@ -23,7 +23,7 @@ pub(super) async fn read(store: &Store) -> Result<BTreeSet<String>, BackupError>
     Ok(text.lines().filter(|line| is_name(line)).map(str::to_owned).collect())
 }
 
-/// Adds names, and removes those of backups that are known to be gone.
+/// Adds the backup names in `present` to the index, and removes those in `gone`.
 pub(super) async fn update(
     store: &Store,
     present: &[String],
@@ -42,7 +42,7 @@ pub(super) async fn update(
         store.put(KEY, lines.into()).await
     };
     match written {
-        // Some buckets do not allow objects to be overwritten.
+        // Ignore a denied write. The index is optional, and some buckets forbid overwriting an object.
         Err(error) if error.is_denied() => Ok(()),
         written => Ok(written?),
     }

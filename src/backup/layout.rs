@@ -4,10 +4,13 @@ use super::manifest::Unreadable;
 use super::{BackupError, Manifest, index};
 use duramen_store::Store;
 
-/// The key prefixes of manifests, cold files, leases of running backups, and progress notes.
+/// The key prefix of the backups' manifests.
 pub(super) const MANIFESTS: &str = "backups";
+/// The key prefix of the cold files, which hold the records.
 pub(super) const DATA: &str = "data";
+/// The key prefix of the leases of running backups.
 pub(super) const LEASES: &str = "running";
+/// The key prefix of the progress notes of unfinished backups.
 pub(super) const UNFINISHED: &str = "unfinished";
 /// The maximum number of concurrent object deletions.
 pub(super) const DELETIONS_MAX: usize = 16;
@@ -92,8 +95,8 @@ pub async fn names(store: &Store) -> Result<Vec<String>, BackupError> {
     Ok(names)
 }
 
-/// Returns the newest backup if it started after `name` and has no manifest, which means that it has failed or is still
-/// running.
+/// Returns the name of the newest backup if that backup is newer than `name` and unfinished. An unfinished backup has
+/// no manifest, because it failed or is still running.
 ///
 /// # Errors
 /// The store failed.
@@ -103,7 +106,7 @@ pub async fn unfinished_after(store: &Store, name: &str) -> Result<Option<String
     Ok(is_unfinished.then_some(newest))
 }
 
-/// Returns the subset of [`names`] that a listing shows, without consulting the index.
+/// Returns the complete backups that appear in the store's listing. Unlike [`names`], this ignores the backup index.
 pub(super) async fn listed_names(store: &Store) -> Result<Vec<String>, BackupError> {
     let listed = store.list(MANIFESTS).await?;
     Ok(listed.iter().filter_map(|it| name_in(&it.key, MANIFESTS)).map(str::to_owned).collect())

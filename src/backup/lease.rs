@@ -1,5 +1,6 @@
-//! The lease of a running backup is an object that names the backups whose files it needs, including itself. Until the
-//! lease expires, no deletion removes those files. This requires neither locks nor conditional writes from the store.
+//! Leases protect a running backup from concurrent deletions. A lease is an object that names the running backup and
+//! the earlier backups whose files it reuses. Their files are not deleted until the lease expires. This scheme needs
+//! neither locks nor conditional writes from the object store.
 
 use super::BackupError;
 use super::error::failed;
@@ -16,8 +17,8 @@ use tokio::time::timeout;
 pub const LEASE: Duration = Duration::from_secs(15 * 60);
 /// The interval between renewals of a lease.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// The maximum time without a lease renewal. After that, a backup aborts, well before other processes consider it
-/// killed.
+/// The time without a successful lease renewal after which a backup aborts. It is well below `LEASE`, so the backup
+/// stops before another process may delete its files.
 const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
 /// The timeout for cleanup requests to the store, which do not affect the outcome of a backup.
 pub(super) const TIDYING_MAX: Duration = Duration::from_secs(10);
@@ -57,7 +58,7 @@ impl<'s> BackupLease<'s> {
         Ok(())
     }
 
-    /// Fails if the lease may have expired at any point.
+    /// Fails if the lease has gone unrenewed for so long that it may have expired.
     fn check(&self) -> Result<(), BackupError> {
         if now_ms().saturating_sub(self.written_ms.get()) <= GAP_MAX_MS {
             return Ok(());

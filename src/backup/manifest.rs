@@ -25,12 +25,13 @@ pub struct Manifest {
     pub version: String,
     /// The total size of the files that are not shared with an earlier backup.
     pub added_bytes: u64,
-    /// The access control configured in the nodes' settings, or `None` if an older program or node did not report it.
+    /// The access control configured in the nodes' settings. It is `None` if the backup command or a node was too old
+    /// to report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_access: Option<SettingsAccess>,
     /// One entry for each partition in the catalogue, sorted by topic id and partition.
     pub partitions: Vec<Partition>,
-    /// A snapshot of the controller's log, including the users' salted keys.
+    /// An encoded snapshot of the cluster metadata, including the salted keys that verify users' passwords.
     #[serde(skip)]
     pub catalogue: Bytes,
 }
@@ -43,7 +44,7 @@ pub enum SettingsAccess {
     Off,
     /// A node used policy files, which backups do not contain.
     Files,
-    /// A node enforced the cluster's policy, even while that policy was turned off in the cluster.
+    /// A node's settings forced access control on, regardless of the cluster-wide setting.
     Enabled,
 }
 
@@ -111,7 +112,7 @@ pub struct LoweredPosition {
 pub enum Unreadable {
     /// The manifest has a newer format version.
     Newer,
-    /// The manifest is damaged. The description never quotes its content.
+    /// The manifest is damaged. The description of the damage never quotes the manifest's content.
     Damaged(String),
 }
 
@@ -152,8 +153,8 @@ impl Manifest {
         self.files().fold(0, |sum, (_, file)| sum.saturating_add(file.records))
     }
 
-    /// Returns a copy that is restricted to one topic's partitions, for computing its statistics, or `None` if the
-    /// backup lacks the topic.
+    /// Returns a copy of this manifest with only the named topic's partitions, which is used to compute statistics for
+    /// that topic. Returns `None` if the backup lacks the topic.
     pub fn of_topic(&self, name: &TopicName) -> Option<Self> {
         let id = self.snapshot().ok()?.0.topics.get(name)?.id;
         let mut own = self.clone();
@@ -171,7 +172,7 @@ impl Manifest {
         snapshot_in(&self.catalogue)
     }
 
-    /// Encodes the manifest as the content of its object.
+    /// Encodes the manifest for storage in the object store.
     pub fn encode(&self) -> Bytes {
         let mut body = serde_json::to_vec(self).expect("plain values with text keys");
         body.push(b'\n');

@@ -1,5 +1,5 @@
-//! Discovers the nodes of a cluster, and places a retention hold on each reachable node. A node with a hold retains its
-//! records.
+//! Discovers the nodes of a cluster, and places a *retention hold* on each reachable node. The hold stops the node from
+//! removing records while the backup copies them.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-/// The timeout for a node to start its retention hold. After that, the backup continues without the node.
+/// The time that a backup waits for a node to suspend retention. If it expires, the backup continues without that node.
 const BEGIN_MAX: Duration = Duration::from_secs(8);
 /// The timeout for one backup step (a `HoldRequest`) on a node.
 const STEP_MAX: Duration = Duration::from_secs(15);
@@ -32,7 +32,7 @@ pub struct BackupSource {
     pub is_full: bool,
 }
 
-/// A retention hold on one node, which retains its records until this value is dropped.
+/// A guard that stops one node from removing records. Dropping it lets the node resume retention.
 pub(super) struct NodeRetentionHold {
     pub admin: Admin,
     hold: Hold,
@@ -42,7 +42,7 @@ pub(super) struct NodeRetentionHold {
 pub(super) struct ClusterRetentionHold {
     pub cluster_id: String,
     pub nodes: Vec<NodeRetentionHold>,
-    /// The reason for each node on which no hold could be placed.
+    /// One error message for each node on which retention could not be suspended.
     pub absent: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn classify_client_error(address: &str, error: ClientError) -> Backup
     match &error {
         ClientError::Refused(refusal) => match refusal.code {
             Code::Unimplemented => BackupError::OldNode { address: address.into() },
-            // These codes are retriable. For example, a node whose disk fails will hand over its partitions or stop.
+            // Even `Internal` is retriable, because a node whose disk has failed hands over its partitions or stops.
             Code::Unavailable
             | Code::NotFound
             | Code::OutOfRange
@@ -82,7 +82,7 @@ pub(super) fn timeout_error(address: &str) -> BackupError {
 }
 
 impl NodeRetentionHold {
-    /// Starts a hold on a node, and returns it with the node's cluster id.
+    /// Suspends retention on a node. Returns the guard for that hold, and the node's cluster id.
     async fn of(client: Client) -> Result<(Self, String), BackupError> {
         let mut admin = client.admin();
         let address = client.address();
@@ -93,7 +93,7 @@ impl NodeRetentionHold {
         Ok((node, cluster_id))
     }
 
-    /// Runs one step on the node. An error means that the hold is lost.
+    /// Sends one request of the backup protocol to the node. After an error, the retention hold is lost.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
         let answer = timeout(STEP_MAX, self.hold.step(step)).await;
         let address = self.admin.address();
@@ -102,7 +102,7 @@ impl NodeRetentionHold {
             .map_err(|error| classify_client_error(address, error))
     }
 
-    /// Keeps the hold alive until it is lost, and returns the cause.
+    /// Renews the retention hold periodically. Returns only when the hold is lost, with the cause.
     pub async fn keep_alive(&mut self) -> BackupError {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -114,8 +114,8 @@ impl NodeRetentionHold {
 }
 
 impl ClusterRetentionHold {
-    /// Places a retention hold on the first reachable node of the given addresses, and then on all other nodes in its
-    /// catalogue.
+    /// Suspends retention on all reachable nodes. It starts with the first of the given addresses that responds, and
+    /// finds the other nodes in that node's catalogue.
     pub async fn hold(source: &BackupSource) -> Result<Self, BackupError> {
         let mut failure = failed("no node address was given");
         for address in &source.addresses {
@@ -171,7 +171,7 @@ impl ClusterRetentionHold {
         Ok(cluster)
     }
 
-    /// Runs a step on all nodes concurrently, and returns their responses in the order of the nodes.
+    /// Sends a request to all nodes concurrently, and returns their responses in the order of `nodes`.
     pub async fn step(
         &mut self,
         step: &pb::HoldRequest,

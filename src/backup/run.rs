@@ -1,5 +1,5 @@
-//! The steps of a backup that do not depend on its source: finding its base, taking a lease, and writing the manifest
-//! last.
+//! The steps that backups of duramen and of Kafka have in common: finding an earlier backup to build on, taking a
+//! lease, and writing the manifest last.
 
 use super::base::IncrementalBase;
 use super::error::failed;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// The maximum number of partitions that are copied concurrently. Each holds up to two files in memory.
 pub(super) const COPIES_MAX: usize = 4;
 
-/// The state that the copies of all partitions of a backup share.
+/// Describes where a backup is written. The tasks that copy its partitions all share this value.
 #[derive(Clone, Copy)]
 pub(super) struct BackupDestination<'a> {
     pub store: &'a Store,
@@ -48,8 +48,8 @@ impl BackupDestination<'_> {
     }
 }
 
-/// Runs a backup under a lease. `copy` receives the partitions that the store already has. `published` is called as
-/// soon as the manifest is stored.
+/// Runs a backup while holding a lease that protects its files from deletion. `copy` copies the records, and is given
+/// the partitions that the store already has. `published` is called as soon as the manifest is stored.
 pub(super) async fn run_with_lease<T>(
     store: &Store,
     cluster_id: &str,
@@ -73,7 +73,7 @@ pub(super) async fn run_with_lease<T>(
     let copying = async {
         index::update(store, &known, &[]).await?;
         let copied = copy(to, base.take_complete_partitions(store, &notes, meter).await?).await?;
-        // Update the index again, in case a concurrent run has overwritten it.
+        // Add this backup to the index again, in case a concurrent update has overwritten its entry.
         index::update(store, std::slice::from_ref(&name), &[]).await?;
         Ok(copied)
     };
@@ -87,12 +87,12 @@ pub(super) async fn run_with_lease<T>(
         }
     };
     if let Err(error) = lease.renew_during(Box::pin(publish(store, &manifest))).await {
-        // Keep the lease, because the manifest may still appear.
+        // Keep the lease, because the write of the manifest may still take effect despite the error.
         let _ = timeout(TIDYING_MAX, notes.write(true)).await;
         return Err(error);
     }
     published(&manifest, source).await;
-    // The next deletion removes any progress notes that cannot be removed here.
+    // Errors are ignored, because the next garbage collection removes leftover progress notes.
     let _ = timeout(TIDYING_MAX, notes.remove()).await;
     if let Some(it) = base.failed {
         let _ = timeout(TIDYING_MAX, unfinished::remove(store, &it.name, 0..it.notes)).await;

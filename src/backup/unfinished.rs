@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of progress notes that are written immediately after their uploads. Later notes are at least
-/// `NOTE_INTERVAL` apart.
+/// The number of progress notes that a backup writes without delay, each directly after uploading a file. Further notes
+/// are written at most once per `NOTE_INTERVAL`.
 const PROMPT_NOTES_MAX: u32 = 32;
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -36,7 +36,8 @@ pub struct ProgressNote {
 /// Newly uploaded files of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionUploadDelta {
-    /// The number of the partition's files from earlier changes that are kept. The files of `partition` follow them.
+    /// The number of previously recorded files of this partition to keep. The files in `partition` are appended to
+    /// them.
     pub kept: usize,
     pub partition: Partition,
 }
@@ -73,8 +74,8 @@ impl PartitionUploadDelta {
         let Self { kept, mut partition } = self;
         let place = (partition.topic, partition.partition);
         let mut files = stored.remove(&place).map_or_else(Vec::new, |it| it.files);
-        // Any other value of `kept` means that a change is missing, and the gap would be mistaken for offsets without
-        // records.
+        // A change either replaces all files or appends to them. Otherwise an earlier change is missing, and applying
+        // this one would leave a gap that looks like offsets without records.
         if kept == 0 || kept == files.len() {
             files.truncate(kept);
             files.append(&mut partition.files);
@@ -122,7 +123,7 @@ pub(super) struct UnfinishedBackup {
 }
 
 impl UnfinishedBackup {
-    /// Reads a backup's progress notes. Returns `None` unless the backup has notes that `fits` accepts.
+    /// Reads the uploaded files from a backup's progress notes. Returns `None` if it has no notes that `fits` accepts.
     pub async fn read(
         store: &Store,
         name: &str,
@@ -181,7 +182,7 @@ impl ProgressNoteWriter {
         self.state.lock().1.clone()
     }
 
-    /// Writes the next progress note if it has changes, and is either due or the backup's last note.
+    /// Writes the pending changes, if any, as the next progress note. Writes are rate-limited unless `is_last` is set.
     pub async fn write(&self, is_last: bool) -> Result<(), StoreError> {
         let mut written = self.written.lock().await;
         let (number, at) = *written;
@@ -194,7 +195,8 @@ impl ProgressNoteWriter {
         }
         // If this upload is cancelled, the changes are kept for the next attempt.
         match self.store.put(&note_key(&self.name, number), note.encode()).await {
-            // Backups must still work with credentials that are restricted to the prefixes used by older versions.
+            // Ignore a denied write. The credentials may allow only the key prefixes that older releases used, and a
+            // backup works without progress notes.
             Err(error) if error.is_denied() => {}
             put => put?,
         }

@@ -15,7 +15,8 @@ use duramen_store::StoreError;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// The extra buffer capacity for the batch that fills a file, and for the file's table.
+/// The buffer capacity beyond `FILE_BYTES`. It leaves room for the batch that crosses that size, and for the cold
+/// file's block table.
 const SLACK_BYTES: u64 = 2 << 20;
 
 /// Writes a partition's cold files, filling one while the previous one is uploaded.
@@ -27,7 +28,7 @@ pub(super) struct Writer<'a> {
     upload: JoinSet<Result<Bytes, StoreError>>,
     /// The buffer of a file that has been uploaded, kept for reuse.
     spare: Option<Vec<u8>>,
-    /// The number of files that the progress notes cover, including the running upload.
+    /// The number of files that are recorded in progress notes, or will be once the current upload completes.
     noted: usize,
 }
 
@@ -54,7 +55,7 @@ impl<'a> Writer<'a> {
     pub async fn push(&mut self, one: Bytes) -> Result<(), BackupError> {
         let base = batch::verify_crc(&one).map_err(failed)?.base_offset;
         let stable = self.done.stable;
-        // Close the file at the stable offset, so that the next backup can share it.
+        // Start a new file at the last stable offset, because the next backup can reuse only files below that offset.
         let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
             file.bytes() >= FILE_BYTES || *first < stable && stable <= base
         };
@@ -90,7 +91,7 @@ impl<'a> Writer<'a> {
         let store = self.to.store.clone();
         let key = self.done.key(&file);
         let bytes = Bytes::from(bytes);
-        // The records after this file are not stored yet.
+        // Cap the stable offset in the progress note at this file's end, because later records are not uploaded yet.
         let stable = self.done.stable.min(file.end);
         self.done.files.push(file);
         let kept = std::mem::replace(&mut self.noted, self.done.files.len());

@@ -8,19 +8,19 @@ mod here {
     use std::convert::Infallible;
     use std::time::Duration;
 
-    /// The size from which an allocation gets its own pages, which return to the system when it is freed. This is also
-    /// the maximum free memory kept at the end of the heap. Batches of common sizes are smaller.
+    /// The value for glibc's mmap and trim thresholds. Allocations of at least this size return to the system when they
+    /// are freed, and at most this much free memory is kept at the end of the heap. Typical batches are smaller.
     const KEPT_BYTES_MAX: libc::c_int = 4 << 20;
-    /// The number of CPUs per malloc arena. By default glibc creates up to eight arenas for each CPU, and threads
-    /// cannot use the free memory of another arena. This value is enough for a node's allocations, and gives as many
-    /// arenas as a node has shard threads by default.
+    /// The number of CPUs per malloc arena. glibc's default of eight arenas per CPU wastes memory, because a thread
+    /// cannot use what is free in another arena. This value gives one arena per shard thread by default, which is
+    /// enough.
     const PROCESSORS_PER_ARENA: usize = 2;
     /// The maximum number of arenas on any machine.
     const ARENAS_MAX: usize = 64;
     /// The interval between checks of the process's resident size.
     const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-    /// If `malloc_trim` releases fewer bytes than this, the remaining memory counts as in use, and the check interval
-    /// doubles.
+    /// The number of bytes that `malloc_trim` must release to be worthwhile. If it releases fewer, the interval until
+    /// the next attempt doubles.
     const GIVEN_BYTES_MIN: u64 = 1 << 20;
     /// The maximum interval between checks of the process's resident size.
     const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(3);
@@ -50,8 +50,8 @@ mod here {
         }
     }
 
-    /// Periodically returns free memory between allocations to the system, while the process is larger than it was at
-    /// this call. This future never completes.
+    /// Periodically calls `malloc_trim` to return free heap pages to the system, whenever the process has grown beyond
+    /// its initial resident size. This future never completes.
     ///
     /// glibc itself releases memory only from the end of the heap, so each burst of small requests would leave the
     /// process a little larger. A trim takes about 0.1 ms, or a few milliseconds after a burst or with thousands of
@@ -87,10 +87,10 @@ mod here {
 mod here {
     use std::convert::Infallible;
 
-    /// Does nothing.
+    /// Does nothing, because only glibc's allocator is tuned.
     pub fn keep_little() {}
 
-    /// Never completes.
+    /// Waits for ever, because only glibc's heap is trimmed.
     pub async fn give_back() -> Infallible {
         std::future::pending().await
     }

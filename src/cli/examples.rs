@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-/// Each subcommand's path with its examples, of which the first line is not indented. The empty path stands for
-/// `duramen` itself.
+/// Pairs of a subcommand's path and its examples. The empty path stands for `duramen` itself. The first line of each
+/// text has no indentation.
 const EXAMPLES: &[(&str, &str)] = &[
     (
         "",
@@ -400,7 +400,7 @@ fn add_examples_at(command: Command, words: &[&str], examples: &str) -> Command 
             let text = format!("{}Examples:\n  {examples}", before.unwrap_or_default());
             command.after_help(text)
         }
-        // The parser of `duramen serve` knows no other commands.
+        // The subcommand may be missing, because the reduced parser for `duramen serve` has no other commands.
         [word, rest @ ..] if command.find_subcommand(word).is_some() => {
             command.mut_subcommand(word, |below| add_examples_at(below, rest, examples))
         }
@@ -420,7 +420,7 @@ mod tests {
         let is_command = |line: &&str| line.starts_with("  ") && !line.starts_with("      ");
         let of_duramen = joined.lines().filter(is_command).filter_map(|line| {
             let line = line.split(" | ").find(|part| part.trim().starts_with("duramen"))?;
-            // Text after several spaces explains the line.
+            // Strip the example's explanation, which follows after three or more spaces.
             let line = line.trim().split("   ").next()?.split(" > ").next()?.to_owned();
             Some(words(&line))
         });

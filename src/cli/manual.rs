@@ -1,7 +1,7 @@
 //! The manual pages that `duramen mcp` serves. They are embedded in the binary, so they always match its version. Only
 //! the root package can include them, because the other crates are packaged without `docs/`.
 //!
-//! The README is left out: editing it would rebuild the program.
+//! The README is not embedded, so that editing it does not trigger a rebuild.
 
 use duramen_commands::mcp::ManualPages;
 
@@ -11,7 +11,7 @@ macro_rules! pages {
     };
 }
 
-/// The file name and text of each page. A test compares the list with the directory.
+/// The file name and text of each manual page. A test checks this list against the files in `docs/`.
 pub static PAGES: ManualPages = pages![
     "access",
     "agents",

@@ -86,11 +86,11 @@ impl Cli {
     }
 }
 
-/// Parses a command that handles records or jobs, without building the full command tree. `words` begins with the
-/// command's name. Scripts call these commands in loops, and the unoptimised code that builds the tree would take
-/// longer than their request.
+/// Parses a command that handles records or jobs, without building clap's full command tree. Scripts call these
+/// commands in loops, and building the tree would take longer than the request itself. `words` begins with the
+/// command's name.
 ///
-/// Returns `None` for other commands, for `--help` and for usage errors, whose texts come from the full tree.
+/// Returns `None` for other commands, for `--help` and for usage errors. The caller then uses the full parser.
 fn data_command(words: &[OsString]) -> Option<Command> {
     match words.first()?.to_str()? {
         "produce" => parse_standalone(words).map(Command::Produce),
@@ -238,7 +238,7 @@ pub fn run() -> ExitCode {
     allocator::keep_little();
     let args = as_getservers(std::env::args_os().collect());
     let cli = Cli::of(&args).unwrap_or_else(|error| {
-        // The error quotes the arguments, which may contain control characters.
+        // Escape the error text, because it quotes arguments that may contain control characters.
         let rendered = error.render().to_string();
         match escape::lines(&rendered) {
             Cow::Owned(plain) if error.use_stderr() => {
@@ -255,8 +255,8 @@ pub fn run() -> ExitCode {
     match dispatch(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Servers must not block on a slow reader, and neither must a process that was told to stop by a signal.
-            // Other commands wait for the reader, which may be a pager.
+            // A server, or a process stopped by a signal, must exit even if nobody reads its standard error. Other
+            // commands may block on the write, because their reader may be a pager.
             if is_server || matches!(failure.class, FailureClass::Signal(_)) {
                 duramen_ops::output::print_last_error(failure.to_string());
             } else {
@@ -322,8 +322,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// Rewrites the arguments if the binary was called through a link named `getservers`, like proglog's program. That
-/// program's flag has a single hyphen: `getservers -addr :8400`.
+/// Emulates proglog's `getservers` tool if the binary was invoked under that name, by rewriting the arguments to those
+/// of `duramen getservers`. That tool's flag has a single hyphen, as in `getservers -addr :8400`.
 fn as_getservers(args: Vec<OsString>) -> Vec<OsString> {
     let name = args.first().and_then(|path| Path::new(path).file_stem());
     if name.is_none_or(|name| name != "getservers") {

@@ -37,8 +37,8 @@ pub struct StoreFlags {
 const HEADING: &str = "Object storage";
 
 impl StoreFlags {
-    /// Opens the store at `url` without sending a request. Callers must take the URL from clap as a `String`, because
-    /// clap's errors would echo a password in it.
+    /// Opens the object store at `url` without sending a request. The URL is parsed here and must not be parsed by
+    /// clap, whose error messages would reveal any password in the URL.
     pub fn open(&self, url: &str) -> Result<Store, Failure> {
         let url = path::expand_home(url.as_ref())
             .map_err(|why| Failure::new(FailureClass::BadInput, why))?;

@@ -1,5 +1,5 @@
-//! Chooses the address to advertise for a node that listens on `0.0.0.0` or `[::]`, which other machines cannot connect
-//! to. The address comes from the machine's routes to the hosts in the settings. Nothing is sent to those hosts.
+//! Chooses the address to advertise for a node that listens on a wildcard address (`0.0.0.0` or `[::]`). It uses the
+//! local address from which this machine would reach the hosts in the settings. Nothing is sent to those hosts.
 
 use super::membership::advertised_rpc;
 use duramen_frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
@@ -143,7 +143,7 @@ fn fill_advertised<'s>(
 /// - The local address that the node's advertised host resolves to.
 /// - The address on the route to a seed that is given by name.
 /// - The address on the default route, and then any other address.
-/// - The loopback address, since only this machine can connect anyway if there is no other.
+/// - The loopback address, if the machine has no other address.
 fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAddr {
     let suits = |own: &IpAddr| {
         let is_link_local = match own {
@@ -155,7 +155,7 @@ fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn Routes) 
     };
     let towards_seed = |names: &HostAddresses| {
         let seeds = settings.gossip.join.iter().flat_map(|seed| addresses_of(seed, names, listens));
-        // The route to a seed on this machine does not show how other machines reach it.
+        // Skip loopback seeds, because the route to them says nothing about how other machines reach this one.
         let seeds = seeds.filter(|seed| !seed.ip().is_loopback());
         seeds.filter_map(|seed| routes.towards(seed)).find(suits)
     };
@@ -193,7 +193,7 @@ impl Routes for SystemRoutes {
     }
 
     fn own(&self) -> Vec<IpAddr> {
-        // Errors are ignored, because the next source may still provide an address.
+        // Ignore a failed lookup, because one of the other lookups may still provide an address.
         let four = getifs::best_local_ipv4_addrs().into_iter().flatten();
         let six = getifs::best_local_ipv6_addrs().into_iter().flatten();
         let all = getifs::interface_addrs().into_iter().flatten().map(|net| net.addr());
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
     use duramen_ops::settings::Value;
 
-    /// A machine with these addresses, the last of which leads to 10.1.0.0/16.
+    /// A fake machine with the given local addresses. It reaches 10.1.0.0/16 from the last of them.
     struct FakeRoutes(&'static [&'static str]);
 
     impl Routes for FakeRoutes {

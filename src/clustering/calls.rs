@@ -14,11 +14,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// The timeout for connecting to another node, and separately for each call.
+/// The timeout for connecting to another node. Each call then has the same timeout again.
 const CALL_MAX: Duration = Duration::from_secs(5);
 /// The delay before retrying an unreachable node.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// The maximum number of calls that share a connection. It is below the default of `rpc.streams_max`.
+/// The maximum number of concurrent calls on one connection. It stays below the peer's default `rpc.streams_max`.
 const CALLS_PER_CONNECTION_MAX: usize = 50;
 
 /// The outcome of connecting, for all calls that share the connection.
@@ -26,8 +26,9 @@ type Connection = OnceCell<Result<PeerClient, ControlError>>;
 
 /// Makes the controller's calls to other nodes.
 ///
-/// Calls are rare, so a connection is closed with its last call and never goes stale. Concurrent calls share a
-/// connection, because one request may create hundreds of topics and would time out if each needed a TLS handshake.
+/// Concurrent calls share a connection, because one request may create hundreds of topics and would time out if each
+/// needed a TLS handshake. Calls are otherwise rare, so a connection is closed when its last call ends, rather than
+/// being left to go stale.
 #[derive(Debug, Clone)]
 pub(super) struct ControllerPeerClient {
     tls: Option<ClientTls>,
@@ -119,7 +120,7 @@ impl PeerCalls for ControllerPeerClient {
     }
 }
 
-/// Converts an error that occurred before the request was sent, so that nothing was changed.
+/// Converts an error from before the request was sent. The result is retriable, because the request had no effect.
 fn not_sent(error: ClientError) -> ControlError {
     ControlError::Unavailable { message: with_causes(&error), retry_after: RETRY_AFTER }
 }

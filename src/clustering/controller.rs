@@ -1,5 +1,5 @@
-//! Adds the controller to the supervision tree. It consists of Raft group 0, the actor that applies that group's log to
-//! the catalogue, and the actor that bootstraps or joins a cluster.
+//! Adds the controller to the supervision tree. The controller consists of Raft group 0, the actor that applies that
+//! group's log to the catalogue, and the actor that bootstraps or joins a cluster.
 //!
 //! ```text
 //! node/controller              one-for-one: the catalogue outlives a restart of its group

@@ -13,8 +13,8 @@ use std::time::Duration;
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// The delay before a leadership transfer is retried, in case the chosen successor did not respond.
 const AGAIN_AFTER: Duration = Duration::from_millis(300);
-/// The time for which Kafka clients are still served after a handover. A client learns of the new leader from the
-/// response to its next request, whereas a client whose connection is closed waits for its next `Metadata` request.
+/// The time for which a stopping node keeps serving Kafka clients after it has transferred leadership. Its responses
+/// redirect the clients to the new leaders, which they would otherwise find only at their next `Metadata` request.
 const REDIRECT_FOR: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct ShutdownHandOver {
 }
 
 impl ShutdownHandOver {
-    /// Returns the groups that this node leads and that have another voter.
+    /// Returns the Raft groups that this node leads and in which another voter could take over.
     fn transferable_groups(&self) -> Vec<GroupId> {
         let has_others = |known: &duramen_api::leadership::KnownLeader| {
             known.led_here.as_ref().is_some_and(|members| members.voters.len() > 1)
@@ -46,8 +46,8 @@ impl ShutdownHandOver {
         info!(self.logger, "transferring leadership to other nodes"; "groups" => count);
         let handed_over = async {
             self.until_nothing_is_led().await;
-            // Responses to clients wait until the new leaders are known, and a draining node would no longer learn of
-            // them.
+            // Wait for the new leaders to be elected before the node starts to drain. Responses to clients are delayed
+            // until the new leaders are known, and a draining node would no longer learn of them.
             for group in led {
                 self.leadership.until_elected(group).await;
             }
@@ -82,7 +82,7 @@ impl ShutdownHandOver {
                 return;
             }
             for here in led.into_iter().filter_map(|group| self.groups.get(group)) {
-                // Ignore a rejected message, because a replica that rejects messages will not lead for much longer.
+                // Ignore a failure to send. A raft actor that accepts no messages will soon lose leadership anyway.
                 let _ = here.raft.tell(Transfer { to: None });
             }
             let gone = changes.wait_for(|_| self.transferable_groups().is_empty());

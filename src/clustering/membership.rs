@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Adds the membership actor. Gossip begins shortly after the tree has started.
+/// Adds the membership actor, which starts gossiping shortly after the supervision tree has started.
 pub(crate) fn spawn_membership(
     root: &Supervisor,
     settings: &Settings,
@@ -41,7 +41,7 @@ pub(crate) fn spawn_membership(
         metrics,
         panics: membership::panics_counted,
     });
-    // The restart limit is high, because the backoff keeps restarts rare and a node can serve without gossip.
+    // Allow many restarts. They are harmless, because the backoff spaces them out and a node can serve without gossip.
     let intensity = Intensity { restarts_max: 1000, window: Duration::from_secs(60) };
     let own = root.supervisor(SupervisorSpec {
         intensity,

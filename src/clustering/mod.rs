@@ -58,12 +58,12 @@ pub(crate) struct ClusterComponents {
     pub meter: Arc<OnceLock<UsageMeter>>,
     /// The node's side of bootstrapping or joining a cluster, or `None` on a mirror.
     pub home: Option<Arc<NodeFormationHost>>,
-    /// This node's replica of the controller's group, set once it has started.
+    /// This node's replica of the controller's Raft group. It is set once the replica has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
 
 impl ClusterComponents {
-    /// Adds the controller, the replicators and gossip below the root.
+    /// Adds the controller, the replicators and gossip under the root supervisor.
     pub fn spawn(
         root: &Supervisor,
         context: &SharedReplicaContext,
@@ -88,7 +88,7 @@ impl ClusterComponents {
         let shared: Arc<dyn ControlApi> = Arc::new(control.clone());
         let addresses = Arc::new(Addresses::new(shared, presence.clone()));
         let identity = Arc::<OnceLock<LocalIdentity>>::default();
-        // One-for-one: the catalogue survives a restart of its group.
+        // Restart children individually, so that the catalogue actor survives a restart of the controller's Raft group.
         let own = root.supervisor(supervisor(
             "controller",
             Strategy::OneForOne,
@@ -145,8 +145,8 @@ impl ClusterComponents {
     }
 }
 
-/// Returns the credential with which this node proves to its peers that it is a node, where certificates do not prove
-/// that.
+/// Returns the credential with which this node authenticates to its peers when it has no certificate. The credential is
+/// derived from the gossip key, if one is configured.
 pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
@@ -174,13 +174,14 @@ fn own_node_report(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
     }
 }
 
-/// The node-side state that changes when the node becomes a cluster member.
+/// Performs the local steps of becoming a cluster member, such as starting the controller's replica and the
+/// replicators.
 pub(crate) struct NodeFormationHost {
     context: SharedReplicaContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     pub(crate) group: Mutex<Option<RunningReplica>>,
-    /// The handle of `group`, for code that only reads it.
+    /// The partition handle of the controller's replica in `group`, for code that only needs to read from it.
     pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
     replicators: Replicators,
@@ -201,7 +202,7 @@ impl std::fmt::Debug for NodeFormationHost {
 }
 
 impl NodeFormationHost {
-    /// Returns this node's replica of the controller's group, if it has one.
+    /// Returns this node's replica of the controller's Raft group, if it has one.
     pub fn group(&self) -> Option<RunningReplica> {
         self.group.lock().clone()
     }
@@ -209,19 +210,20 @@ impl NodeFormationHost {
     /// Writes the files that a member needs for its next start. This must happen before the `CLUSTER` file marks the
     /// node as a member. Blocks on disk I/O.
     fn prepare_membership(&self) -> std::io::Result<()> {
-        // The controller's log also creates this directory, but on another thread.
+        // Create the directory now, so that it exists before `CLUSTER` does. The controller's log also creates it, but
+        // on another thread and possibly too late.
         if !is_injected(InjectedBug::ClusterBeforeController) {
             self.context.disk.create_dir_all(&self.data_dir.path().join(CONTROLLER))?;
         }
         if is_injected(InjectedBug::ClusterBeforeMembers) {
             return Ok(());
         }
-        // Without the member list, the node would reject the peers that it must get the catalogue from.
+        // Save the member list. Without it, the restarted node would reject the peers that must send it the catalogue.
         self.replicators.known.save(&self.replicators.addresses.members())
     }
 
-    /// Sets the node's identity and starts its replicators. Does nothing before the node is a member, or if it has
-    /// already run.
+    /// Sets the node's identity and starts its replicators. Does nothing if the node is not a cluster member yet, or if
+    /// the replicators have already been started.
     fn start_replicators(&self) {
         let Some(ClusterRecord { cluster_id, node }) = self.data_dir.cluster().cloned() else {
             return;

@@ -28,14 +28,14 @@ pub struct TellReplicas(pub Arc<Groups>);
 impl PeerEvents for TellReplicas {
     fn unreachable(&self, node: NodeId) {
         for (_, here) in self.0.all() {
-            // A replica that rejects the message will notice the missing responses by itself.
+            // Ignore a failure to send, because the replica will notice by itself that the peer no longer responds.
             let _ = here.raft.tell(PeerLost { node });
         }
     }
 
     fn reachable(&self, node: NodeId) {
         for (_, here) in self.0.all() {
-            // Ignore a rejected message, because a replica that rejects messages does not need to be woken.
+            // Ignore a failure to send. The message only wakes idle replicas, and an idle replica would accept it.
             let _ = here.raft.tell(PeerFound { node });
         }
     }
@@ -49,7 +49,7 @@ pub struct KnownMembers(PathBuf);
 type Members = BTreeMap<NodeId, NodeLocation>;
 
 impl KnownMembers {
-    /// Returns the member list that is stored in `data_dir`.
+    /// Returns a handle to the member list in `data_dir`, without reading the file.
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join(MEMBERS))
     }
@@ -67,7 +67,7 @@ impl KnownMembers {
         }
     }
 
-    /// Atomically replaces the file. The change is durable when this returns.
+    /// Atomically replaces the saved member list. The change is durable when this method returns.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -77,8 +77,8 @@ impl KnownMembers {
     }
 }
 
-/// Adds the replicators' supervisor below the root. Its restart limit is so high that no replicator is ever
-/// quarantined, because the backoff limits how often one can crash.
+/// Adds the replicators' supervisor under the root. No replicator is ever quarantined, because the restart limit is
+/// higher than the restart backoff lets a replicator reach.
 pub fn spawn_replicators(root: &Supervisor) -> Supervisor {
     root.supervisor(SupervisorSpec {
         order: Order::Together,
@@ -106,7 +106,7 @@ pub async fn follow_members(
         loop {
             let members = addresses.members();
             if members != saved {
-                // Write off the control thread, which must stay responsive to detect a hung disk.
+                // Write on a blocking thread, because the control thread must stay responsive to detect a hung disk.
                 let file = known.clone();
                 let to_save = members.clone();
                 if let Err(error) = blocking(move || file.save(&to_save)).await {

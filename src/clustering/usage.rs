@@ -1,5 +1,5 @@
-//! Measures the size and activity of the cluster's partitions, so that balancing can move those whose move is least
-//! disruptive.
+//! Measures the size and activity of the cluster's partitions, so that rebalancing can choose the partitions that are
+//! least disruptive to move.
 
 use crate::replicas::LocalReplicaRegistry;
 use duramen_api::control::ControlApi;
@@ -16,7 +16,8 @@ const IDLE_AFTER_MS: i64 = 60_000;
 /// The assumed record size for partitions that have no replica on this node.
 const RECORD_BYTES: u64 = 1024;
 
-/// Measures the size and activity of partitions. The meter holds weak references because the controller owns it.
+/// Measures the size and activity of partitions. The controller owns the meter, so the meter uses weak references to
+/// avoid a reference cycle.
 #[derive(Debug, Clone)]
 pub(crate) struct UsageMeter {
     pub control: Weak<dyn ControlApi>,
@@ -26,8 +27,8 @@ pub(crate) struct UsageMeter {
 }
 
 impl UsageMeter {
-    /// Queries the leaders for their end offsets, and then for the timestamps of their newest records. Returns `None`
-    /// while the node is stopping.
+    /// Measures each partition, by asking its leader for the end offset and the timestamp of the newest record. Returns
+    /// `None` while the node is stopping.
     pub async fn measure(&self) -> Option<BTreeMap<GroupId, Usage>> {
         let catalogue = self.control.upgrade()?.catalogue();
         let ends = self.ends.upgrade()?;

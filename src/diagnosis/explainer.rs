@@ -84,10 +84,10 @@ pub(crate) struct NodeExplainer {
 }
 
 impl NodeExplainer {
-    /// Returns the facts of the local partitions and of the controller's group.
+    /// Collects the state of each local replica, including that of the controller's Raft group.
     fn local_partition_facts(&self) -> Vec<PartitionFacts> {
         let mut all = self.partitions.all();
-        // No client waits for a topic that is being restored, and the restore command reports its own progress.
+        // Skip topics that are being restored. Clients cannot see them, and the restore command reports their progress.
         all.retain(|(_, _, local)| !local.is_hidden());
         // Sort internal topics last, because only the first few partitions with the same problem are listed.
         all.sort_by_key(|(_, _, local)| local.plan.settings.0.contains_key(INTERNAL));
@@ -178,7 +178,7 @@ fn slowed_client_facts(
 fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
     let prefix = listener_label("");
     let members = || catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
-    // Listener labels hold an address with a colon, which the values of user-defined labels never contain.
+    // Recognise listener labels by the colon in their `host:port` value. User-defined labels never contain a colon.
     let labels = members().flat_map(|node| &node.labels).filter(|(_, value)| value.contains(':'));
     let listeners: BTreeMap<&str, &String> =
         labels.filter_map(|(label, _)| Some((label.strip_prefix(&prefix)?, label))).collect();
@@ -191,8 +191,8 @@ fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
 }
 
 impl NodeExplainer {
-    /// Returns all problems that `cluster health` and `explain node` currently report. Those of `explain node` are more
-    /// detailed, so they come last.
+    /// Returns the problems that `cluster health` currently reports, followed by the more detailed ones that
+    /// `explain node` reports.
     pub fn symptoms(&self) -> Vec<Symptom> {
         let view = &self.groups.view;
         [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()

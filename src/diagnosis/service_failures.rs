@@ -1,15 +1,15 @@
-//! The latest series of failures of the service on a partition, for the log and for `explain`.
+//! Tracks consecutive failures of the service that runs on an internal partition, for log messages and for `explain`.
 
 use duramen_model::LogThrottle;
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::time::Duration;
 
-/// The minimum number of consecutive failures of a service that are reported. Fewer are normal, for example during a
-/// leader change.
+/// The number of consecutive failures from which a service is reported as failing. Isolated failures are normal, for
+/// example during a leader change.
 const REPORTED_FROM: u64 = 3;
-/// The time after its last failure at which a series of failures expires, because the service may have moved to another
-/// node.
+/// The time without a new failure after which a service is no longer reported as failing. The service may have moved to
+/// another node, in which case this node would never see it succeed.
 const SERIES_GAP: Duration = Duration::from_secs(30);
 /// The minimum interval between log messages about a failing service.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

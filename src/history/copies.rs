@@ -1,5 +1,5 @@
-//! Decides when a follower copies the cold files that its leader's snapshot names. The raft actor drops the snapshot
-//! until all of them are here, and the leader keeps resending it.
+//! Decides when a follower copies the cold files that its leader's snapshot lists. The raft actor ignores the snapshot
+//! until all these files have been copied, and the leader keeps resending it.
 
 use super::{Command, CompactionFailure, HistoryInputs, HistoryStateMachine};
 use crate::log::cold::ColdList;
@@ -9,10 +9,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Copies are removed if no snapshot has named them for this long.
+/// The time after which cold files copied for a snapshot are removed if the leader has stopped sending that snapshot.
 const OFFER_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Cold files of a replica on another node.
+/// Identifies the cold files to copy, and the replica on another node that has them.
 #[derive(PartialEq, Eq)]
 pub struct ColdCopySource {
     pub node: NodeId,
@@ -21,7 +21,7 @@ pub struct ColdCopySource {
 }
 
 impl ColdCopySource {
-    /// A sentinel for the read position, which asks the sender to check the file.
+    /// A special read position that tells the sender that a cold file arrived damaged, so that it checks its own copy.
     pub const ARRIVED_DAMAGED: u64 = u64::MAX;
 }
 
@@ -33,7 +33,7 @@ impl fmt::Debug for ColdCopySource {
 
 #[derive(Debug)]
 pub enum CopyOutcome {
-    /// All these files are here, and synced.
+    /// All cold files of this source have been copied to this replica and synced to disk.
     Copied(Arc<ColdCopySource>),
     Cancelled,
     /// The other node did not send a part of a file, for the given reason.
@@ -45,7 +45,7 @@ pub enum CopyOutcome {
 pub(super) struct PendingColdCopy {
     source: Arc<ColdCopySource>,
     pub is_copied: bool,
-    /// The last time that a snapshot named the files.
+    /// The last time that the leader sent a snapshot that lists these cold files.
     offered_at: Duration,
 }
 
@@ -75,7 +75,8 @@ impl HistoryStateMachine {
             self.set_pending_copy(wanted, out)
         }
         self.wants_reminder = true;
-        // A cancelled compaction run or copy finishes soon. The next snapshot then starts this copy.
+        // Do not start copying while a cancelled compaction run or copy of cold files is still finishing. The leader
+        // resends its snapshot, which triggers another attempt.
         if is_copied || self.is_copying || self.pass.is_some() || facts.now < self.retry_at {
             return;
         }
@@ -86,7 +87,8 @@ impl HistoryStateMachine {
         out.push(Command::Copy(source));
     }
 
-    /// Cancels all work on the list of cold files, which is about to be replaced.
+    /// Sets the cold files that are to be copied. Cancels all work on the current cold files, because their list is
+    /// about to be replaced.
     pub(super) fn set_pending_copy(
         &mut self,
         wanted: Option<PendingColdCopy>,
@@ -115,8 +117,8 @@ impl HistoryStateMachine {
         }
     }
 
-    /// Abandons the copies for a snapshot that is no longer being sent, for example because a new leader has the
-    /// entries. Returns whether the copies should be removed.
+    /// Abandons the cold files copied for a snapshot that is no longer being sent, for example because a new leader can
+    /// send log entries instead. Returns whether the caller should remove those files.
     pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
         let is_quiet = !self.is_copying && self.pass.is_none();
         let is_stale =

@@ -1,4 +1,4 @@
-//! The inputs and outputs of the state machine: events, facts and commands.
+//! The inputs (events and external state) and outputs (commands) of the state machine for a replica's old records.
 
 use super::{
     ColdCopySource, CompactionRunOutcome, CopyOutcome, HistoryPolicy, HousekeepingOutcome,
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub enum Event {
-    /// The log is open. `floor` is the offset below which a tiered replica had no records when it became tiered.
+    /// The log has been opened. For a tiered replica, `floor` is its start offset at the time when tiering was enabled.
     Opened {
         floor: Option<Offset>,
     },
@@ -34,33 +34,33 @@ pub enum Event {
     Housekept(HousekeepingOutcome),
     PassBegan,
     PassEnded(CompactionRunOutcome),
-    /// A snapshot of the leader names these files.
+    /// The leader has sent a snapshot that lists these cold files.
     Offered(Arc<ColdCopySource>),
     CopyEnded(CopyOutcome),
     /// The log is about to be reset to a snapshot.
     Resetting,
-    /// The log has been reset, and the snapshot's cold files are listed.
+    /// The log has been reset to a snapshot, and the snapshot's cold files have replaced the replica's own.
     Reset,
     /// A reader has found a damaged cold file. The text describes the damage and names the file.
     ColdFileDamaged(String),
-    /// The catalogue lists these replicas.
+    /// The partition now has these replicas, according to the catalogue.
     ReplicasAre(Vec<ReplicaId>),
-    /// The response to [`Command::AskReplicas`], with the replicas that were queried, because [`Event::ReplicasAre`]
-    /// may have been lost.
+    /// The response to [`Command::AskReplicas`], which says which tombstones may expire. It also lists the queried
+    /// replicas, in case an [`Event::ReplicasAre`] was lost.
     ExpiryAllowed(TombstoneExpiryLimit, Vec<ReplicaId>),
     /// The timer set by [`Command::LookIn`] has expired.
     Look,
-    /// The response to [`Command::AwaitTurn`].
+    /// The replica has been granted the permit for object store requests that [`Command::AwaitTurn`] asked for.
     StoreTurn {
         may_upload: bool,
     },
     /// The response to [`Command::Store`].
     Store(ObjectStoreResponse),
-    /// A reader found no object for its offset.
+    /// A reader needs a tiered offset that no known object in the object store covers.
     ObjectUnlisted,
     /// A part of an object was fetched for a reader. Holds the error if the fetch failed.
     ObjectLoaded(Option<String>),
-    /// A reader has checked the records at this offset. Holds a description of the damage, if any.
+    /// A reader has verified the tiered records at this offset. Holds a description of the damage, if it found any.
     ObjectRead(Offset, Option<String>),
 }
 
@@ -97,13 +97,15 @@ pub enum Command {
     Housekeep,
     /// Ask the other replicas which tombstones may expire.
     AskReplicas,
-    /// Queue a compaction run. No transaction before `until` is open, and no tombstone from `kept_from` on expires.
+    /// Queue a compaction run up to offset `until`, below which no transaction is open. The run keeps all tombstones at
+    /// or above `kept_from`.
     Pass {
         until: Offset,
         kept_from: Offset,
     },
     Copy(Arc<ColdCopySource>),
-    /// Cancel the compaction run or the copy. [`Event::PassEnded`] or [`Event::CopyEnded`] still follows.
+    /// Cancel the current compaction run or copy of cold files. The cancelled work still reports its end with
+    /// [`Event::PassEnded`] or [`Event::CopyEnded`].
     Cancel,
     /// Send [`Event::Look`] after this time at the latest.
     LookIn(Duration),
@@ -114,7 +116,7 @@ pub enum Command {
     Store(StoreRequest),
     /// Release the replica's permit for requests to the object store.
     EndTurn,
-    /// Wake the readers that wait for the store, or at the partition's start.
+    /// Wake the readers that are waiting for the object store, and those waiting at the partition's start offset.
     WakeReaders,
     /// Write a line to the node's log.
     Note(TieringLogEvent),
@@ -128,31 +130,32 @@ pub struct HistoryInputs<'f> {
     pub wall: Timestamp,
     /// Real time, which paces requests to the store even if a test has stopped the node's clock.
     pub instant: Instant,
-    /// Whether a backup is reading. No record is removed or compacted meanwhile, or a key could lose its old value
-    /// before the backup's end offset while its new value lies after it.
+    /// Whether a backup is running, which suspends retention and compaction. Compaction could otherwise remove a key's
+    /// value in favour of a newer one beyond the backup's end offset, and the backup would lack that key.
     pub is_held: bool,
     /// The names of the other nodes, for status messages.
     pub names: &'f Names,
     /// Whether the node may write cold files and has caught up with the catalogue. Until then, a replica may be running
     /// with outdated settings.
     pub is_current: bool,
-    /// Whether the replica has received confirmed settings since the node started or was last cut off. If not, the
-    /// cluster may have raised the retention limits, or turned compaction on or off.
+    /// Whether the topic's settings have been confirmed as current since the node started or was last disconnected from
+    /// the cluster. If not, retention limits may have been raised, or compaction turned on or off, without its
+    /// knowledge.
     pub has_current_settings: bool,
     /// The number of times that clients have requested compaction.
     pub requests: u64,
-    /// Whether the log has too many aborted transactions.
+    /// Whether the log has so many aborted transactions that a compaction run should purge their records.
     pub wants_purge: bool,
     pub cold: &'f ColdList,
     /// The records on the replica's disk, or `None` before the log's first recovery.
     pub local: Option<&'f dyn LocalRecords>,
-    /// The stable offset: no transaction before it is open.
+    /// The last stable offset, below which no transaction is open.
     pub stable: Offset,
-    /// The offset up to which a table's key index has read the records, or the largest offset if there is no index.
+    /// The offset up to which a table topic's key index has read the log, or the maximum offset if there is no index.
     pub compactable: Offset,
     /// The offset before which a client has deleted all records.
     pub deleted: Offset,
-    /// The term in which the replica leads.
+    /// The current term if this replica is the leader, and otherwise `None`.
     pub led: Option<Term>,
 }
 
@@ -177,7 +180,7 @@ impl LocalRecords for Local {
     }
 }
 
-/// A failure of a compaction run or a copy, as the status shows it.
+/// A failure to compact or to copy cold files, as it appears in the compaction status.
 #[derive(Debug, Clone)]
 pub struct CompactionFailure {
     pub(super) state: CompactionState,

@@ -1,15 +1,15 @@
-//! Tracks which tombstones the other replicas allow to expire. A reader may start at one replica and continue at
-//! another, so a tombstone stays until `delete.retention.ms` after every replica has removed the records that it
-//! deletes.
+//! Tracks which tombstones the other replicas allow to expire. A consumer may read a key from one replica and then
+//! switch to another, where it must still find the key's tombstone. A tombstone is therefore kept until
+//! `delete.retention.ms` after every replica has compacted away the key's older records.
 //!
-//! A replica makes a request when its own tombstones are old enough. A task of the node responds, based on the other
-//! replicas' reports.
+//! When a replica has tombstones that are old enough to expire, it requests an expiry limit. A node-wide task computes
+//! that limit from the other replicas' reports.
 
 use duramen_model::{Offset, ReplicaId};
 use std::time::Duration;
 
-/// The time that a replica waits for the tombstone expiry limit. After it, the replica continues and keeps all
-/// tombstones.
+/// The time that a replica waits to learn from its peers which tombstones may expire. After this timeout, compaction
+/// proceeds but keeps all tombstones.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// The maximum age at which a received tombstone expiry limit is still used.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
@@ -30,19 +30,19 @@ impl TombstoneExpiryLimit {
     }
 }
 
-/// One replica's request for an expiry limit, and the response. Times are monotonic.
+/// Tracks a replica's request to learn which tombstones may expire, and the response. Times are monotonic.
 #[derive(Debug, Clone, Default)]
 pub struct TombstoneExpiryState {
     asked_at: Option<Duration>,
     answer: Option<(TombstoneExpiryLimit, Duration)>,
     replicas: Vec<ReplicaId>,
-    /// The last time that a replica was seen to leave the partition. That replica may have served deleted keys until
-    /// then.
+    /// The last time that a replica was seen to leave the partition. Tombstones are kept for a full retention period
+    /// from then, because that replica may have been serving the deleted keys until it left.
     left_at: Option<Duration>,
 }
 
 impl TombstoneExpiryState {
-    /// Whether the replica is waiting for a response.
+    /// Returns whether the replica is waiting to learn which tombstones may expire.
     pub fn is_awaiting_response(&self) -> bool {
         self.asked_at.is_some()
     }
@@ -70,7 +70,8 @@ impl TombstoneExpiryState {
         self.answer = None;
     }
 
-    /// Takes the response, which is valid for one decision. Returns `None` while the request is pending.
+    /// Takes the tombstone expiry limit, which is valid for one compaction decision. If no recent limit is available,
+    /// starts a request, and returns `None` until the response arrives or the request times out.
     pub(super) fn take(
         &mut self,
         retention: Duration,

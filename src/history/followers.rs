@@ -1,11 +1,11 @@
-//! Tracks the progress of a leader's followers. Records that a follower lacks stay in the log, so that it does not need
-//! to copy cold files.
+//! Tracks the progress of a leader's followers for compaction. The leader does not compact records that a follower
+//! still lacks, so that the follower can catch up from the log instead of copying cold files.
 
 use duramen_api::partition::ReplicaProgress;
 use duramen_model::{NodeId, RaftIndex, ReplicaId};
 use std::time::Duration;
 
-/// The time after its last response for which a follower holds back compaction.
+/// The time after which compaction stops waiting for a follower that does not respond.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The followers that have responded to this leader.
@@ -30,7 +30,8 @@ impl FollowerTracker {
     ) {
         let before = std::mem::take(&mut self.0);
         for (&ReplicaProgress { replica, matched, is_active, .. }, is_connected) in others {
-            // `is_active` is reset at every election timeout, even for a follower that responds.
+            // Keep the earlier response time while `is_active` is false. Raft clears that flag at every election
+            // timeout, even for a follower that responds.
             let earlier = before.iter().find(|known| known.replica == replica);
             let answered_at = if is_active { Some(now) } else { earlier.map(|it| it.answered_at) };
             let follower =
@@ -39,8 +40,8 @@ impl FollowerTracker {
         }
     }
 
-    /// Returns the follower that is furthest behind, and its last entry. A compaction that a client has requested does
-    /// not wait for disconnected followers.
+    /// Returns the slowest follower that compaction must wait for, and its last index. If a client has requested the
+    /// compaction (`is_requested`), disconnected followers are ignored.
     pub(super) fn furthest_behind(
         &self,
         is_requested: bool,

@@ -1,10 +1,10 @@
-//! Decides what happens to a replica's old records: compaction runs, copies of a leader's cold files, uploads to the
-//! store, deletions there, and how all of these wait for backups. It is a pure state machine that turns events into
+//! A pure state machine that manages a replica's old records. It decides when to compact them, copy the leader's cold
+//! files, and upload or delete tiered objects, and when a running backup defers such work. It turns events into
 //! commands. Start reading at `HistoryStateMachine::step`.
 //!
-//! The log actor runs it (`runner/`), because its commands must be ordered with the log's appends and resets. After
-//! each event the actor publishes a copy of the state, which readers and reports use. The decisions about the store are
-//! in [`crate::tiering`].
+//! The log actor runs the state machine (`runner/`), because the commands must be ordered with the log's appends and
+//! resets. After each event, the actor publishes a copy of the state for readers and status reports. The decisions
+//! about the object store are in [`crate::tiering`].
 
 mod copies;
 mod events;
@@ -32,41 +32,42 @@ use duramen_metadata::injected;
 use passes::{CompactionRequestState, CompactionRunState, PendingBacklogMeasurement};
 use std::time::Duration;
 
-/// The delay after a failure before a compaction run or copy starts automatically.
+/// The delay before a failed compaction run or a failed copy of cold files is retried automatically.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The topic's settings that concern compaction.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HistoryPolicy {
-    /// Whether all closed segments become cold files. Otherwise compaction runs only if there are too many aborted
-    /// transactions.
+    /// Whether compaction regularly rewrites closed segments as cold files. If `false`, compaction runs only when the
+    /// log has too many aborted transactions.
     pub has_passes: bool,
     /// The retention time of tombstones, or `None` unless the topic is compacted by key.
     pub tombstone_retention: Option<Duration>,
-    /// Whether the passage of time alone may soon make a compaction run due.
+    /// Whether the topic's time limits are so short that compaction may soon become due even without new writes.
     pub has_short_times: bool,
 }
 
-/// The state of one replica. Times are monotonic.
+/// The state machine that manages one replica's old records. Its times come from the monotonic clock.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryStateMachine {
     policy: HistoryPolicy,
     /// The compaction status, without the fields that come from the list of cold files.
     status: CompactionStatus,
-    /// Set while housekeeping measures the backlog, as long as the result will still be valid.
+    /// The measurement of the compaction backlog that housekeeping is taking. It is cleared if an event makes the
+    /// result obsolete.
     measuring: Option<PendingBacklogMeasurement>,
     pass: Option<CompactionRunState>,
     request: CompactionRequestState,
     /// The number of client requests for compaction that have been accepted.
     requests_taken: u64,
-    /// The leader's cold files that this replica needs to copy. While this is set, the replica's own list of cold files
-    /// stays unchanged, because it may name some of those files.
+    /// The leader's cold files that this replica must copy to install a snapshot. While this is set, the replica must
+    /// not change its own cold files, because the snapshot may include some of them.
     wanted: Option<PendingColdCopy>,
     is_copying: bool,
     /// The earliest time to retry after a failure.
     retry_at: Duration,
-    /// The earliest start of the next compaction run after one that changed nothing. Without this pause, such runs
-    /// would repeat endlessly.
+    /// The time until which compaction pauses after a run that changed nothing. The pause keeps such runs from
+    /// repeating in a tight loop.
     pause_until: Duration,
     /// The damage that a reader found in a cold file. The text names the file.
     damage: Option<String>,
@@ -83,7 +84,7 @@ impl HistoryStateMachine {
         Self { policy, tier, ..Self::default() }
     }
 
-    /// Returns the state for a new incarnation of the log actor. No work of an earlier incarnation continues.
+    /// Returns the state with which the log actor continues after a restart. Work that was in progress is forgotten.
     pub fn restarted(&self) -> Self {
         Self {
             status: self.status.clone(),
@@ -95,8 +96,8 @@ impl HistoryStateMachine {
         }
     }
 
-    /// Takes over a topic's settings. While work may be running, use [`Event::SettingsChanged`] instead. A tiered
-    /// replica stays tiered, because the store may have the only copy of its old records.
+    /// Applies a topic's settings without cancelling any work. If work may be running, use [`Event::SettingsChanged`]
+    /// instead. Tiering is never turned off, because the object store may have the only copy of the old records.
     pub fn set_settings(&mut self, policy: HistoryPolicy, tier: Option<TierSettings>) {
         self.policy = policy;
         let Some(settings) = tier else { return };
@@ -106,7 +107,7 @@ impl HistoryStateMachine {
         }
     }
 
-    /// Cancels the work that was decided under the old rules, and lets the next housekeeping decide again.
+    /// Cancels any compaction planned under the old rules, so that the next housekeeping run plans it afresh.
     fn on_rules_changed(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         self.cancel_compaction(out);
         self.retry_at = Duration::ZERO;
@@ -201,7 +202,7 @@ impl HistoryStateMachine {
         self.status.reason = reason.into();
     }
 
-    /// Reports a failure, which has changed nothing, and delays the next attempt.
+    /// Shows a failure in the compaction status, and delays the next attempt by `RETRY_AFTER`.
     fn record_failure(
         &mut self,
         CompactionFailure { state, reason }: CompactionFailure,
@@ -225,7 +226,7 @@ impl HistoryStateMachine {
         &self.expiry
     }
 
-    /// Whether housekeeping should run in every round, even without writes.
+    /// Returns whether housekeeping must run periodically for this replica, even if nothing is written to it.
     pub fn needs_periodic_housekeeping(&self) -> bool {
         self.wants_reminder
     }
@@ -235,13 +236,13 @@ impl HistoryStateMachine {
         self.awaits_settings
     }
 
-    /// Whether this damage of a cold file is known.
+    /// Returns whether cold file damage with this description has already been recorded.
     pub fn knows_damage(&self, reason: &str) -> bool {
         self.damage.as_deref() == Some(reason)
     }
 
-    /// Returns the compaction status, or `None` if the replica neither has, creates nor copies cold files. For
-    /// `requests`, see [`HistoryInputs::requests`].
+    /// Returns the compaction status, or `None` if the replica does not use cold files. `requests` is the number of
+    /// client requests for compaction, as in [`HistoryInputs::requests`].
     pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
         let is_in_use = self.policy.has_passes || list.is_some_and(|list| !list.is_empty());
         if !is_in_use && matches!(self.status.state, CompactionState::Clean | CompactionState::Off)
@@ -253,7 +254,7 @@ impl HistoryStateMachine {
         if status.reason.is_empty() {
             status.reason = "the replica has not checked its segments yet".into();
         }
-        // Even an empty list carries the counters, which must not decrease.
+        // Use the list of cold files even if it is empty, because it holds cumulative counters that must not decrease.
         let Some(list) = list else { return Some(status) };
         let is_listed = |damage: &&String| list.files.iter().any(|it| damage.contains(&it.name()));
         if let Some(damage) = self.damage.as_ref().filter(is_listed) {

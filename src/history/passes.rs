@@ -12,18 +12,18 @@ use std::time::Duration;
 
 /// The pause after a compaction run that changed nothing.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The pause after the compactor has rejected a compaction run. It is short, because a retry costs little, and because
-/// copies of cold files are delayed by the pause too.
+/// The delay before retrying a compaction run that the compactor rejected. It is short because a retry is cheap, and
+/// because the replica cannot start copying cold files from its leader during the delay.
 const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
 /// The steps of one housekeeping run, which the open log executes in this order.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HousekeepingPlan {
-    /// Remove all cold files that are not listed.
+    /// Whether to remove the cold files that are not in the replica's list, such as copies for an abandoned snapshot.
     pub discards_copies: bool,
     /// The constraints on removing old records, or `None` if nothing may be removed because a backup is reading.
     pub removal: Option<RemovalConstraints>,
-    /// Close the open segment, for a client's request.
+    /// Whether to close the active segment, so that a compaction requested by a client includes the newest records.
     pub closes_segment: bool,
     pub measure: Option<BacklogMeasurementPlan>,
 }
@@ -31,16 +31,17 @@ pub struct HousekeepingPlan {
 /// The constraints on the removal of old records.
 #[derive(Debug, Clone, Copy)]
 pub struct RemovalConstraints {
-    /// The list of cold files must stay as it is.
+    /// Whether the list of cold files must stay unchanged, because the replica is copying its leader's cold files.
     pub keeps_list: bool,
-    /// Whether a compaction run is queued or active. Retention by segment would then leave a gap behind the files that
-    /// the run writes. No cold file is removed meanwhile either, or the run of a busy topic might never finish. A
-    /// queued run counts because it may begin during housekeeping.
+    /// Whether a compaction run is active, or is queued and could start during housekeeping.
+    ///
+    /// If so, retention must not remove segments, which would leave a gap between the run's new cold files and the log.
+    /// It must not remove cold files either, because the run of a busy topic might then never finish.
     pub is_passing: bool,
-    /// Whether records are removed because of their age or the partition's size. Records that a client has deleted, or
-    /// that a service has released, are removed in any case.
+    /// Whether to enforce the retention limits on age and size. Records that a client has deleted, or that an internal
+    /// service no longer needs, are removed regardless.
     pub applies_limits: bool,
-    /// In a tiered replica: the store is known to have the records below this offset.
+    /// For a tiered replica, the offset below which records are known to be in the object store.
     pub granted: Option<Offset>,
 }
 
@@ -56,11 +57,11 @@ pub struct BacklogMeasurementPlan {
 /// The result of a housekeeping run.
 #[derive(Debug, Default)]
 pub struct HousekeepingOutcome {
-    /// Nothing was removed, because a backup is reading.
+    /// Whether retention was skipped because a backup is running.
     pub is_held: bool,
-    /// In a tiered replica: local retention would remove the records below this offset.
+    /// For a tiered replica, the offset below which local retention would remove records once they are uploaded.
     pub wanted: Option<Offset>,
-    /// The log's end offset when the open segment was closed for a request.
+    /// The offset at which the active segment was closed, if a client's request for compaction required that.
     pub closed_at: Option<Offset>,
     /// The measured backlog, or `None` if the replica needs no compaction at all.
     pub measured: Option<Box<BacklogMeasurement>>,
@@ -74,8 +75,8 @@ pub struct BacklogMeasurement {
     pub stable: Offset,
     pub committed: Offset,
     pub log_end: Offset,
-    /// The follower of [`BacklogMeasurementPlan`] and the end offset of its log. The offset is `None` if the follower
-    /// needs the cold files.
+    /// The slowest follower, from [`BacklogMeasurementPlan`], and its log end offset. The offset is `None` if the
+    /// follower is so far behind that it must copy the cold files.
     pub follower: Option<(NodeId, Option<Offset>)>,
 }
 
@@ -85,7 +86,7 @@ pub enum CompactionRunOutcome {
         took: Duration,
         has_changed: bool,
     },
-    /// The run was cancelled, a backup began, or the list of cold files had changed.
+    /// The compaction run stopped early, because it was cancelled, a backup began, or the list of cold files changed.
     Abandoned {
         has_changed: bool,
     },
@@ -99,7 +100,7 @@ pub enum CompactionRunOutcome {
 #[derive(Debug, Clone)]
 pub(super) struct PendingBacklogMeasurement {
     kept_from: Offset,
-    /// The reason why tombstones stay even though they are old enough on this replica.
+    /// The reason why tombstones must be kept although they are old enough to expire on this replica.
     held: Option<String>,
 }
 
@@ -116,16 +117,17 @@ pub(super) struct CompactionRunState {
 pub(super) enum CompactionRequestState {
     #[default]
     None,
-    /// The open segment is not closed yet.
+    /// The request has been accepted, and the active segment still has to be closed.
     New,
-    /// The open segment was closed at this offset.
+    /// The active segment has been closed at this offset, up to which the log is to be compacted.
     Upto(Offset),
     /// The compaction run has finished. The next housekeeping run removes the segments that the cold files now cover.
     Passed,
 }
 
 impl HistoryStateMachine {
-    /// Plans a housekeeping run. [`Event::Housekept`](super::Event::Housekept) arrives before the next call.
+    /// Plans a housekeeping run. The caller must report the outcome with
+    /// [`Event::Housekept`](super::Event::Housekept) before calling this method again.
     pub fn plan_housekeeping(
         &mut self,
         followers: &FollowerTracker,
@@ -159,7 +161,7 @@ impl HistoryStateMachine {
         self.pass.is_some_and(|pass| !pass.is_cancelled)
     }
 
-    /// Cancels the compaction run, and discards any measurement that could lead to one.
+    /// Cancels the compaction run, and discards any pending backlog measurement so that it cannot start another run.
     pub(super) fn cancel_compaction(&mut self, out: &mut Vec<Command>) {
         self.measuring = None;
         if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
@@ -168,7 +170,7 @@ impl HistoryStateMachine {
         }
     }
 
-    /// Whether a requested compaction run is neither queued nor active.
+    /// Returns whether a client has requested a compaction run that has not been queued or started yet.
     pub fn has_waiting_request(&self, requests: u64) -> bool {
         self.is_requested(requests) && !matches!(self.status.state, State::Queued | State::Running)
     }
@@ -188,7 +190,7 @@ impl HistoryStateMachine {
             self.requests_taken = requests;
             self.expiry.discard_response();
         } else if self.request == CompactionRequestState::Passed && self.status.state.is_trouble() {
-            // The requested run has failed. The status keeps showing the failure.
+            // The requested compaction run has failed, so the request is over. The status keeps showing the failure.
             self.request = CompactionRequestState::None;
         }
     }
@@ -281,8 +283,8 @@ impl HistoryStateMachine {
         }
     }
 
-    /// Returns the offset up to which compaction is due and whether a client requested it, or the reason why it is not
-    /// due.
+    /// Decides whether to compact now. If so, returns the offset to compact up to, and whether a client requested the
+    /// run. Otherwise returns the state and the reason to show in the compaction status.
     fn decide(
         &mut self,
         it: &BacklogMeasurement,
@@ -304,7 +306,7 @@ impl HistoryStateMachine {
             None => it.committed,
         };
         let held_by = if needed < it.stable { it.follower.map(|(node, _)| node) } else { None };
-        // The end of the log may have been truncated since the request.
+        // Clamp the requested offset to the log's end, because the log may have been truncated since the request.
         if matches!(self.request, CompactionRequestState::Upto(end) if end.min(it.log_end) <= it.committed.min(needed))
         {
             return Ok((backlog.until, true));
@@ -324,7 +326,7 @@ impl HistoryStateMachine {
         })
     }
 
-    /// Records why compaction is waiting, and why tombstones stay if other replicas hold them back.
+    /// Records in the status why compaction is waiting. `held` says why other replicas keep tombstones from expiring.
     fn record_wait_reason(&mut self, state: State, reason: String, held: Option<String>) {
         let is_soon = matches!(state, State::Follower | State::Transaction | State::Queued);
         self.wants_reminder = is_soon || self.policy.has_short_times;
@@ -340,7 +342,7 @@ impl HistoryStateMachine {
         self.end_request();
     }
 
-    /// Records that a backup has deferred housekeeping, so that it runs again even without new writes.
+    /// Records that housekeeping was deferred for a backup, so that it is retried even without new writes.
     fn defer_for_backup(&mut self) {
         self.wants_reminder = true;
         if self.policy.has_passes && !self.status.state.is_trouble() {

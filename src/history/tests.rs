@@ -1,5 +1,5 @@
-//! The state machine under seeded schedules: work ends in any order and with any outcome, beside snapshots, backups,
-//! restarts and a store that fails.
+//! Tests the state machine under seeded random schedules. Work completes in any order and with any outcome, interleaved
+//! with snapshots, backups, restarts and object store failures.
 
 use super::*;
 use crate::log::LogError;
@@ -182,7 +182,7 @@ impl HistorySimulation {
         }
     }
 
-    /// Lets time pass, and one piece of work begin or end.
+    /// Advances the clock, and starts or completes one randomly chosen piece of work.
     fn step(&mut self) {
         self.now += Duration::from_millis(self.chance.below(1_000));
         let event = match self.chance.below(6) {
@@ -282,7 +282,7 @@ impl HistorySimulation {
                 (self.store.with(object), ObjectStoreResponse::Uploaded(object))
             }
         };
-        // A request that fails may have had its effect.
+        // Simulate that a request may take effect even though it reports a failure.
         let has_failed = self.fault(8);
         if !has_failed || self.chance.coin() {
             self.store = store;
@@ -290,7 +290,7 @@ impl HistorySimulation {
         if has_failed { ObjectStoreResponse::Failed("no".into()) } else { answer }
     }
 
-    /// Runs with faults, and then without any until `is_done`.
+    /// Runs the simulation with faults, and then without faults until `is_done` holds.
     fn run(&mut self, is_done: impl Fn(&Self) -> bool) -> bool {
         for _ in 0..1_500 {
             self.disturb();

@@ -18,11 +18,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The service name that marks the internal topic.
+/// The service name by which the catalogue identifies the directory's internal topic.
 const SERVICE: &str = "directory";
 const PARTITION: u32 = 0;
-/// The replication factor of the directory's topic. It is the maximum, because a node with a replica can serve lookups
-/// without contacting another node.
+/// The replication factor of the directory's topic. The highest allowed value is used, because a node with a replica
+/// can serve lookups without contacting another node.
 const REPLICATION_FACTOR: u32 = 7;
 /// The timeout for a request, including the creation of the topic at the first registration.
 const CREATION_MAX: Duration = Duration::from_secs(10);
@@ -86,8 +86,8 @@ impl NodeServiceDirectory {
             if matches!(request, DirectoryRequest::Register { .. }) {
                 self.create().await?;
             } else {
-                // If the topic does not exist, nothing was ever registered. Confirm that first, because this node's
-                // catalogue may be stale.
+                // If the topic does not exist, nothing was ever registered. This node's catalogue may be stale, though,
+                // so bring it up to date and look for the topic again.
                 self.topics.control().confirm().await.map_err(|_| DirectoryError::Busy)?;
                 if self.topic().is_none() {
                     return Ok(Vec::new());

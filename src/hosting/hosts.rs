@@ -25,10 +25,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The pause after failing to create a topic on demand, because clients keep requesting it.
+/// The delay after a failure to create a service's internal topic. Without it, every client request would trigger
+/// another attempt.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
-/// The pause before a host is started again after its replica has stopped, because a stopped replica stays in the
-/// node's replica registry for a moment.
+/// The delay before a service is started again on a partition whose replica has stopped. The stopped replica stays in
+/// the node's registry for a moment, so an immediate retry would find it again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// An error that prevented the creation of a service's topic.
@@ -53,8 +54,8 @@ type RunningServiceHandles<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 #[derive(Debug, Clone)]
 pub(crate) struct ServiceHostPlacement {
     parent: Supervisor,
-    /// The shard, or `None` for the control thread. The reference is weak because a task on the shard holds this value,
-    /// and a strong reference would keep the shard running.
+    /// The shard thread, or `None` for the control thread. The reference is weak because a task on that thread holds
+    /// this value, so a strong reference would keep the thread running for ever.
     shard: Option<Weak<Shard>>,
 }
 
@@ -67,7 +68,8 @@ impl ServiceHostPlacement {
         Self { parent, shard }
     }
 
-    /// Returns the thread for the hosts. The shard disappears only when the node shuts down.
+    /// Returns the thread on which the service runs. Falls back to the control thread if the shard thread is gone,
+    /// which happens only while the node shuts down.
     pub fn thread(&self) -> ActorThread {
         self.shard.as_ref().and_then(Weak::upgrade).map_or(ActorThread::Control, ActorThread::Shard)
     }
@@ -83,16 +85,17 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 }
 
 pub(crate) struct ServiceHosts<S: Service> {
-    /// The service name that marks the service's internal topics.
+    /// The name by which the catalogue identifies this service's internal topics.
     service: &'static str,
     topics: NodeTopics,
     clock: Arc<dyn Clock>,
-    /// Creates an empty state machine for a partition. Called at each start.
+    /// Creates an empty state machine. It is called each time the service starts on a partition.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
     running: ArcSwap<RunningServiceHandles<S>>,
-    /// The paths of the host actors in the supervision tree. The actors stay there while the task restarts.
+    /// The path of the actor that runs the service on each partition. These actors survive a restart of the task that
+    /// manages them.
     actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
-    /// The incarnation of the task that is currently running, if any.
+    /// A number that identifies the current run of the service's task, or `None` while the task is not running.
     task: watch::Sender<Option<u64>>,
     task_starts: AtomicU64,
 }
@@ -146,8 +149,8 @@ impl<S: Service> ServiceHosts<S> {
         control.is_current() && control.catalogue().is_founded()
     }
 
-    /// Creates a topic for the service on behalf of a client, or finds the existing one with this name, and returns its
-    /// id. Waits until this node knows all topics, including the new one. The caller must apply a timeout.
+    /// Creates an internal topic for the service unless it exists, and returns its id. Waits until this node's
+    /// catalogue is current and includes the topic. The caller must apply a timeout.
     pub async fn create_topic(
         &self,
         name: TopicName,
@@ -209,11 +212,12 @@ impl<S: Service> ServiceHosts<S> {
         }
     }
 
-    /// Keeps a host running for each replica that the catalogue places on this node, until the node stops.
+    /// Keeps the service running on each local replica of its internal topics, until the node stops.
     pub async fn run(self: Arc<Self>, place: ServiceHostPlacement) {
         let start = self.task_starts.fetch_add(1, Ordering::Relaxed);
         self.task.send_replace(Some(start));
-        // Clear only our own incarnation: a task on a hung thread may exit long after its successor has started.
+        // On exit, mark the task as stopped only if it has not been restarted. A task on a hung thread may exit long
+        // after its replacement has started.
         let _running = OnDrop(|| {
             self.task.send_if_modified(|task| task.take_if(|it| *it == start).is_some());
         });
@@ -228,8 +232,8 @@ impl<S: Service> ServiceHosts<S> {
         }
     }
 
-    /// Starts and removes hosts to match the catalogue. Returns false if a host could not be started because another
-    /// service's host still has its name.
+    /// Starts and removes the service's per-partition actors (hosts) to match the catalogue. Returns `false` if one
+    /// could not be started because an actor of another service still has the same name.
     async fn reconcile_hosts(
         self: &Arc<Self>,
         catalogue: &Catalogue,
@@ -247,8 +251,8 @@ impl<S: Service> ServiceHosts<S> {
         let known = self.actors.lock().clone();
         // Remove old hosts first, because a new topic may have the name of a deleted one.
         for (hosted, path) in known.iter().filter(|(hosted, _)| !wanted.contains_key(hosted)) {
-            // Removal fails only if an earlier incarnation of the task has removed the host, or if the node is
-            // stopping.
+            // Ignore a failure. It means that the host was already removed before this task restarted, or that the
+            // node is stopping.
             let _ = parent.handle().remove(path).await;
             self.actors.lock().remove(hosted);
         }
@@ -269,7 +273,7 @@ impl<S: Service> ServiceHosts<S> {
         self.actors.lock().len() == wanted.len()
     }
 
-    /// Serves one partition whenever the task is running and the replica is on this node.
+    /// Runs the service on one partition, whenever the service's task is running and this node has a replica.
     async fn run_host(self: Arc<Self>, hosted: HostedPartition) {
         let mut task = self.task.subscribe();
         while task.wait_for(Option::is_some).await.is_ok() {

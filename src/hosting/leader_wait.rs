@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The backoff after which a request is retried anyway, because nothing signals that a known leader has loaded its
-/// state or is reachable again.
+/// The backoff for retrying a request while the leader stays the same. Polling is needed because there is no
+/// notification when a leader has loaded its state or becomes reachable again.
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(100));
 
 /// Wakes a request as soon as its topic exists or its partition has a new leader.
@@ -32,7 +32,8 @@ impl<'t> LeaderWait<'t> {
         Self { leadership, catalogues, last_leader: None, backoff: BACKOFF }
     }
 
-    /// Resolves when another attempt may succeed. `group` is `None` while the catalogue lacks the service's topic.
+    /// Waits until a retry may succeed. `group` is the Raft group of the service's partition, or `None` if the
+    /// service's topic is not in the catalogue yet.
     pub async fn next_attempt(&mut self, group: Option<GroupId>) {
         let pause = self.backoff.next_pause();
         if timeout(pause, self.until_changed(group)).await.is_ok() {

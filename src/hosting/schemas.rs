@@ -1,4 +1,4 @@
-//! The schema registry on this node. Its internal topic is created with the first change.
+//! Hosts the schema registry on this node. Its internal topic is created at the first write to the registry.
 
 use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
 use crate::replicas::topics::NodeTopics;
@@ -16,12 +16,12 @@ use duramen_supervision::Supervisor;
 use std::fmt;
 use std::sync::Arc;
 
-/// The candidate names for the internal topic, since a user's topic may have either. `_schemas` is left to external
-/// registries that run next to the cluster.
+/// The names to try for the registry's internal topic. The second is a fallback in case a user's topic has the first.
+/// `_schemas` is not used, so that an external schema registry can still store its data in this cluster.
 const NAMES: [&str; 2] = ["__duramen_schemas", "__duramen_schema_registry"];
 const PARTITION: u32 = 0;
-/// The replication factor of the registry's topic. It is the maximum, so that `duramen recover` finds the schemas on
-/// any surviving node.
+/// The replication factor of the registry's topic. The highest allowed value is used, so that `duramen recover` finds
+/// the schemas on any surviving node.
 const REPLICATION_FACTOR: u32 = 7;
 
 /// A handle to this node's schema registry. Cheap to clone.
@@ -57,7 +57,7 @@ impl NodeSchemaRegistry {
         self.hosts.topics_in(&catalogue).next().map(|(name, topic)| (name.clone(), topic.id))
     }
 
-    /// Returns the local host of the registry, or an error if another node leads.
+    /// Returns a handle to the registry service on this node, or an error if another node leads its partition.
     fn host(
         &self,
         name: &TopicName,
@@ -73,7 +73,7 @@ impl NodeSchemaRegistry {
 
     async fn snapshot(self) -> Result<Arc<Registry>, SchemasError> {
         if self.topic().is_none() {
-            // This node's catalogue may not include the topic yet.
+            // Bring the catalogue up to date, because the registry's topic may exist without this node knowing yet.
             self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
         }
         let Some((name, id)) = self.topic() else { return Ok(Arc::default()) };

@@ -1,4 +1,4 @@
-//! Serves requests from clients and other nodes to start checks and to report their results.
+//! Serves requests from clients and other nodes to start integrity checks and to report their results.
 
 use super::{CheckRequestState, IntegrityCheckTarget, IntegrityChecker};
 use crate::replicas::topics::NodeTopics;

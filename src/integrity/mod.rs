@@ -1,7 +1,7 @@
 //! Finds damage in the files of this node's replicas, and remembers the damage until it is repaired. Start with
 //! `IntegrityChecker`.
 //!
-//! One task runs three loops concurrently: slow background rounds over all files, checks that clients request, and
+//! One task runs three loops concurrently: a slow background scan of all files, the checks that clients request, and
 //! checks of files in which a reader hit an error. The task occupies a thread only while it reads.
 
 mod api;
@@ -37,7 +37,7 @@ use tokio::sync::Notify;
 /// error.
 const SUSPECTS_PAUSE: Duration = Duration::from_millis(500);
 
-/// The raw id of a group, and the incarnation of its replica on this node.
+/// Identifies a local replica by the raw id of its Raft group and by its incarnation.
 type CheckedReplicaKey = (u64, u32);
 
 /// Checks the files of a node's replicas for damage. Each node has one checker.
@@ -108,7 +108,8 @@ impl IntegrityCheckTarget {
         Some(Files { log: published.view()?, cold: published.history().store() })
     }
 
-    /// Requests a checkpoint. If the request is rejected, the checkpoint after the next write has the same effect.
+    /// Asks the replica's log to write a checkpoint. A rejection is ignored, because the log also writes a checkpoint
+    /// after its next write.
     fn checkpoint(&self) {
         if let Some(started) = self.local.as_ref().and_then(|local| local.started()) {
             let _ = started.log.tell(RunRetention);
@@ -168,7 +169,7 @@ impl IntegrityChecker {
         }
     }
 
-    /// Returns all local replicas, sorted by group.
+    /// Returns all local replicas, sorted by Raft group id.
     fn targets(&self) -> Vec<IntegrityCheckTarget> {
         let partitions =
             self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
@@ -226,7 +227,7 @@ impl IntegrityChecker {
             }
         };
         let outcome = self.check_replica(target, &count).await;
-        // A request that arrived in the meantime gets its own check.
+        // Do not overwrite a new request that arrived during this check, because it needs a check of its own.
         if let Some(request @ CheckRequestState::Running { .. }) =
             self.requests.lock().get_mut(&target.key)
         {

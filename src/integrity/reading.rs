@@ -12,7 +12,7 @@ use slog::{error, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minimum size that one read counts as for rate limiting. This bounds the reads per second when files are small.
+/// The minimum number of bytes charged to the rate limit for one read. This bounds the reads per second of small files.
 const STEP_BYTES_MIN: u64 = 32 << 10;
 /// The maximum number of attempts to check a file that the log keeps replacing.
 const ATTEMPTS_MAX: u32 = 3;
@@ -37,8 +37,8 @@ impl IntegrityChecker {
         Err("its log is not open".into())
     }
 
-    /// Checks a file, if the replica still has it. `count` is called with the size of each step. Fails if it cannot be
-    /// determined whether the file is intact.
+    /// Checks a file for damage, unless the replica has removed it. `count` is called with the size of each read. An
+    /// error means that the check was inconclusive, not that the file is damaged.
     pub(super) fn check_file<'a>(
         &'a self,
         target: &'a IntegrityCheckTarget,
@@ -69,7 +69,8 @@ impl IntegrityChecker {
             let Some(files) = self.files_of(target).await? else { return Ok(()) };
             let Some(check) = files.check(&file.name) else { return Ok(()) };
             let (verdict, check) = self.read(check, rate, count).await;
-            // A recovery may have changed the files, which a view from before the recovery would not show.
+            // Discard the result and try again if the log was recovered or reset during the check, because the files
+            // may have changed.
             let now = self.current(target).filter(has_stable_files);
             let is_same = |now: &IntegrityCheckTarget| {
                 now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log))
@@ -127,7 +128,7 @@ impl IntegrityChecker {
         }
     }
 
-    /// Records the result for a file, replacing any earlier result.
+    /// Records the damage found in a file, or clears its earlier damage record if `found` is `None`.
     async fn record_file_result(
         &self,
         target: &IntegrityCheckTarget,

@@ -11,11 +11,12 @@ use slog::{Logger, warn};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The name of the file in the data directory. It contains JSON in the file format of [`stable`].
+/// The name of the file in the data directory that stores the check state, as JSON in the file format of [`stable`].
 pub(super) const NAME: &str = "checks";
 const MAGIC: [u8; 4] = *b"DRck";
 const VERSION: u32 = 1;
-/// The maximum number of damaged files that are recorded per replica. A repair replaces the unrecorded ones too.
+/// The maximum number of damaged files that are recorded per replica. A complete list is not needed, because a repair
+/// replaces the whole replica.
 const FINDINGS_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,11 +36,11 @@ pub(super) struct PersistedCheckState {
 pub(super) struct CheckRoundCursor {
     pub group: u64,
     pub offset: Offset,
-    /// Whether some file could not be read.
+    /// Whether this scan has skipped a file that it could not read.
     pub has_skipped: bool,
 }
 
-/// The first damage in a file.
+/// A record of the first damaged position that was found in a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileDamageRecord {
     pub replica: CheckedReplicaKey,
@@ -53,8 +54,8 @@ pub(super) struct FileDamageRecord {
 }
 
 impl PersistedCheckState {
-    /// Loads the check state, blocking on disk I/O. If the file is unreadable, the state is empty, so a background scan
-    /// is due and finds the damage again.
+    /// Loads the check state, blocking on disk I/O. An unreadable file yields an empty state. That is safe, because a
+    /// new background scan then finds any damage again.
     pub fn load(disk: &dyn Disk, path: &Path, logger: &Logger) -> Self {
         let loaded = match stable::read(disk, path, MAGIC, VERSION) {
             Ok((_, bytes)) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
@@ -98,7 +99,7 @@ impl IntegrityChecker {
         let disk = Arc::clone(&self.disk);
         let path = self.path.clone();
         let saving = Arc::clone(&self.saving);
-        // Lock before reading the record, so that an older version never overwrites a newer one.
+        // Take the lock before serialising the state, so that an older state never overwrites a newer one on disk.
         let turn = saving.lock_owned().await;
         let bytes = serde_json::to_vec(&*self.record.lock()).expect("plain values");
         let written = blocking(move || {

@@ -14,8 +14,8 @@ use duramen_observe::metrics::catalogue as of;
 const NAMED_MAX: usize = 3;
 
 impl IntegrityChecker {
-    /// Returns the damaged files that a replica still has. If the replica failed to start, returns a single entry
-    /// without a file name.
+    /// Returns the replica's files that are known to be damaged and have not been removed since. If the replica failed
+    /// to start, returns a single entry without a file name.
     pub(super) fn damage_of(&self, target: &IntegrityCheckTarget) -> Vec<pb::DamagedFile> {
         let files = target.files();
         if files.is_none()
@@ -83,7 +83,7 @@ impl IntegrityChecker {
         self.facts().into_iter().map(condition).collect()
     }
 
-    /// Returns the value of the node label that lists its damaged replicas, or `None` if there are none.
+    /// Returns the value for the label that lists this node's damaged replicas, or `None` if there are none.
     pub fn label(&self) -> Option<String> {
         let damaged = self.damaged();
         let replicas = damaged.iter().filter_map(
@@ -94,8 +94,8 @@ impl IntegrityChecker {
         damaged_label(&replicas.collect::<Vec<_>>())
     }
 
-    /// Makes damaged leaders hand over once the controller prefers another replica. Otherwise they would wait for the
-    /// preferred replica to catch up, which it cannot do if it needs the damaged records.
+    /// Makes each damaged leader transfer leadership once the controller prefers another replica. A leader normally
+    /// waits for the preferred replica to catch up, but that never happens if the replica needs the damaged records.
     pub fn hand_over(&self, catalogue: &Catalogue) {
         for (IntegrityCheckTarget { handle, local, .. }, _) in self.damaged() {
             let (Some(handle), Some(local)) = (handle, local) else { continue };

@@ -8,7 +8,8 @@ use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
 use std::time::Duration;
 
-/// The delay before the first background scan after a start, which leaves the disk to recovery and catching up.
+/// The delay between the node's start and the first background scan, so that the scan does not compete for the disk
+/// with recovery and replication.
 const START_PAUSE: Duration = Duration::from_secs(60);
 /// The minimum interval between saves of the background scan's position. The position is saved only between files.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);

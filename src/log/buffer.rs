@@ -1,5 +1,4 @@
-//! Reused buffers for reads. Without them a fast read would spend much of its time on
-//! zeroing memory that the disk is about to fill, and on freeing it.
+//! A pool of reusable read buffers. Without it, a fast read would spend much of its time zeroing and freeing memory.
 //!
 //! Each thread keeps a few buffers of its own, so that nothing is shared or locked.
 
@@ -9,15 +8,15 @@ use std::ops::{Deref, DerefMut, Range};
 
 /// The maximum number of unused buffers that a thread keeps.
 const KEPT_MAX: usize = 4;
-/// The size of the largest buffer that a thread keeps. It matches how much Kafka's clients fetch per partition. Larger
-/// reads allocate.
+/// The size of the largest buffer that is kept for reuse. It matches the default fetch size per partition of Kafka's
+/// clients. A larger read allocates a new buffer.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A buffer to read into. Until it is filled, it holds bytes of earlier reads.
+/// A read buffer from this thread's pool. It is not zeroed, so it holds data of earlier reads until it is filled.
 #[derive(Debug)]
 pub(super) struct PooledReadBuffer {
     memory: Vec<u8>,
@@ -39,7 +38,8 @@ impl PooledReadBuffer {
         Self { memory, len }
     }
 
-    /// Shares a part of the buffer without a copy. The memory is reused when the last user drops it.
+    /// Converts the range `part` of this buffer into `Bytes` without copying. The memory returns to the pool when the
+    /// last clone is dropped.
     pub fn share(self, part: Range<usize>) -> Bytes {
         Bytes::from_owner(self).slice(part)
     }

@@ -1,5 +1,7 @@
-//! The checkpoint file, which periodically records how much of the log is durable. It shortens the scan at start-up,
-//! distinguishes damage before it from a torn tail, and keeps the log's start from moving backwards.
+//! The checkpoint file, which periodically records the position up to which the log is durable.
+//!
+//! Recovery uses this position to shorten its scan, and to tell corruption (before the position) from a torn write
+//! (after it). The file also stores the log's start offset, so that a crash cannot move that offset backwards.
 
 use super::disk::Disk;
 use super::error::LogError;
@@ -10,20 +12,21 @@ use std::path::{Path, PathBuf};
 const MAGIC: [u8; 4] = *b"DRcp";
 const VERSION: u32 = 1;
 const FIXED_BYTES: usize = 96;
-/// A flag, stored above the 32 bits of the log's identity, which says that the time index holds the records' own
-/// timestamps. Older versions took the timestamps from batch headers, wrote 0 here, and read only the identity.
+/// A flag that marks the time index as built from the records' timestamps. Older releases built it from batch headers.
+/// The flag shares a 64-bit field with the log's 32-bit identity, whose upper half older releases write as 0 and
+/// ignore.
 const TIMES_OF_RECORDS: u64 = 1 << 32;
 
 /// A position between two frames, up to which the log is synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct DurableLogPosition {
-    /// The segment's base offset.
+    /// The base offset of the segment that contains this position.
     pub base: Offset,
     /// The position in the segment at which the next frame begins.
     pub position_bytes: u64,
-    /// The number of Raft entries in the segment before that position.
+    /// The number of Raft entries in the segment before `position_bytes`.
     pub entries: u64,
-    /// The last entry before that position.
+    /// The index of the last Raft entry before `position_bytes`.
     pub index: RaftIndex,
     /// The offset of the next record.
     pub next: Offset,
@@ -35,19 +38,20 @@ pub(super) struct Checkpoint {
     pub mark: DurableLogPosition,
     /// The first offset that may be read.
     pub log_start: Offset,
-    /// The first Raft entry present.
+    /// The index of the first Raft entry that is still in the log.
     pub first_index: RaftIndex,
     /// The term of the entry before `first_index`.
     pub previous_term: Term,
     /// The creation time of the segment that contains the durable position, `mark`.
     pub segment_since: Timestamp,
-    /// The log's identity; see the frame header.
+    /// The id that was chosen when the log was created, and that every frame header repeats.
     pub identity: u32,
     /// True if the log was closed cleanly, with nothing after the durable position.
     pub clean: bool,
-    /// True while the log is being reset: the segments on disk belong to the old log.
+    /// Whether a reset of the log is in progress, in which case all segments on disk are obsolete.
     pub begins_anew: bool,
-    /// The time index of the segment that contains `mark`, up to that position. Empty if it cannot be trusted.
+    /// The encoded time index of the segment that contains `mark`, covering the records before `mark`. It is empty if
+    /// the stored index cannot be trusted.
     pub times: Vec<u8>,
 }
 
@@ -56,9 +60,10 @@ impl Checkpoint {
         directory.join("checkpoint")
     }
 
-    /// Returns whether the segment at `base` belongs to the log. A segment that retention removed and a crash brought
-    /// back does not, because the start never moves backwards. After an interrupted reset no segment does, not even a
-    /// new one.
+    /// Returns whether recovery should keep the segment with base offset `base`.
+    ///
+    /// A segment below `log_start` is not kept: retention removed it, and it reappeared after a crash. If a reset of
+    /// the log was interrupted, no segment is kept, not even one that the reset created.
     pub fn keeps(&self, base: Offset) -> bool {
         base >= self.log_start && !self.begins_anew
     }
@@ -108,8 +113,8 @@ impl Checkpoint {
             begins_anew: field(10) == 2,
             times: if field(9) & TIMES_OF_RECORDS == 0 { Vec::new() } else { times.to_vec() },
         };
-        // The checksum detects damage, but not a buggy writer. Limit the fields so that the sum of any two cannot
-        // overflow.
+        // Reject values so large that adding two of them could overflow. A valid checksum does not rule them out,
+        // because a bug could have written them.
         let are_possible =
             [0, 1, 2, 3, 4, 5, 6, 7].map(field).iter().all(|n| *n <= i64::MAX as u64)
                 && checkpoint.first_index > RaftIndex(0);
@@ -117,12 +122,12 @@ impl Checkpoint {
         (fits && are_possible).then_some(checkpoint)
     }
 
-    /// Replaces the checkpoint file. Blocks.
+    /// Atomically replaces the checkpoint file. This method blocks on disk I/O.
     pub fn write(&self, disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
         stable::write(disk, &Self::path(directory), MAGIC, VERSION, &self.encode())
     }
 
-    /// Reads the checkpoint file; `None` when there is none.
+    /// Reads the checkpoint file. Returns `None` if the file does not exist.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(directory);
         stable::read_optional(disk, &path, MAGIC, VERSION, |_, content| {

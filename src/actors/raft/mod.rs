@@ -1,6 +1,6 @@
-//! The raft actor: one replica of a group. Proposals accumulate in it while a flush is in flight. Each step of the
-//! state machine becomes messages to the log actor and to the replica's peers. Committed entries are published, and
-//! then acknowledged to their producers.
+//! The raft actor, which runs one replica of a Raft group. It collects the proposals that arrive during a flush. It
+//! turns each step of the Raft state machine into messages to the log actor and to the replica's peers. It makes
+//! committed entries readable, and then acknowledges them to their producers.
 //!
 //! The path of a proposal: `Propose` → pending → one entry with all pending proposals → `Append` to the log actor, and
 //! to the peers → `Persisted`, and the peers' responses → committed → published → acknowledged. One flush is in flight
@@ -68,8 +68,8 @@ use tail::TailCache;
 use tokio::time::Instant;
 use writes::BufferedWrites;
 
-/// Restart policy of the raft actor: always, and only together with its log (the partition's
-/// supervisor is one-for-all). A Raft core must never run on storage that was not recovered with it.
+/// Returns the raft actor's restart policy. The actor always restarts together with its log actor (the partition's
+/// supervisor is one-for-all), because the Raft state machine must only run on storage that was recovered with it.
 pub fn spec() -> ChildSpec {
     super::log::spec().named("raft")
 }
@@ -105,7 +105,7 @@ pub struct RaftActor {
     persisted_entries: VecDeque<PersistedEntry>,
     /// The state of idempotent producers.
     pub(crate) sequences: ProducerSequenceTracker,
-    /// The newest entry committed and in the log.
+    /// The index of the newest entry that is both committed and written to this replica's log.
     applied: RaftIndex,
     reads: PendingReadQueue,
     pub(crate) writes: BufferedWrites,
@@ -115,7 +115,7 @@ pub struct RaftActor {
     hard_state: Option<HardState>,
     /// The newest entry known to be in the log.
     last_persisted: RaftIndex,
-    /// The reason why writes are refused, while the disk is full.
+    /// The reason for rejecting writes. It is set only while the disk is full.
     full: Option<String>,
     /// Whether the state machine must be rebuilt before it is used again. This is set when the only replica of a group
     /// has a full disk, because the state machine then has entries that the log rejected.
@@ -126,14 +126,14 @@ pub struct RaftActor {
     /// The time of the last tick.
     ticked: Option<Instant>,
     ticks: u64,
-    /// On the leader: the preferred leader, and the tick since which it has been able to lead.
+    /// The preferred leader, and the tick since which it has been ready to take over. Only a leader sets this.
     successor: Option<(ReplicaId, u64)>,
-    /// The number of ticks for which the group has been idle. `idle_at` is its last index during that time.
+    /// The number of ticks for which the Raft group has been idle with its log ending at `idle_at`.
     idle_ticks: usize,
     idle_at: RaftIndex,
     /// Permission to stand for election, and the tick at which it was given.
     election_permit: Option<(ElectionPermit, u64)>,
-    /// The group is idle, so this replica does not tick.
+    /// Whether this replica has stopped ticking because its Raft group is idle.
     is_quiet: bool,
     hand_over: Option<Box<send::DeferredHandOver>>,
     hand_over_attempts: sick_node::HandOverAttempts,
@@ -199,7 +199,7 @@ impl RaftActor {
         }
     }
 
-    /// Returns the reason why the next entry is waiting.
+    /// Returns what the actor is waiting for before it can build the next Raft entry.
     fn wait_reason(&self) -> Wait {
         match () {
             () if self.raft.is_none() && self.full.is_none() => Wait::Recovery,
@@ -209,7 +209,7 @@ impl RaftActor {
         }
     }
 
-    /// Makes an entry of the pending proposals, if it is time and no flush is in flight.
+    /// Combines the pending proposals into a Raft entry, unless a flush is in flight or the entry has to wait.
     fn pump(&mut self) -> Result<(), RaftError> {
         let Some(raft) = &mut self.raft else { return Ok(()) };
         if self.appending.is_some() || self.proposals.is_empty() {
@@ -229,7 +229,7 @@ impl RaftActor {
         if self.waits_for_index() {
             return Ok(());
         }
-        // Waiting saves no sync when the journal already shares one sync among many partitions.
+        // Waiting for more proposals saves no disk sync if the journal already shares each sync among many partitions.
         match self.proposals.decide(self.waited || self.plan.published.shares_syncs()) {
             FlushDecision::Wait => {
                 if !self.wait_asked {
@@ -263,7 +263,7 @@ impl RaftActor {
         if let Some(dropped) = self.raft.as_mut().map(PartitionRaft::take_dropped) {
             self.plan.metrics.raft_dropped.add(dropped);
         }
-        // The state machine will never take payloads that it has not taken by now.
+        // Any payload that is still staged belongs to an entry that the state machine did not accept.
         self.staged.clear();
         self.flush();
         self.release_hand_over();
@@ -295,7 +295,7 @@ impl RaftActor {
             self.reads.record_confirmation(ready);
         }
         self.respond_to_reads();
-        // A step that writes nothing is persisted as soon as those before it are.
+        // A Raft step with nothing to write counts as persisted once all earlier steps are persisted.
         if self.appending.is_none()
             && self.writes.is_empty()
             && let Some(raft) = &mut self.raft
@@ -381,7 +381,7 @@ impl RaftActor {
             self.record_outcomes(answers);
             reached = Some(placed.index);
         }
-        // Entries that were in the log at the start are not in `persisted_entries`.
+        // Entries that were recovered at startup are not in `persisted_entries`, so the log provides their end offset.
         if reached != Some(index)
             && let Some(end) = self.view.as_ref().and_then(|view| view.end_of(index))
         {
@@ -397,7 +397,7 @@ impl RaftActor {
     fn on_append_persisted(&mut self, number: u64, kept: AppendResult) {
         let AppendResult { durability, entries } = kept;
         self.proposals.tracing.persisted();
-        // A later step may have replaced some of these entries, or all.
+        // A later Raft step may have replaced some or all of these entries while they were being written.
         let replaced = self.writes.first().unwrap_or(RaftIndex(u64::MAX));
         let Some(appending) = self.appending.take() else { return };
         let InFlightAppend { number: appended, hard_state, installed } = appending;
@@ -425,9 +425,9 @@ impl RaftActor {
         self.drive();
     }
 
-    /// Handles a refusal of the append in flight, of which the log stored nothing. If this replica is alone in its
-    /// group, the producers learn that their records are not stored. Otherwise other replicas may store them, so the
-    /// outcome is unknown.
+    /// Handles an append that the log rejected without storing any of it. If this is the Raft group's only replica, the
+    /// producers learn that their records were not stored. Otherwise they get an unknown outcome, because other
+    /// replicas may still store the records.
     fn on_append_rejected(&mut self, refusal: AppendRejection) -> Result<(), RaftError> {
         let AppendRejection { reason, needed_bytes } = refusal;
         let refused = match needed_bytes {
@@ -470,8 +470,8 @@ impl RaftActor {
         if self.needs_rebuild { Ok(()) } else { self.rebuild_raft() }
     }
 
-    /// Sends a message to the log actor. The two actors restart together, so a refusal means that both are about to
-    /// stop.
+    /// Sends a message to the log actor. A failure to send is only logged: the two actors restart together, so this
+    /// actor is about to stop as well.
     fn send_to_log<M: Mail>(&self, message: M)
     where
         LogActor: Receives<M>,
@@ -504,7 +504,8 @@ impl Drop for RaftActor {
     fn drop(&mut self) {
         self.record_outcomes(self.proposals.outstanding_receipts());
         let RaftPlan { leadership, group, me, .. } = &*self.plan;
-        // An actor on a hung thread may be dropped long after its successor has become the leader.
+        // Do not withdraw the leadership of a later term. If this actor's thread hung, the actor may be dropped long
+        // after its replacement has become the leader.
         if leadership.of(*group).is_some_and(|known| known.term <= self.published_role.term) {
             leadership.leads_no_more(*group, *me);
         }

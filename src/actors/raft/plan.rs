@@ -18,7 +18,7 @@ use std::time::Duration;
 pub struct RaftOptions {
     /// The policy for when to start a flush.
     pub gather: GatherOptions,
-    /// An entry accepts no further proposal beyond this many bytes.
+    /// The size in bytes beyond which no further proposal is added to a Raft entry.
     pub entry_bytes_max: usize,
     /// The maximum size of the batches that the log stores in one entry, in bytes.
     pub payload_bytes_max: usize,
@@ -28,7 +28,7 @@ pub struct RaftOptions {
     pub durability: Durability,
     /// The duration of a tick, which is the unit of `election_ticks` and `heartbeat_ticks`.
     pub tick: Duration,
-    /// The election timeout: a follower that hears no leader for one to two times this long stands for election.
+    /// The election timeout. A follower starts an election after one to two such timeouts without word from a leader.
     pub election_ticks: usize,
     /// The interval between a leader's heartbeats.
     pub heartbeat_ticks: usize,
@@ -36,7 +36,8 @@ pub struct RaftOptions {
     pub message_bytes_max: u64,
     /// The maximum number of messages with entries in flight to one peer.
     pub inflight_max: usize,
-    /// The maximum size in bytes of the entries kept in memory for peers, beyond those that are not in the log yet.
+    /// The size limit, in bytes, of the cache of recent entries for peers. Entries that are not in the log yet are kept
+    /// regardless of this limit.
     pub tail_bytes_max: u64,
     /// The seed for the replica's random choices.
     pub seed: u64,
@@ -63,7 +64,7 @@ pub struct RaftPlan {
     pub group: GroupId,
     /// The id of this replica.
     pub me: ReplicaId,
-    /// The voters that the group begins with. Used only while there is no vote file.
+    /// The initial voters of the Raft group. They are used only if the replica has not saved a vote file yet.
     pub founders: Vec<ReplicaId>,
     /// The state that the replica publishes.
     pub published: Arc<Published>,
@@ -84,7 +85,7 @@ pub struct RaftPlan {
 }
 
 impl RaftPlan {
-    /// The limits that apply now. Those in `options` are the ones that the replica started with.
+    /// Returns the current entry limits, which differ from those in `options` if the topic's settings have changed.
     pub(super) fn entry_limits(&self) -> EntryLimits {
         self.published.entry_limits().unwrap_or_else(|| EntryLimits::of(&self.options))
     }

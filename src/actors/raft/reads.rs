@@ -16,7 +16,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The channel for the response to a read.
 pub(super) type ReadIndexSender = oneshot::Sender<Result<Offset, ReadError>>;
 
-/// The reads that wait for a confirmation. A confirmation is valid for every read that arrived before it was requested.
+/// The reads that wait for the leader to confirm its leadership. One confirmation serves all reads that arrived before
+/// the confirmation was requested.
 #[derive(Debug, Default)]
 pub(super) struct PendingReadQueue {
     /// The waiting reads, keyed by the id of the first confirmation requested for each.
@@ -30,7 +31,7 @@ struct PendingLinearizableRead {
     answer: ReadIndexSender,
     /// The ticks left until the read times out.
     patience: usize,
-    /// The entry that must be applied before the read; `None` until the leader has confirmed.
+    /// The index that must be applied before the read is served, or `None` until leadership has been confirmed.
     at: Option<RaftIndex>,
 }
 
@@ -49,14 +50,14 @@ impl PendingReadQueue {
         Some(self.last)
     }
 
-    /// Records a confirmation.
+    /// Records a confirmation of leadership, and gives its read index to the waiting reads that it covers.
     pub fn record_confirmation(&mut self, ReadIndexResult { read, index }: ReadIndexResult) {
         for (_, waiting) in self.waiting.range_mut(..=read) {
             waiting.at.get_or_insert(index);
         }
     }
 
-    /// Sends the high watermark to the reads whose entry is committed on this replica.
+    /// Responds with the high watermark to each read whose read index is committed on this replica.
     pub fn respond_to_committed(&mut self, committed: RaftIndex, high_watermark: Offset) {
         let is_ready = |_: &u64, waiting: &mut PendingLinearizableRead| {
             waiting.at.is_some_and(|at| at <= committed)
@@ -67,9 +68,10 @@ impl PendingReadQueue {
         }
     }
 
-    /// Counts a tick, and rejects reads that have timed out. While reads are unconfirmed, returns the id of another
-    /// confirmation to request, because the last request may have found no leader. A late confirmation of an earlier
-    /// request still counts, because the round trip may take longer than a tick.
+    /// Advances the timeouts by one tick, and rejects the reads that have timed out.
+    ///
+    /// If any read is still unconfirmed, returns the id for a new request to confirm leadership, because the previous
+    /// request may have found no leader. Earlier requests stay valid, since a round trip may take longer than a tick.
     pub fn tick(&mut self) -> Option<u64> {
         for (_, waiting) in self.waiting.extract_if(.., |_, waiting| waiting.patience == 0) {
             reject_read(waiting.answer, "no leader confirmed in time that it still leads");

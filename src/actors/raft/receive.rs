@@ -41,9 +41,10 @@ impl RaftActor {
         self.staged.clear();
     }
 
-    /// Whether a replica with a stalled disk ignores this message. The leader resends its entries, so they need not
-    /// pile up in memory behind a hung write. Standing for election would only take this replica out of its group until
-    /// its vote is written.
+    /// Returns whether to ignore this message while the disk is stalled.
+    ///
+    /// Further entries are ignored so that they do not pile up in memory behind a hung write. The leader resends them.
+    /// `TimeoutNow` is ignored because, as a candidate, this replica could do nothing until its vote was written.
     fn ignores_while_stalled(&self, message: &PeerMessage) -> bool {
         message.kind == PeerKind::TimeoutNow
             || !message.entries.is_empty() && !self.writes.is_empty()
@@ -54,7 +55,7 @@ impl RaftActor {
             "reason" => reason);
     }
 
-    /// Checks the payloads of a message's entries, and keeps them until the state machine returns the entries.
+    /// Validates the payloads of a message's entries, and keeps them until the state machine asks to persist them.
     fn stage(&mut self, message: &PeerMessage) -> Result<(), String> {
         for entry in &message.entries {
             let PeerPayload::Data(groups) = &entry.payload else { continue };

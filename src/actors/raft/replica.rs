@@ -42,7 +42,7 @@ impl RaftActor {
         ProduceError::NotLeader { message, leader }
     }
 
-    /// Publishes what is known to be committed after the recovery.
+    /// Publishes the initial high watermark, up to which the recovered log is known to be committed.
     pub(super) fn publish_recovered(&mut self, next_offset: Offset) {
         let end = match (&self.raft, &self.view) {
             _ if self.is_alone() => Some(next_offset),
@@ -153,7 +153,7 @@ impl RaftActor {
         self.record_outcomes(answers);
     }
 
-    /// Drops entries from memory that are in the log and that no active peer needs.
+    /// Evicts the cached entries that are already in the log and that no active peer still needs.
     pub(super) fn trim_tail(&mut self) {
         let Some(raft) = &self.raft else { return };
         let needed = raft.first_needed().unwrap_or(self.last_persisted.next());

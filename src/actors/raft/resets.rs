@@ -1,6 +1,7 @@
-//! A snapshot resets the state machine at once, but the log only with the next append. If a full disk refuses that
-//! append, the replica continues with its old log. This module therefore keeps the state of the old log until the reset
-//! is on disk.
+//! Keeps the terms and producer state of a log that a snapshot replaces, until the replacement is on disk.
+//!
+//! A snapshot resets the Raft state machine immediately, whereas the log is reset by the next append. If that append is
+//! rejected because the disk is full, the replica has to continue with its old log.
 
 use crate::log::Placed;
 use crate::raft::RunLengthTerms;
@@ -15,7 +16,7 @@ pub(super) struct PendingLogResets {
     /// The resets that are not on disk yet, oldest first. There is more than one only if snapshots arrive during an
     /// append.
     unpersisted: VecDeque<UnpersistedReset>,
-    /// The terms of the log that a refused append has left in place.
+    /// The terms of the old log, which remains in use because the append that would have reset it was rejected.
     restored: Option<RunLengthTerms>,
 }
 
@@ -47,15 +48,15 @@ impl PendingLogResets {
         }
     }
 
-    /// Handles a refused append, after which all later appends are dropped too. If any of them would have reset the
-    /// log, returns the producer state of the log on disk.
+    /// Cancels the pending resets after a rejected append, which also discards all later appends. If a reset was
+    /// pending, returns the producer state of the old log, which is still on disk.
     pub fn undo(&mut self) -> Option<ProducerSequenceTracker> {
         let oldest = std::mem::take(&mut self.unpersisted).pop_front()?;
         self.restored = Some(oldest.old_terms);
         Some(oldest.old_sequences)
     }
 
-    /// Takes the terms of the log on disk. They are available once after [`PendingLogResets::undo`].
+    /// Takes the terms of the old log, if [`PendingLogResets::undo`] has restored them since the last call.
     pub fn take_restored(&mut self) -> Option<RunLengthTerms> {
         self.restored.take()
     }

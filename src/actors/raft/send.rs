@@ -5,12 +5,12 @@ use crate::log::producers::snapshot_state;
 use crate::partition::peers::Outgoing;
 use duramen_model::{PeerKind, PeerMessage};
 
-/// The maximum number of ticks that a leadership transfer waits for entries to be committed. A leader with a slow disk
-/// must still hand over.
+/// The maximum number of ticks that a leadership transfer waits for entries to be committed. The limit ensures that
+/// even a leader with a slow disk completes the transfer.
 const SETTLE_TICKS_MAX: u64 = 2;
 
-/// The message that starts the successor's election, while it is held back. Sending it at once would give an unknown
-/// outcome to the producers of entries that this leader has not yet seen committed.
+/// The final message of a leadership transfer, which tells the successor to start an election. The leader delays it
+/// while entries are uncommitted, because their producers would otherwise get an unknown outcome.
 #[derive(Debug)]
 pub(super) struct DeferredHandOver {
     message: PeerMessage,
@@ -29,7 +29,7 @@ impl RaftActor {
         }
     }
 
-    /// Sends the [`DeferredHandOver`], if it is time.
+    /// Sends the [`DeferredHandOver`] once the entries in flight are committed, or after `SETTLE_TICKS_MAX` ticks.
     pub(super) fn release_hand_over(&mut self) {
         let is_due = |held: &mut Box<DeferredHandOver>| {
             !self.proposals.has_in_flight() || self.ticks >= held.since_tick + SETTLE_TICKS_MAX

@@ -1,8 +1,8 @@
 //! The behaviour of a replica on a *sick* node, which is running but unfit to lead, for example because its disk has
-//! stalled. A leader transfers leadership, and a follower keeps its readers from waiting in vain.
+//! stalled. A leader transfers leadership, and a follower stops its readers from waiting for records it cannot store.
 //!
-//! None of this needs a write on the sick node, or changes a rule of Raft. The successor is elected by the other voters,
-//! and the old leader's votes and acknowledgements stay held back until its disk has them.
+//! Neither action needs a disk write on the sick node, or changes a rule of Raft. The other voters elect the successor,
+//! and the old leader still sends a vote or an acknowledgement only after persisting it.
 
 use super::{ConditionsChanged, RaftActor};
 use crate::raft::{Membership, ReplicaProgress, Role};
@@ -19,8 +19,8 @@ const ATTEMPT_ELECTIONS: u64 = 2;
 /// The number of transfer attempts after which a leader with a stalled disk resigns. A transfer may never succeed,
 /// because the successor may lack entries that the leader cannot read.
 const ATTEMPTS_MAX: u32 = 3;
-/// The maximum number of entries that a successor may lack, unless the leader's disk has stalled. Writes pause until
-/// the successor has caught up.
+/// The maximum number of entries by which a successor may lag, because writes pause until it has caught up. The limit
+/// does not apply if the leader's disk has stalled.
 const SUCCESSOR_LAG_MAX: u64 = 64;
 
 /// The attempts of a leader on an unhealthy node to transfer leadership.
@@ -54,8 +54,8 @@ struct UnhealthyLeaderGroup<'a> {
 impl UnhealthyLeaderGroup<'_> {
     /// Returns the voter that should lead instead; `None` if the group would work no better with another leader.
     fn successor(&self) -> Option<ReplicaId> {
-        // Peers with delayed disks do not count as working. When all disks stall, the nodes notice it at slightly
-        // different times, but all disks are already reported as delayed by then.
+        // Exclude peers whose disks are merely delayed, to avoid a useless transfer when all disks stall together. The
+        // nodes detect such a stall at slightly different times, but by then all of them report a delay.
         let working = || {
             self.peers.iter().filter(|peer| self.can_write(peer) && !peer.condition.is_disk_delayed)
         };
@@ -83,8 +83,8 @@ impl UnhealthyLeaderGroup<'_> {
         best.map(|peer| peer.progress.replica)
     }
 
-    /// Whether a peer can store this group's entries. The controller keeps writing into the reserve of a full disk,
-    /// because it is needed to free that disk.
+    /// Returns whether a peer can store this Raft group's entries. On a full disk only the controller's group can: it
+    /// may use the reserved space, because freeing space requires the controller.
     fn can_write(&self, peer: &PeerHealth) -> bool {
         let condition = &peer.condition;
         !condition.is_disk_stalled
@@ -103,7 +103,8 @@ impl RaftActor {
         self.plan.leadership.conditions().is_own_disk_stalled()
     }
 
-    /// Whether this replica leads a group with other members, on a node that should not lead. It must tick then.
+    /// Returns whether this replica leads other replicas although its node is unfit to lead. Such a leader must keep
+    /// ticking, because ticks drive the leadership transfer.
     pub(super) fn is_sick_leader(&self) -> bool {
         self.published_role.role == Some(Role::Leader)
             && self.plan.leadership.conditions().own().must_hand_over()
@@ -167,7 +168,7 @@ impl RaftActor {
         group.successor()
     }
 
-    /// Publishes whether another replica leads while this one can store nothing. Readers that wait here then move on.
+    /// Publishes whether this replica is a follower with a stalled disk, so that readers stop waiting for records here.
     pub(super) fn publish_left_behind(&self) {
         let leader = self.raft.as_ref().and_then(|raft| raft.leader());
         let follows = leader.is_some_and(|leader| leader != self.plan.me);

@@ -11,17 +11,17 @@ use duramen_api::partition::ReplicaProgress;
 use duramen_model::{Offset, PeerMessage, PeerSnapshot};
 use std::sync::Arc;
 
-/// The magic bytes of a snapshot state with cold files. They are followed by the length of the file list (u32), the
-/// list, the CRC-32C of the list, and the state as it is without cold files. Nodes that do not support cold files
-/// reject such a state.
+/// The magic bytes that start the state of a Raft snapshot with cold files. They are followed by the length of the file
+/// list (u32), the list, its CRC-32C, and the ordinary snapshot state. Nodes that do not support cold files reject this
+/// format.
 const WITH_COLD_FILES: &[u8; 4] = b"DCST";
 
 /// The log's start offset, the producer table, and the cold files before the start.
 pub(crate) type SnapshotState = (Offset, ProducerTable, ColdList);
 
 impl RaftActor {
-    /// Adds the list of cold files to a snapshot's state. The caller must have read the log's start first. The list is
-    /// then guaranteed to reach that offset, because the log is released only after the list has been replaced.
+    /// Adds the list of cold files to a snapshot's state. `log_start` must have been read before this call. That order
+    /// guarantees that the files reach `log_start`, because the log drops records only after the list includes them.
     pub(super) fn with_cold_files(&self, state: Bytes, log_start: Offset) -> Bytes {
         match self.plan.published.history().view() {
             Some(view) if view.end() >= log_start => encode(view.list(), &state),
@@ -29,7 +29,8 @@ impl RaftActor {
         }
     }
 
-    /// Whether this snapshot may be passed to the state machine. If not, its cold files are copied first.
+    /// Returns whether this snapshot may be passed to the Raft state machine. Returns `false` if this replica must
+    /// first copy the snapshot's cold files.
     pub(super) fn admits_snapshot(
         &self,
         message: &PeerMessage,
@@ -54,7 +55,7 @@ impl RaftActor {
         Ok(is_copied)
     }
 
-    /// Notes for the next housekeeping which records the followers still need.
+    /// Records the followers' progress, so that housekeeping knows which records they still need.
     pub(super) fn note_followers(&mut self, progress: &[ReplicaProgress]) {
         let others = progress.iter().filter(|one| one.replica != self.plan.me);
         let mut others = others.map(|one| (one, self.plan.post.reaches(one.replica.node())));

@@ -1,4 +1,4 @@
-//! Builds the state machine from what is on disk: at the start, and after a refused append.
+//! Builds the Raft state machine from the state on disk, at startup and after the log has rejected an append.
 
 use super::tail::{EntrySizeLookup, TailCache};
 use super::writes::BufferedWrites;
@@ -10,7 +10,7 @@ use slog::{Drain, Level, LevelFilter, Logger, o};
 use std::rc::Rc;
 
 impl RaftActor {
-    /// Builds the state machine again from what is known to be on disk, as a start would.
+    /// Rebuilds the Raft state machine from the state that is known to be on disk, as a restart would.
     pub(crate) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
         let terms = self.raft.take().map(|raft| raft.terms());
         let mut terms = self.resets.take_restored().or(terms).unwrap_or_default();
@@ -20,8 +20,8 @@ impl RaftActor {
         self.staged.clear();
         *self.tail.borrow_mut() =
             TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
-        // The vote file's commit index is only a lower bound. Retention keeps removing applied entries, and a state
-        // machine that considered them uncommitted would neither find them nor send a snapshot instead.
+        // Raise the saved commit index, which is only a lower bound, to the applied index. Retention may have removed
+        // applied entries. If Raft considered those uncommitted, it could send neither them nor a snapshot to a peer.
         let mut hard_state = self.hard_state.clone();
         if let Some(state) = &mut hard_state {
             state.commit = state.commit.max(self.applied.min(self.last_persisted));

@@ -8,8 +8,8 @@ use duramen_supervision::receives;
 receives!(RaftActor: ProposeIf, IndexChanged);
 
 impl RaftActor {
-    /// Whether the next entry must wait for a commit or for the index. Other proposals wait too, or they would keep
-    /// the index behind for ever.
+    /// Returns whether conditional writes must wait for earlier entries to be committed and added to the key index.
+    /// All other proposals then wait too, because otherwise the key index might never catch up.
     pub(super) fn waits_for_index(&self) -> bool {
         if self.proposals.conditional_count() == 0 {
             return false;
@@ -21,8 +21,8 @@ impl RaftActor {
             .is_some_and(|end| end < published.high_watermark() || !self.is_all_committed())
     }
 
-    /// Whether every entry is committed. A new leader appends an entry of its own, so this also covers everything that
-    /// earlier leaders have stored.
+    /// Returns whether every entry in the log is committed. A new leader appends an entry of its own, so `true` implies
+    /// that the entries of earlier leaders are committed too.
     fn is_all_committed(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.last() == self.applied)
             || is_injected(InjectedBug::IgnoreProposalsInFlight) && self.sequences.is_complete()

@@ -1,5 +1,5 @@
-//! The newest entries of a replica, in memory. Peers get them from here, before they are
-//! on this node's disk and without reading them back. Older entries are read from the log.
+//! Caches a replica's newest entries in memory. The leader can thus send them to peers before they are on its own disk,
+//! and does not have to read them back. Older entries are read from the log.
 
 use crate::log::{EntryPayload, LogView};
 use crate::raft::EntrySizes;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub struct TailCache {
     entries: VecDeque<TailEntry>,
     bytes: u64,
-    /// Beyond this size, entries that are in the log are dropped.
+    /// The cache size above which entries are evicted, provided that they have been written to the log.
     bytes_max: u64,
     /// The newest entry that is in the log.
     persisted: RaftIndex,
@@ -60,7 +60,8 @@ impl TailCache {
         self.bytes = 0;
     }
 
-    /// Drops entries up to `upto`, which are in the log, if they are below `needed` or take too much memory.
+    /// Evicts the entries below index `needed`, and further ones while the cache is too large. `upto` is the newest
+    /// persisted index. Entries that are not persisted are never evicted.
     pub fn evict_persisted(&mut self, upto: RaftIndex, needed: RaftIndex) {
         self.persisted = self.persisted.max(upto);
         while let Some(first) = self.entries.front() {
@@ -84,7 +85,7 @@ impl TailCache {
         usize::try_from(place).ok().filter(|place| *place < self.entries.len())
     }
 
-    /// Adds the payload to a message's entry if it is in memory. Returns `false` if it must be read from the log.
+    /// Fills in the payload of `entry` from the cache. Returns `false` if the payload must be read from the log.
     pub fn attach_payload(&self, entry: &mut PeerEntry) -> bool {
         let Some(newest) = self.position_of(entry.index).and_then(|place| self.entries.get(place))
         else {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const RECONCILE_TICKS: u64 = 4;
 /// The number of idle election timeouts after which a group quiesces.
 const QUIET_AFTER_ELECTIONS: usize = 3;
-/// The number of election timeouts for which a node counts as starved after a late tick.
+/// The number of election timeouts for which a node counts as starved of CPU time after a tick has fired late.
 const STARVED_ELECTIONS: u32 = 2;
 /// The number of election timeouts during which only the first initial voter of a new group stands for election.
 const FOUNDING_ELECTIONS: u64 = 6;
@@ -82,9 +82,10 @@ impl RaftActor {
         }
     }
 
-    /// Lets a new group start with its preferred leader. That replica's vote requests are lost until the other replicas
-    /// have started, so it repeats them. The others wait for it, unless its node is gone or should not lead. Returns
-    /// whether this replica ticks.
+    /// Helps the preferred leader win a new Raft group's first election, and returns whether this replica may tick.
+    ///
+    /// The preferred leader repeats its vote requests, because they are lost until the other replicas have started. The
+    /// other replicas delay their own elections, unless the preferred leader's node is unreachable or unfit to lead.
     fn take_founding_turn(&mut self) -> bool {
         let RaftPlan { founders, me, options, post, .. } = &*self.plan;
         let is_early = self.ticks < FOUNDING_ELECTIONS * options.election_ticks as u64;
@@ -105,8 +106,8 @@ impl RaftActor {
         first == me || post.misses(first.node())
     }
 
-    /// Whether this replica may tick. It pauses just before an election
-    /// while too many other replicas of this node stand for one.
+    /// Returns whether this replica may tick. To limit concurrent elections on this node, a replica that is about to
+    /// start an election stops ticking until it gets a permit.
     fn may_campaign(&mut self) -> bool {
         let patience = 2 * self.plan.options.election_ticks as u64;
         self.election_permit.take_if(|(_, since)| self.ticks.saturating_sub(*since) > patience);
@@ -125,9 +126,9 @@ impl RaftActor {
     /// Quiesces an idle group, as CockroachDB does. An idle leader whose active followers have all entries stops
     /// ticking and asks them to do the same, so that idle groups cost nothing.
     ///
-    /// Every message wakes its receiver. A lost connection wakes the replicas whose leader is on that node, and the
-    /// leaders that it leaves without a majority. A new connection wakes a leader if its follower on that node lacks
-    /// entries or is the preferred leader.
+    /// A replica wakes when it receives a message. When the connection to a node is lost, followers wake if that node
+    /// has their leader, and leaders wake if they no longer reach a majority. When a node connects, a leader wakes if
+    /// its follower on that node lacks entries or is the preferred leader.
     fn quiesce_if_idle(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
@@ -178,7 +179,7 @@ impl RaftActor {
             && raft.term() == message.term
             && (raft.last(), raft.commit()) == (message.index, message.commit)
             && raft.role() != Role::Leader
-            // Only ticks retry a read or time it out.
+            // A replica with waiting reads must keep ticking, because ticks drive their retries and timeouts.
             && self.reads.is_empty()
             && self.appending.is_none();
         self.is_quiet = agrees;
@@ -196,9 +197,9 @@ impl RaftActor {
     }
 }
 
-/// Whether a tick only makes up for a missed one. After this thread has paused, the timer fires for all missed ticks at
-/// once, before the messages that arrived meanwhile are handled. A leader would mistake its own pause for silence of
-/// its followers, and a follower for silence of its leader.
+/// Returns whether this tick only makes up for a missed one, and should be skipped. After a pause of this thread, all
+/// missed ticks fire at once, before the waiting messages are handled. If those ticks counted, the replica would
+/// wrongly conclude that its peers had been silent.
 fn is_catch_up_tick(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
     last.is_some_and(|last| now.duration_since(last) < tick / 2)
 }

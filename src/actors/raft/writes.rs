@@ -9,7 +9,7 @@ use duramen_model::RaftIndex;
 pub struct BufferedWrites {
     /// The number of the newest state machine step whose writes are buffered.
     pub number: u64,
-    /// The newest hard state, written first. Boxed because it is rarely set.
+    /// The newest hard state, which is written before the entries. It is boxed because it is rarely set.
     pub hard_state: Option<Box<HardState>>,
     /// A snapshot that resets the log before the entries are written.
     pub install: Option<Box<SnapshotInstall>>,
@@ -30,7 +30,7 @@ impl BufferedWrites {
         entries: Vec<Entry>,
     ) {
         self.number = number;
-        // The hard state that comes with a reset has a commit index that holds for the old log.
+        // If this step resets the log, the commit index in its hard state is also valid for the old log.
         let before_reset = install.as_ref().and(hard_state.as_ref()).map(|state| state.commit);
         let before_entries = entries.first().map(|first| RaftIndex(first.index.0 - 1));
         self.commit_max =
@@ -54,7 +54,7 @@ impl BufferedWrites {
         self.hard_state.is_none() && self.install.is_none() && self.entries.is_empty()
     }
 
-    /// The first entry that is added or replaced; 0 if the log is reset.
+    /// Returns the index of the first entry that these writes add or replace, or 0 if they reset the log.
     pub fn first(&self) -> Option<RaftIndex> {
         match self.install {
             Some(_) => Some(RaftIndex(0)),

@@ -1,5 +1,5 @@
-//! Reads the entries that a message only refers to from the log, on the blocking pool.
-//! A disk that is slow for one group must not delay the heartbeats of the others.
+//! Loads the missing payloads of outgoing Raft messages from the log. The reads run on the blocking pool, so that a
+//! slow read for one Raft group does not delay the heartbeats of the others.
 
 use crate::log::LogView;
 use crate::partition::peers::Outgoing;
@@ -23,8 +23,8 @@ pub(super) struct UnreadableMessage {
     pub reason: String,
 }
 
-/// The messages that wait for the disk, including the one whose entries are being read. Appends of a group stay in
-/// order, so later appends wait as well. All other messages may overtake.
+/// Queues the messages whose payloads must be read from disk. Later appends of the same Raft group queue behind them to
+/// preserve their order. All other messages bypass this queue.
 #[derive(Debug, Default)]
 pub(super) struct PayloadLoader {
     waiting: VecDeque<DequeuedMessage>,
@@ -49,8 +49,9 @@ fn is_stored(held: &DequeuedMessage) -> bool {
 }
 
 impl PayloadLoader {
-    /// Returns the waiting append that `new` repeats. A leader repeats an unacknowledged append after each heartbeat.
-    /// With many groups, the repetitions would arrive faster than they are read, and a follower would never catch up.
+    /// Finds a queued append of which `new` is a duplicate. A leader resends an unacknowledged append after each
+    /// heartbeat. If many Raft groups queued all their duplicates, the disk reads and the follower would never catch
+    /// up.
     pub fn repeated_by(&mut self, new: &DequeuedMessage) -> Option<&mut DequeuedMessage> {
         let place = |held: &DequeuedMessage| {
             let message = &held.outgoing.message;
@@ -76,7 +77,7 @@ impl PayloadLoader {
         None
     }
 
-    /// Waits for the next complete message. Cancel safe.
+    /// Waits until the payloads of the next queued message are loaded, and returns it. This method is cancel safe.
     pub async fn next(&mut self) -> Result<DequeuedMessage, UnreadableMessage> {
         loop {
             let Some(reading) = &mut self.reading else {
@@ -127,7 +128,7 @@ impl PayloadLoader {
     }
 }
 
-/// Reads the entries that the message only refers to. Blocks.
+/// Reads the message's missing payloads from the log. This function blocks on disk I/O.
 fn load_payloads(mut held: DequeuedMessage) -> Result<DequeuedMessage, String> {
     let Outgoing { message, log } = &mut held.outgoing;
     let log = log.as_deref().ok_or("it refers to stored entries but has no log")?;
@@ -139,7 +140,7 @@ fn load_payloads(mut held: DequeuedMessage) -> Result<DequeuedMessage, String> {
     Ok(held)
 }
 
-/// Reads one entry and checks its term, because the log may have been truncated and written again since.
+/// Reads an entry's payload. Checks the term, because the entry may have been replaced since the message was created.
 fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
     let stored = log.entry(meant.index).inspect_err(|error| log.damage().note(error));
     let stored = stored.map_err(|error| with_causes(&error))?;

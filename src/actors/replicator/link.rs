@@ -1,6 +1,6 @@
 //! The connection to one peer. It is opened again after each loss, for as long as the actor lives.
 //!
-//! A frame holds all messages that are queued when it can be sent, so the heartbeats of a thousand groups share one.
+//! All queued messages are batched into the next frame, so one frame can carry the heartbeats of many Raft groups.
 
 use super::fill::{DequeuedMessage, PayloadLoader, UnreadableMessage};
 use super::outbox::Outbox;
@@ -39,7 +39,7 @@ pub(super) struct PeerLink {
 
 /// The reason why the stream to the peer was closed.
 enum DisconnectReason {
-    /// The peer has another address now, or is no member any more.
+    /// The peer's address has changed, or the peer has left the cluster.
     Moved,
     /// The peer rejects this node.
     Rejected(String),
@@ -68,14 +68,14 @@ struct SendQueue {
     ready: VecDeque<DequeuedMessage>,
     ready_bytes: u64,
     leads: ReportedLeaderships,
-    /// Whether the node's leaders or its condition may have changed.
+    /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     leads_due: bool,
     /// The condition of this node, as last reported to the peer.
     condition: Arc<NodeCondition>,
     commits: BTreeMap<GroupId, CommitNotice>,
 }
 
-/// The groups that this node leads, as last reported to the peer.
+/// The Raft groups that this node leads, as last reported to the peer.
 #[derive(Default)]
 struct ReportedLeaderships(BTreeMap<GroupId, (Term, ReplicaId)>);
 
@@ -257,7 +257,7 @@ impl PeerLink {
                 }
                 permit = frames.reserve(), if has_work => {
                     let Ok(permit) = permit else {
-                        // The call has finished, and its response carries the reason.
+                        // The gRPC call has ended. Wait for its final status, which says why.
                         let last = tokio::time::timeout(options.connect_timeout, notices.next());
                         if let Ok(notice) = last.await {
                             notice?;
@@ -375,7 +375,7 @@ impl SendQueue {
     }
 }
 
-/// Logs dropped messages, at an interval.
+/// A rate-limited logger for dropped Raft messages.
 struct DropLog {
     last_logged: Option<Duration>,
     unlogged: u64,

@@ -1,5 +1,5 @@
-//! The replicator: sends the messages of all groups to one other node, over one connection. Raft resends any messages
-//! that are lost with the connection.
+//! The replicator actor, which sends the messages of all Raft groups to one other node over a single connection. If the
+//! connection fails, Raft resends the lost messages.
 //!
 //! The path of a message: a raft actor posts it → [`Carry`] → the bounded outbox → a frame with all other waiting
 //! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message
@@ -32,7 +32,7 @@ use std::time::Duration;
 /// The maximum number of messages in the `Debug` output of a [`Carry`].
 const SHOWN_MAX: usize = 16;
 
-/// Restart policy of a replicator: always. Raft repeats lost messages, so a crash costs only a connection.
+/// Returns a replicator's restart policy, which always restarts it. This is safe because Raft resends lost messages.
 pub fn spec() -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,
@@ -66,7 +66,7 @@ pub struct ReplicatorOptions {
     pub connect_timeout: Duration,
     /// The connection is closed when the peer accepts no frame for this long.
     pub silence_max: Duration,
-    /// Proves to the peer that this is a node.
+    /// The credential with which this node authenticates to the peer as a cluster node.
     pub proof: PeerProof,
     /// The backoff between connection attempts. The maximum applies after a peer has rejected this node.
     pub backoff: Backoff,
@@ -147,7 +147,7 @@ pub struct ReplicatorActor {
     peer: NodeId,
     parts: Arc<PeersParts>,
     outbox: Arc<Outbox>,
-    /// The last reason reported for a missing connection. It is `None` at the start and while connected.
+    /// The last reported reason for being disconnected. It is `None` before the first failure and while connected.
     lost: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The messages that wait for one peer: limited in number and bytes, and dropped when the connection is lost.
+//! The queue of messages for one peer. It is bounded in count and bytes, and is emptied when the connection is lost.
 
 use crate::partition::peers::Outgoing;
 use duramen_client::wire::peer::wire_bytes;
@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// The maximum time that commit notices wait for a frame with messages, before they get a frame of their own.
+/// The maximum time that commit notices wait to piggyback on other messages before they are sent on their own.
 const COMMITS_WAIT: Duration = Duration::from_millis(1);
 
 /// The limits on the messages that wait for one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutboxLimits {
     pub messages_max: usize,
-    /// The maximum total size on the wire. A single message is accepted whatever its size.
+    /// The maximum total encoded size of the messages. An empty outbox accepts a message of any size.
     pub bytes_max: u64,
 }
 
@@ -44,19 +44,18 @@ pub struct Outbox {
 
 #[derive(Debug, Default)]
 struct OutboxState {
-    /// Whether a connection exists or is being established. Otherwise messages are rejected, because they would be sent
-    /// too late.
+    /// Whether a connection exists or is being established. While this is `false`, the outbox rejects messages, because
+    /// they would be stale by the time they could be sent.
     open: bool,
     /// Whether the peer has accepted the connection.
     connected: bool,
     queue: VecDeque<Outgoing>,
-    /// The newest commit notice of each group. They must be sent by `commits_due`.
+    /// The newest commit notice of each Raft group. These notices must be sent by `commits_due`.
     commits: BTreeMap<GroupId, CommitNotice>,
     commits_due: Option<Instant>,
-    /// All messages that are not sent yet: before the queue, in it, and in the connection.
+    /// The count and size of all unsent messages, whether reserved, queued, or already taken by the connection.
     load: OutboxUsage,
-    /// A counter that is incremented each time the outbox is closed and emptied. A reservation made before that no
-    /// longer counts.
+    /// A generation number that is incremented each time the outbox is closed, which invalidates earlier reservations.
     era: u64,
 }
 
@@ -83,7 +82,7 @@ impl OutboxUsage {
     }
 }
 
-/// Room that is reserved in an outbox, until it is dropped.
+/// Space reserved in an outbox. Dropping the reservation releases the space.
 #[derive(Debug)]
 pub struct OutboxReservation {
     outbox: Arc<Outbox>,
@@ -117,7 +116,8 @@ impl Outbox {
         self.state.lock()
     }
 
-    /// Counts `wanted` as waiting, if there is room. If there is too little, the oldest heartbeats are dropped first.
+    /// Adds `wanted` to the outbox's usage, and returns `false` if it does not fit. To make room, the oldest queued
+    /// heartbeats are dropped.
     fn admit(&self, waiting: &mut OutboxState, wanted: OutboxUsage) -> bool {
         let OutboxLimits { messages_max, bytes_max } = self.limits;
         let fits = |load: OutboxUsage| {
@@ -213,19 +213,19 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// Takes all messages from the queue. They count as waiting until [`Outbox::gone`].
+    /// Takes all queued messages. They count against the outbox's limits until [`Outbox::gone`] is called.
     pub fn take(&self) -> VecDeque<Outgoing> {
         std::mem::take(&mut self.lock_state().queue)
     }
 
-    /// Stops counting messages that were taken, once they are sent or dropped. `bytes` is their size when they were
-    /// queued.
+    /// Releases the outbox space of messages that were taken and have now been sent or dropped. `bytes` must be the
+    /// size that they had when they were queued.
     pub fn gone(&self, messages: usize, bytes: u64) {
         let mut waiting = self.lock_state();
         waiting.load = waiting.load.minus(OutboxUsage { messages, bytes });
     }
 
-    /// Waits until something is in the queue, or notices are due.
+    /// Waits until a message is queued or commit notices are due to be sent.
     pub async fn filled(&self) {
         loop {
             let due = match &*self.lock_state() {

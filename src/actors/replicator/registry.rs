@@ -18,10 +18,10 @@ use std::sync::Arc;
 
 /// A listener for lost and established connections to peers. Messages to an unreachable peer may be lost.
 pub trait PeerEvents: Send + Sync {
-    /// The connection to the node was lost, or none can be made. Called once, until there is one again.
+    /// Reports that the connection to `node` was lost or cannot be established. It is called once per outage.
     fn unreachable(&self, node: NodeId);
 
-    /// There is a connection to the node, again or for the first time.
+    /// Reports that a connection to `node` has been established.
     fn reachable(&self, node: NodeId);
 }
 
@@ -30,7 +30,7 @@ pub trait PeerEvents: Send + Sync {
 pub struct PeersParts {
     pub me: LocalIdentity,
     pub addresses: Arc<Addresses>,
-    /// The groups that this node leads. Sent to the peers.
+    /// The leader registry, from which each replicator tells its peer which Raft groups this node leads.
     pub leadership: Arc<Leadership>,
     /// The listener for lost and new connections.
     pub events: Arc<dyn PeerEvents>,
@@ -38,7 +38,7 @@ pub struct PeersParts {
     pub options: ReplicatorOptions,
     /// The TLS configuration; `None` for connections without TLS.
     pub tls: Option<ClientTls>,
-    /// The seed of the jitter.
+    /// The random seed for the jitter between connection attempts.
     pub seed: u64,
 }
 
@@ -92,12 +92,12 @@ impl Peers {
         self.of(node).map(|peer| peer.actor)
     }
 
-    /// Starts the missing replicators to `nodes` under the supervisor `above`, and removes the replicators to other
-    /// nodes. Returns when the removed actors have stopped.
+    /// Ensures that exactly the given `nodes` have a replicator. New replicators start under the supervisor `above`.
+    /// Returns once the replicators of all other nodes have stopped.
     ///
     /// # Errors
-    /// Fails if the tree has stopped, or if a replicator could not be started or removed. The other changes are still
-    /// made.
+    /// Fails if the supervision tree has stopped, or if a replicator could not be started or removed. One failure does
+    /// not prevent the other changes.
     pub async fn set(
         &self,
         nodes: &BTreeSet<NodeId>,
@@ -159,8 +159,8 @@ impl Peers {
     }
 }
 
-/// Whether messages of this kind are sent constantly. Only the rarer kinds always pass through the replicator's
-/// mailbox, whose recorder keeps them for a while.
+/// Returns whether messages of this kind are frequent, and may therefore bypass the replicator's mailbox. Rarer kinds
+/// always pass through the mailbox, where they are recorded for debugging.
 fn is_frequent(kind: PeerKind) -> bool {
     use PeerKind::{
         Append, AppendAnswer, Heartbeat, HeartbeatAnswer, Quiesce, ReadIndex, ReadIndexAnswer,

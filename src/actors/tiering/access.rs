@@ -8,7 +8,7 @@ use duramen_supervision::ActorRef;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The limit for replicas that list or delete objects at a time, beside those that upload.
+/// The maximum number of replicas that list or delete objects concurrently. Uploading replicas have a separate limit.
 const UPKEEP_MAX: usize = 8;
 
 /// Access to the object store. There is one per node with a store, and it outlives restarts of the tiering actor.
@@ -16,8 +16,8 @@ const UPKEEP_MAX: usize = 8;
 pub(crate) struct StoreAccess {
     pub cache: TieredObjectCache,
     pub activities: ActiveStoreRequests,
-    /// The tiering actor. It is set before any actor runs, but after the partitions are built, because the actor needs
-    /// their registry.
+    /// The tiering actor. It needs the registry of partitions, so this field is set after the partitions are built,
+    /// though before any actor runs.
     actor: OnceLock<ActorRef<TieringActor>>,
     upkeep: Arc<Semaphore>,
     uploads: Arc<Semaphore>,

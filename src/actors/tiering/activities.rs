@@ -1,4 +1,4 @@
-//! The requests to the store that are in progress, for `duramen ps`.
+//! Tracks the object store requests in progress, so that `duramen ps` can show them.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ pub(crate) struct ActiveStoreRequests {
     descriptions: Mutex<BTreeMap<u64, String>>,
 }
 
-/// Keeps a request listed until it is dropped.
+/// A guard that removes a request from the list of active requests when the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct ActivityGuard<'a> {
     activities: &'a ActiveStoreRequests,

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The timeout of a listing or an upload.
 pub(super) const LONG_REQUEST_MAX: Duration = Duration::from_secs(300);
-/// The timeout of any other request.
+/// The timeout of an object store request other than a listing or an upload.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl TieringContext {
     }
 }
 
-/// Makes a request to the store with a timeout. The error is a human-readable clause that can complete a sentence.
+/// Runs an object store request with a timeout. The error text is phrased for use inside a longer message.
 pub(super) async fn request<T>(
     time: Duration,
     request: BoxFuture<'_, Result<T, StoreError>>,

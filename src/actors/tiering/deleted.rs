@@ -1,4 +1,4 @@
-//! Deletes the objects of deleted topics, a week after the controller's leader has first found them.
+//! Removes the tiered objects of deleted topics. The controller's leader does so a week after first finding them.
 
 use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
 use crate::actors::task::TaskStep;

@@ -1,4 +1,4 @@
-//! Fetches the parts of objects that readers wait for.
+//! Downloads the parts of tiered objects that readers are waiting for into the cache.
 
 use super::context::{REQUEST_MAX, TieringContext, request};
 use crate::actors::task::TaskStep;
@@ -23,7 +23,7 @@ use std::time::Duration;
 const LOADS_MAX: usize = 16;
 /// The interval at which a waiting load checks for room in the cache.
 const ROOM_INTERVAL: Duration = Duration::from_millis(10);
-/// The interval at which unused parts are dropped.
+/// The interval at which unused parts of objects are evicted from the cache.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
 enum ObjectLoadError {

@@ -1,7 +1,7 @@
-//! Makes sure that `store.url` points to the cluster's store. A marker is written to the store once, and checked from
-//! then on.
+//! Verifies that `store.url` points to this cluster's object store. The cluster writes an identifying object, the
+//! *store marker*, once. From then on, nodes check that the marker is present.
 //!
-//! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
+//! The marker is uploaded before its id is added to the catalogue, so a store without that marker is the wrong store.
 
 use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
 use crate::tiering::{PartitionObjectListing, StoreIdentityMarker, TierState, list_objects};
@@ -31,15 +31,16 @@ impl Default for ProposedMarkerId {
 }
 
 impl TieringContext {
-    /// Waits until the catalogue has a marker or is current. A catalogue from before the node's start may lack a marker
-    /// that exists.
+    /// Waits until this node knows whether the cluster has a store marker. A catalogue without one may be stale after a
+    /// restart, so it counts only once it is confirmed as current.
     pub(super) async fn until_marker_is_known(&self) {
         let control = &*self.control;
         until_catalogue(control, |known| control.is_current() || known.store_marker().is_some())
             .await;
     }
 
-    /// Fails unless the store belongs to this cluster. Until the upgrade is finished, any store is accepted.
+    /// Checks that the object store belongs to this cluster. The check is skipped until the cluster has been upgraded
+    /// to a protocol with store markers.
     pub(super) async fn check_store(&self, cluster: &str) -> Result<(), String> {
         let catalogue = self.control.catalogue();
         if catalogue.protocol < STORE_MARKER_SINCE {
@@ -87,8 +88,8 @@ impl TieringContext {
 
     async fn check_usable(&self, cluster: &str) -> Result<(), String> {
         self.check_store(cluster).await?;
-        // Only a directory is probed with a write, because a bucket may keep each version of an object or forbid its
-        // deletion.
+        // Test write access only if the store is a directory. A bucket might keep the probe object for ever, because it
+        // may be versioned or forbid deletions.
         if self.is_directory {
             let key = format!("{cluster}/probe-{}", self.control.node().map_or(0, |node| node.0));
             request(REQUEST_MAX, Box::pin(self.store.put(&key, Bytes::new()))).await?;
@@ -108,7 +109,7 @@ impl TieringContext {
         )
     }
 
-    /// Stores a marker, unless another node does so first. Returns the id of the marker that won.
+    /// Writes the store marker, unless another node does so first. Returns the id of the marker in the catalogue.
     async fn write_marker(&self, cluster: &str) -> Result<String, String> {
         let own = self.candidate.0.lock().await;
         let kept = || self.control.catalogue().store_marker().map(str::to_owned);
@@ -135,8 +136,8 @@ impl TieringContext {
         Ok(id)
     }
 
-    /// Checks a store that an earlier version may have used without a marker. If records have been moved off this node,
-    /// the store must hold objects of one of the affected partitions.
+    /// Checks the identity of an object store that an earlier release may have used without a store marker. If tiering
+    /// has moved records off this node, the store must hold objects of at least one affected partition.
     async fn check_earlier_objects(&self, cluster: &str) -> Result<(), String> {
         let mut lacking = None;
         for replica in (self.replicas)() {

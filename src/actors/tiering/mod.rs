@@ -36,7 +36,7 @@ const REQUESTS_MAX: usize = 1 << 16;
 /// The limit for concurrent uploads, each of which holds its object in memory.
 const UPLOADS_MAX: usize = 2;
 
-/// Restart policy: always. Replicas repeat their requests.
+/// Returns the tiering actor's restart policy, which always restarts it. Replicas retry the requests that were lost.
 pub(crate) fn spec(shutdown_grace: Duration) -> ChildSpec {
     ChildSpec {
         admission: Admission { messages_max: REQUESTS_MAX, bytes_max: usize::MAX },
@@ -45,7 +45,7 @@ pub(crate) fn spec(shutdown_grace: Duration) -> ChildSpec {
     }
 }
 
-/// A replica's request to the store. Taps and metrics know it by the name of the request, such as `Upload`.
+/// A replica's request to the object store. Taps and metrics label it with the kind of request, such as `Upload`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CallStore {
@@ -74,20 +74,19 @@ pub(crate) struct TieringActor {
     state: Rc<TieringActorState>,
 }
 
-/// The state that the futures of one incarnation share.
+/// The state shared by the actor's futures. It is created anew when the actor restarts.
 struct TieringActorState {
     tiering: TieringContext,
     /// The cluster id, which is set once store requests may be made. An inner `None` means that the node is stopping.
     cluster_id: OnceCell<Option<String>>,
-    /// Limits concurrent uploads. The replicas' store permits do so too, but a log actor that stops releases its permit
-    /// while its upload continues.
+    /// Limits concurrent uploads. The replicas' store permits are not enough for this, because a log actor that stops
+    /// releases its permit while its upload may still be running.
     uploads: Semaphore,
 }
 
 impl TieringActor {
     pub fn new(env: ActorEnv<Self>, tiering: TieringContext) -> Self {
-        // The list of active requests is cleared, because an abandoned thread of the previous incarnation still holds
-        // entries in it.
+        // Clear the list of active requests, because a thread that hung before the restart may have left entries in it.
         tiering.access.activities.clear();
         let state = TieringActorState {
             tiering,

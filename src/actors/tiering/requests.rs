@@ -72,7 +72,7 @@ impl StoreRequestExecutor<'_> {
         })
     }
 
-    /// Whether the request would remove records that a backup holds.
+    /// Returns whether the request would remove records while a running backup has suspended their removal.
     fn conflicts_with_backup(&self, asked: &StoreRequest) -> bool {
         let removes = !matches!(asked, StoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
         removes && self.node.holds.is_held()
@@ -94,7 +94,7 @@ impl StoreRequestExecutor<'_> {
     ) -> Result<PartitionObjectListing, String> {
         let listed = list_again(&self.node.store, self.cluster, self.tier.group, known, from);
         let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
-        // Check the store again, because local records are removed on the strength of this listing.
+        // Verify the store's identity again, because this listing will be used to decide which local records to remove.
         self.node.check_store(self.cluster).await?;
         if leads && listing.conflict().is_none() {
             self.check_not_ahead(&listing).await?;
@@ -102,10 +102,12 @@ impl StoreRequestExecutor<'_> {
         Ok(listing)
     }
 
-    /// Fails if the store has more records than were committed, which means that the nodes were started from an older
-    /// copy of their directories. Their new records would count as stored, and be removed. The conflict is recorded in
-    /// the store, because followers cannot distinguish it from their own lag, and it is no longer visible once the log
-    /// has grown.
+    /// Fails if the object store has records beyond the partition's committed end. This happens if the nodes were
+    /// started from an older copy of their data directories. New records at those offsets would then be mistaken for
+    /// uploaded ones, and be removed locally.
+    ///
+    /// The conflict is recorded in the store, because followers cannot tell it from their own lag, and because it
+    /// becomes undetectable once the log has grown.
     async fn check_not_ahead(&self, listing: &PartitionObjectListing) -> Result<(), String> {
         if listing.end() <= self.published.high_watermark() {
             return Ok(());

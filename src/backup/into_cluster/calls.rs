@@ -12,16 +12,17 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// The timeout for a call to a node. The first call on a connection has a shorter timeout.
+/// The timeout for a call to a node.
 const CALL_MAX: Duration = Duration::from_secs(15);
+/// The timeout for the first call on a connection.
 const FIRST_CALL_MAX: Duration = Duration::from_secs(5);
 
 /// A connection to a node.
 #[derive(Clone)]
 pub(super) struct RestoreConnection {
     client: Client,
-    /// Whether a call on this connection has timed out. The remaining calls of the restore's current round then fail
-    /// immediately.
+    /// Whether a call on this connection has timed out. If so, further calls on it fail immediately instead of each
+    /// waiting for the timeout.
     is_silent: Cell<bool>,
 }
 
@@ -35,8 +36,8 @@ pub(super) struct RestoreConnections<'t> {
     has_answered: bool,
 }
 
-/// Makes an error retriable if the catalogue may have rejected a restore step only temporarily. The restore reads the
-/// catalogue again before it retries.
+/// Converts `FailedPrecondition` and `NotFound` errors into retriable ones, because the catalogue may reject a restore
+/// step only temporarily. The restore reads the catalogue again before it retries.
 pub(super) fn make_retriable(error: BackupError) -> BackupError {
     match &error {
         BackupError::Node(no)
@@ -149,8 +150,8 @@ impl<'t> RestoreConnections<'t> {
         Err(failure)
     }
 
-    /// Returns the nodes that accept replicas and are in contact with a majority. If none of them is reachable from
-    /// this machine at its advertised address, returns the node that responded last.
+    /// Connects to the nodes that can host new replicas and are in contact with a majority. If this machine reaches
+    /// none of them at its advertised address, falls back to the node that responded most recently.
     pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<RestoreConnection> {
         let all = state
             .rpc_addrs

@@ -9,7 +9,7 @@ use duramen_metadata::cluster::Topic;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
-/// The size of one uploaded part, which is well below the maximum message size.
+/// The size of the chunks in which a file is sent to a node. It is well below the maximum message size.
 const PART_BYTES: usize = 1 << 20;
 
 /// Uploads the files that the node lacks, and makes the node start the partition. `topic_id` is the topic's new id.
@@ -26,8 +26,8 @@ pub(super) async fn upload_partition(
         partition: partition.partition,
         start: partition.start.max(deleted).0,
         end: partition.end.max(deleted).0,
-        // In a tiered topic, the nodes would otherwise assume that the offsets before the first record are in the
-        // object store.
+        // In a tiered topic, mark all offsets before the first restored record as deleted. The nodes would otherwise
+        // expect to find them in the object store.
         deleted_before: if old.settings.is_tiered() {
             deleted.max(partition.start).0
         } else {

@@ -1,5 +1,5 @@
-//! Restores topics into a running cluster. The catalogue tracks the progress, so each round starts by reading the
-//! current state, and a run that was killed is resumed by the next one.
+//! Restores topics into a running cluster. The restore works in *rounds*, each of which reads the progress from the
+//! catalogue and performs the next step. If the command is killed, running it again therefore resumes the restore.
 
 mod calls;
 mod files;
@@ -26,12 +26,13 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The interval at which a restore polls the cluster while replicas catch up. `PAUSE` applies after a failure.
+/// The interval at which a restore polls the cluster while replicas catch up.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The delay before a failed step of the restore is retried.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The interval between progress messages that say what the restore is waiting for.
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
-/// The number of consecutive failed rounds of a restore after which its partitions are uploaded to other nodes.
+/// The number of consecutive failed attempts after which a restore chooses other nodes to upload partitions to.
 const ROUNDS_PER_CHOICE: usize = 6;
 
 /// The cluster to restore into, and the options of the restore.
@@ -43,12 +44,12 @@ pub struct ClusterTarget {
     pub options: ClientOptions,
     /// The topics, each with its name in the backup and its new one.
     pub topics: Vec<(TopicName, TopicName)>,
-    /// Whether `delete` is removed from the restored topics' `cleanup` setting.
+    /// Whether to turn off retention for the restored topics, by removing `delete` from their `cleanup` setting.
     pub ends_retention: bool,
-    /// Whether the groups' committed offsets for these topics are restored.
+    /// Whether to restore the consumer groups' committed offsets for these topics.
     pub has_positions: bool,
-    /// Whether the topics' schemas are added to the registry. If not, the schema ids in the records may refer to other
-    /// schemas.
+    /// Whether to add the topics' schemas to the registry. Without them, the schema ids in the restored records may
+    /// resolve to the wrong schemas.
     pub has_schemas: bool,
     /// The maximum time for which failures are retried without any progress.
     pub patience: Duration,
@@ -63,7 +64,7 @@ pub struct RestoredTopics {
     pub lowered_positions: Vec<LoweredPosition>,
     /// The groups whose committed offsets were not restored, each with the reason.
     pub omitted_groups: Vec<String>,
-    /// The number of schemas that this run added to the registry.
+    /// The number of schemas that this call added to the registry.
     pub schemas: usize,
 }
 
@@ -104,7 +105,7 @@ struct ClusterRestoreRun<'r> {
     schemas: Option<&'r BackupSchemas>,
     schema_selection: Option<SchemaSelection>,
     restored_schemas: usize,
-    /// The time at which a file, a partition or a group was last completed.
+    /// The time of the last progress, that is, when a file, a partition or a group's offsets were last restored.
     advanced_at: Cell<Instant>,
     failed_rounds: usize,
 }
@@ -299,8 +300,8 @@ impl ClusterRestoreRun<'_> {
         Ok(None)
     }
 
-    /// Starts restoring the topics that have not been started, unless one of the names is taken. Schemas are restored
-    /// first, so a topic that has been started always has its schemas.
+    /// Registers the topics whose restore has not begun yet with the cluster. Fails if one of their names is taken.
+    /// Schemas are restored first, so a registered topic always has its schemas.
     async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
         let mut beginnings = Vec::new();
         let mut taken = Vec::new();
@@ -333,8 +334,8 @@ impl ClusterRestoreRun<'_> {
         Ok(())
     }
 
-    /// Uploads each partition that no node has yet. The assignment is deterministic, so a later run sends the same
-    /// partitions to the same nodes.
+    /// Uploads each partition that no node has yet. Nodes are chosen deterministically, so that a resumed restore sends
+    /// each partition to the same node as before.
     async fn upload_partitions(
         &self,
         state: &pb::RestoreState,

@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::Code;
 
-/// The maximum number of committed offsets in one request. Even with the longest metadata, they fit the message size
-/// limit.
+/// The maximum number of committed offsets in one request. This keeps the request within the message size limit, even
+/// if every offset has metadata of the maximum length.
 const POSITIONS_MAX: usize = 500;
 
 /// The committed offsets for the topics that are being restored.
@@ -143,8 +143,8 @@ impl OffsetsToRestore {
             }
             match outcome {
                 Ok(_) => {}
-                // The coordinator may reject a group, for example if a share group has taken a consumer group's name.
-                // The topic must still be restored.
+                // Skip a group that the coordinator rejects, so that the topic is still restored. This happens, for
+                // example, if a share group now has the consumer group's name.
                 Err(BackupError::Node(ClientError::Refused(no)))
                     if matches!(
                         no.code,

@@ -1,8 +1,8 @@
 //! Adds the schemas of restored topics to the cluster's registry.
 //!
 //! Records refer to their schema by id, and in another cluster the same id may refer to a different schema. A dry run
-//! shows which of the backup's ids are missing from the cluster or assigned to other schemas. The records are searched
-//! only if there are such ids.
+//! shows which of the backup's ids are missing from the cluster or assigned to other schemas. Only if there are such
+//! ids are the backup's records scanned to see whether they use any of them.
 
 use super::calls::RestoreConnection;
 use super::records::visit_records;
@@ -26,9 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The total size of schemas at which a restore request is full. `REQUEST_VERSIONS` limits the number of schema
-/// versions in a request.
+/// The total size of schemas at which a restore request is full.
 const REQUEST_BYTES: usize = 256 << 10;
+/// The number of schema versions at which a restore request is full.
 const REQUEST_VERSIONS: usize = 500;
 /// The maximum number of conflicts that are listed in an error or in warnings.
 const NAMED_MAX: usize = 10;
@@ -44,8 +44,8 @@ pub(super) struct BackupSchemas {
     cluster_id: String,
 }
 
-/// The schemas that the restore adds to the cluster's registry. The selection is kept across rounds, so that the
-/// records are searched only once.
+/// The schemas that the restore adds to the cluster's registry. The selection is kept across retries, so that the
+/// backup's records are scanned for schema ids only once.
 pub(super) struct SchemaSelection {
     is_same_cluster: bool,
     versions: Vec<VersionKey>,
@@ -86,9 +86,9 @@ impl BackupSchemas {
         Some((Arc::clone(subject), number))
     }
 
-    /// Takes versions from `left` for one request. The request also includes all versions that they reference, and the
-    /// latest version of each subject. A later request could not add the latest version, because the subject would
-    /// already exist.
+    /// Takes schema versions from `left` to fill one restore request, and adds the versions that they reference. The
+    /// latest version of each subject is added too, because a later request could not restore it once the subject
+    /// exists.
     fn next_request(&self, left: &mut impl Iterator<Item = VersionKey>) -> Vec<VersionKey> {
         let mut ordered = Vec::new();
         let mut seen = BTreeSet::new();
@@ -124,8 +124,8 @@ impl BackupSchemas {
 }
 
 impl ClusterRestoreRun<'_> {
-    /// Adds the topics' schemas to the registry. Fails without changing anything if records would end up referring to
-    /// different schemas.
+    /// Adds the topics' schemas to the registry. Fails without changing anything if a schema id in the restored records
+    /// belongs to a different schema in this cluster.
     pub(super) async fn restore_schemas(&mut self) -> Result<(), BackupError> {
         let Some(backup) = self.schemas else { return Ok(()) };
         if self.schema_selection.is_none() {
@@ -153,7 +153,7 @@ impl ClusterRestoreRun<'_> {
             if self.ids_in_records(backup, &backup.registry.all_ids().collect()).await?.is_empty() {
                 return Ok(nothing());
             }
-            // In the cluster that the backup came from, a schema id refers either to the backed-up schema or to none.
+            // Skipping the schemas is safe in the cluster that was backed up, where an id cannot mean another schema.
             if is_same_cluster {
                 let note = "the nodes are too old to restore schemas, so any that were deleted remain \
                      deleted";
@@ -179,7 +179,8 @@ impl ClusterRestoreRun<'_> {
                 ids.insert(version.id);
             }
         }
-        // Records may have schemas of any subject, as with Confluent's RecordNameStrategy.
+        // Add the other schemas that the records use. Their subjects need not be named after the topic, for example
+        // with Confluent's RecordNameStrategy.
         versions.extend(required_ids.difference(&ids).filter_map(|id| backup.version_with(*id)));
         Ok(SchemaSelection { is_same_cluster, versions, required_ids })
     }
@@ -288,8 +289,8 @@ impl ClusterRestoreRun<'_> {
     }
 }
 
-/// Returns the schema id of a key or value. A big-endian long, as written by Kafka's `LongSerializer`, starts like a
-/// schema id, so an eight-byte value counts only if the topic has a subject for it.
+/// Returns the schema id at the start of a record's key or value, if any. A number written by Kafka's `LongSerializer`
+/// can look like a schema id, so data of exactly eight bytes is ignored unless the topic has a schema subject for it.
 fn schema_id_in(part: &[u8], has_subject: bool) -> Option<u32> {
     if part.len() == size_of::<i64>() && !has_subject {
         return None;

@@ -25,7 +25,8 @@ const ANSWER_BYTES_MAX: usize = 100 << 20;
 const PAUSE: Duration = Duration::from_millis(250);
 /// The interval between progress messages that say what the backup is waiting for.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum pause for a quota. If the throttle time is longer, a new connection is opened after this pause.
+/// The longest that the backup waits when a broker throttles it. If the broker asks for more, the backup continues on a
+/// new connection after this time.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
 /// The interval between warnings that a quota is slowing down the copy.
 const QUOTA_NOTE_INTERVAL: Duration = Duration::from_secs(60);
@@ -165,8 +166,8 @@ impl<'s> SourceBrokers<'s> {
         Ok(brokers)
     }
 
-    /// Retries an operation while brokers are unavailable. The retry timeout counts from the first failure, because a
-    /// quota can make an attempt take arbitrarily long.
+    /// Retries an operation while brokers are unavailable. The retry timeout starts at the first failure rather than
+    /// the first attempt, because throttling can make an attempt take arbitrarily long.
     pub async fn with_retries<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, KafkaError>,
@@ -224,7 +225,7 @@ impl<'s> SourceBrokers<'s> {
                      {CLIENT_ID}"
                 ));
             }
-            // The broker ignores the connection during the throttle time, which would look like a failure.
+            // Wait out the throttle time. The broker would ignore a request sent earlier, and so appear to have failed.
             sleep(throttle_time.min(THROTTLE_MAX)).await;
         }
         if throttle_time <= THROTTLE_MAX {
@@ -305,8 +306,8 @@ impl<'s> SourceBrokers<'s> {
         if topic.leaders.len() < known.leaders.len() { Err(missing()) } else { Ok(topic) }
     }
 
-    /// Fails unless every broker reports every one of the topics as unknown. A single broker may have stale metadata,
-    /// and a listing omits topics that the user may not describe.
+    /// Confirms that `topics` were deleted, by checking that every broker reports each as unknown. Their absence from a
+    /// listing is no proof, because one broker's metadata may be stale, or the user may not be allowed to see them.
     pub async fn confirm_deleted(
         &self,
         brokers: &[String],

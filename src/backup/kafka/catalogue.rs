@@ -1,5 +1,5 @@
-//! Builds the catalogue for a backup of Kafka by applying ordinary catalogue commands, and writes the records of its
-//! groups topic.
+//! Builds the cluster metadata for a backup of Kafka. The catalogue is built by applying ordinary catalogue commands,
+//! and Kafka's committed offsets are written as records of the internal topic for consumer groups.
 
 use super::brokers::{SourceBrokers, SourceTopic};
 use super::error::check;
@@ -27,21 +27,24 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The id of the topic `log`, which every cluster has. The groups topic has the next id.
+/// The id of the default topic `log`, which every cluster has.
 const FIRST: TopicId = TopicId(1);
+/// The id of the internal topic for consumer groups.
 const GROUPS: TopicId = TopicId(2);
 const GROUPS_REPLICAS: u32 = 3;
 /// The maximum number of topics in one request for settings.
 const TOPICS_MAX: usize = 200;
 /// The maximum number of committed offsets in one record batch.
 const POSITIONS_MAX: usize = 200;
-/// Kafka's resource type for topics. `TOMBSTONES_KEPT` is Kafka's default for `delete.retention.ms`.
+/// Kafka's resource type for topics.
 const TOPIC: i8 = 2;
+/// The default of `delete.retention.ms` in Kafka.
 const TOMBSTONES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The name and id of the catalogue's only node, which represents Kafka. A restore never keeps this node.
 const NODE: &str = "kafka";
-/// The label on the placeholder node that marks a final copy, which is one made while Kafka did not change.
+/// The label that marks a backup as final, meaning that Kafka did not change while it was copied. The label is set on
+/// the catalogue's placeholder node.
 const FINAL_LABEL: &str = "final";
 
 /// The kind of a backup of Kafka: final or preliminary.
@@ -70,11 +73,11 @@ pub(super) struct KafkaCopyLayout<'s> {
 pub(super) struct CopiedTopic<'s> {
     pub name: &'s TopicName,
     pub source: &'s SourceTopic,
-    /// The topic's id in the backup. It stays the same from one backup to the next, because files are shared only under
-    /// the same id.
+    /// The topic's id in the backup. It stays the same across backups, because a backup can reuse earlier files only if
+    /// the topic id matches.
     pub id: TopicId,
-    /// A hash of the topic's name, its id in Kafka, and whether it is compacted. The topic's partitions store it as
-    /// their `cut_id`.
+    /// A fingerprint by which a later backup recognises this topic. It is a hash of the name, the id in Kafka, and
+    /// whether the topic is compacted. The manifest stores it in the `cut_id` of each partition.
     pub identity: u64,
     /// The time for which Kafka retains a tombstone, if the topic is compacted.
     pub tombstones_kept: Option<Duration>,
@@ -149,7 +152,8 @@ impl<'s> KafkaCopyLayout<'s> {
         .encode()
     }
 
-    /// Writes the partitions that are not copied from Kafka: those of the groups topic, and an empty `log` topic.
+    /// Writes the partitions that have no counterpart in Kafka. They belong to the internal topic for consumer groups,
+    /// and to the empty default topic `log`.
     pub async fn write_other_partitions(
         &self,
         to: BackupDestination<'_>,
@@ -203,13 +207,13 @@ async fn settings(
             .with_configuration_keys(None)
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-    // Look up a broker that is live now, because the leaders in the source snapshot may be gone.
+    // Look up a current leader to send the request to, because the brokers found earlier may have stopped since.
     let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
     let answer = brokers.send_request(&leader.address, 1..=4, &request).await?;
     for (name, source) in topics {
         let result = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         if result.is_some_and(|it| it.error_code == Code::UnknownTopicOrPartition.code()) {
-            // This lookup fails if the topic was deleted, but not if the broker only has stale metadata.
+            // Distinguish a deleted topic from stale metadata on this broker. The lookup fails for a deleted topic.
             brokers.topic(name.as_str(), source).await?;
         }
     }
@@ -284,8 +288,8 @@ fn catalogue(
         catalogue
             .apply(&command)
             .map_err(|no| format!("the topic {} cannot be copied: {no}", topic.name))?;
-        // Store Kafka's leader epochs as terms. A restored cluster starts above these terms, and therefore above the
-        // leader epochs in the batches.
+        // Store Kafka's leader epochs as Raft terms. A restored cluster starts at higher terms, so its leader epochs
+        // exceed those in the copied batches.
         let placements =
             catalogue.topics.get_mut(topic.name).into_iter().flat_map(|it| &mut it.partitions);
         for (placement, leader) in placements.zip(&topic.source.leaders) {

@@ -6,8 +6,9 @@ use duramen_model::Offset;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The position of the magic byte in all of Kafka's message formats. `MAGIC` is the only format since Kafka 0.11.
+/// The position of the magic byte, which is the same in all of Kafka's message formats.
 const MAGIC_AT: usize = 16;
+/// The magic byte of the record batch format that Kafka has used since version 0.11.
 const MAGIC: u8 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -17,7 +18,7 @@ pub(crate) struct CommittedBatches {
     pub records: u64,
     /// The offset at which the next fetch starts.
     pub next: Offset,
-    /// The header of the first batch in the wanted range, whether or not it is kept.
+    /// The header of the first fetched batch in the requested range, even if that batch is omitted from `batches`.
     pub first: Option<BatchHeader>,
     /// The last batch in the wanted range, as the broker sent it.
     pub last: Option<Bytes>,

@@ -24,11 +24,12 @@ use tokio_rustls::TlsConnector;
 
 /// The client id sent to Kafka, which quotas can refer to.
 pub(super) const CLIENT_ID: &str = "duramen-backup";
-/// The timeout for connecting and authenticating. After that, `SILENCE_MAX` limits how long a broker may be silent.
+/// The timeout for connecting to a broker and authenticating.
 const OPEN_MAX: Duration = Duration::from_secs(10);
+/// The maximum time for which a broker may send nothing while a response is expected.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The maximum response size until authentication has completed. The first bytes of other protocols decode to a much
-/// greater length.
+/// The maximum response size until authentication has completed. The low limit detects a server that speaks another
+/// protocol, whose first bytes look like a huge length prefix.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
@@ -42,7 +43,8 @@ pub(super) struct Connection {
     correlation: i32,
 }
 
-/// Converts an I/O error on a connection. `hint` names another possible cause of a closed connection at this step.
+/// Converts an I/O error into a `KafkaError`. If the broker closed the connection, the message suggests `hint` as a
+/// possible cause.
 fn connection_error(address: &str, error: &io::Error, hint: &str) -> KafkaError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(tls) if is_final(tls) || matches!(tls, rustls::Error::InvalidMessage(_)) => {

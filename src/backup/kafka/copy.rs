@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// The maximum number of attempts to copy a partition.
 const ATTEMPTS_MAX: usize = 5;
-/// The maximum number of times that the copy of a compacted partition is extended to Kafka's current end.
+/// The maximum number of times that the range to copy from a compacted partition is extended to include newer records.
 const EXTENSIONS_MAX: usize = 8;
 
 /// The progress of a copy. Kafka does not report how many bytes are left, so they are estimated from the offsets.
@@ -110,7 +110,8 @@ impl<'c> Copier<'c> {
         };
         let files = earlier.filter(is_same).map(|it| reusable(it, &now)).unwrap_or_default();
         let Some(last) = files.last() else { return Ok(files) };
-        // Compare the last record, because an unclean election reuses offsets, and topics on old brokers have no ids.
+        // Check that Kafka still has the last record that was backed up. Its offset may have been reused after an
+        // unclean leader election, or after the topic was recreated on an old broker that has no topic ids.
         let FetchOutcome::Batches(found, _) =
             self.reader.read(Offset(last.end.0 - 1)..last.end, FetchAmount::OneBatch).await?
         else {
@@ -158,8 +159,8 @@ impl<'c> Copier<'c> {
             next = found.next;
             end = end.max(found.next);
             records += found.records;
-            // The log cleaner may have removed a record in favour of a newer one beyond the end. Extend the copy, or
-            // that key would be missing.
+            // Extend the range to the current last stable offset. Kafka's log cleaner may have removed a record because
+            // its key has a newer one beyond `end`, and that key would otherwise be missing from the backup.
             if next == end && stable > end && extensions > 0 {
                 end = stable;
                 extensions -= 1;

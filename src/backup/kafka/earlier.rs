@@ -1,7 +1,7 @@
-//! Tracks the topics and groups in earlier copies of the same Kafka cluster.
+//! Tracks the topics and consumer groups in earlier backups of the same Kafka cluster.
 //!
-//! Kafka leaves whatever a user may not describe out of its listings, without an error. A new copy replaces the earlier
-//! ones, so it must account for everything in them: each topic and group is either copied again or requested by name.
+//! Kafka's listings silently omit whatever the user may not describe. A new backup replaces the earlier ones, so such
+//! an omission could lose data. Each earlier topic or group that is no longer listed is therefore requested by name.
 
 use super::TopicSelection;
 use crate::backup::base::EARLIER_MAX;
@@ -13,19 +13,20 @@ use duramen_services::groups::StoredGroupOffset;
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
-/// The selected topics of earlier copies, and the groups that had committed offsets in them.
+/// The selected topics that earlier backups of Kafka contain, and the groups with committed offsets for those topics.
 #[derive(Default)]
 pub(super) struct EarlierCopies {
     pub topics: BTreeSet<TopicName>,
     pub groups: BTreeSet<String>,
-    /// The groups in the copies that `--keep` would delete.
+    /// The consumer groups in the backups that `--keep` would delete.
     pub endangered_groups: BTreeSet<String>,
-    /// The topics that are in copies that `--keep` would delete, but are no longer selected and so get no new copy.
+    /// The topics that are no longer selected, and that are in backups which `--keep` would delete.
     pub abandoned_topics: BTreeSet<TopicName>,
 }
 
 impl EarlierCopies {
-    /// Reads the newest copy, and every copy that will be deleted if only `keep` copies remain after the next one.
+    /// Reads the topics and groups of this Kafka cluster's newest backup. With `keep`, also reads those of the older
+    /// backups that will be deleted once the new backup is complete.
     pub async fn read(
         store: &Store,
         cluster_id: &str,
@@ -39,7 +40,7 @@ impl EarlierCopies {
             let manifest = match open(store, Some(name)).await {
                 Ok(manifest) if manifest.cluster_id == cluster_id => manifest,
                 Err(error) if error.is_of_store() => return Err(error),
-                // Skipping an unreadable manifest is safe, because `surplus_backups` deletes nothing while one exists.
+                // Skipping an unreadable manifest is safe, because it also stops `surplus_backups` from pruning.
                 Ok(_) | Err(_) => continue,
             };
             age += 1;
@@ -85,8 +86,8 @@ impl EarlierCopies {
     }
 }
 
-/// Returns the groups with committed offsets for the selected topics. Missing and damaged files are skipped: their
-/// offsets are already lost, and a new copy is the remedy.
+/// Returns the consumer groups that have committed offsets for the selected topics in this backup. Missing and damaged
+/// files are skipped, because damage to an old backup must not prevent a new one.
 async fn groups_in(
     store: &Store,
     manifest: &Manifest,

@@ -10,13 +10,14 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 
 const LABEL: &str = "ENCRYPTED PRIVATE KEY-----";
-/// `openssl pkcs8 -v1 PBE-SHA1-3DES`, a scheme of PKCS #12 that `pkcs5` lacks. Keys for Kafka often have it, because
-/// older versions of Java cannot read OpenSSL's default.
+/// The OID of the PKCS #12 encryption scheme of `openssl pkcs8 -v1 PBE-SHA1-3DES`, which the `pkcs5` crate lacks. Keys
+/// for Kafka often use this scheme, because older versions of Java cannot read OpenSSL's default one.
 const PBE_SHA1_3DES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.3");
 const SHA1_BLOCK_BYTES: usize = 64;
-/// The purpose ids for [`derive`], each followed by the number of bytes that Triple DES needs for that purpose.
+/// The PKCS #12 purpose id that makes [`derive`] produce an encryption key.
 const KEY_PURPOSE: u8 = 1;
 const KEY_BYTES: usize = 24;
+/// The PKCS #12 purpose id that makes `derive` produce an initialisation vector.
 const IV_PURPOSE: u8 = 2;
 const IV_BYTES: usize = 8;
 
@@ -24,7 +25,7 @@ const UNSUPPORTED: &str = "the key is damaged, or encrypted with neither PBES2 n
     convert it with `openssl pkcs8 -topk8 -v2 aes256 -in FILE -out key.pem`";
 const WRONG_PASSWORD: &str = "ssl.key.password does not decrypt the key";
 
-/// Returns the first encrypted key in the PEM, or `None` if it has none.
+/// Decrypts the first encrypted private key in `pem`. Returns `None` if there is no encrypted key.
 pub(super) fn decrypt(
     pem: &[u8],
     password: Option<&str>,
@@ -32,7 +33,7 @@ pub(super) fn decrypt(
     let pem = String::from_utf8_lossy(pem);
     let Some(begin) = pem.find(&format!("-----BEGIN {LABEL}")) else { return Ok(None) };
     let password = password.ok_or("the key is encrypted: give its password in ssl.key.password")?;
-    // The PEM parser skips sections with this label, so relabel the section.
+    // The PEM parser skips `ENCRYPTED PRIVATE KEY` sections, so relabel this one as a plain private key.
     let relabelled = pem[begin..].replace(LABEL, "PRIVATE KEY-----");
     let section = PrivatePkcs8KeyDer::from_pem_slice(relabelled.as_bytes());
     let section = section.map_err(|_| UNSUPPORTED)?;
@@ -92,7 +93,7 @@ fn derive(password: &[u8], salt: &[u8], iterations: u32, purpose: u8, length: us
             hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, hash.as_ref());
         }
         output.extend_from_slice(hash.as_ref());
-        // Each block of salt and password is a big-endian number, and grows by the repeated hash plus one.
+        // Treat each block of the salt and password as a big-endian integer, and add `addend + 1` to it.
         let addend = whole_blocks(hash.as_ref());
         for block in input.chunks_mut(SHA1_BLOCK_BYTES).skip(1) {
             let mut carry = 1;

@@ -19,9 +19,9 @@ pub enum KafkaFault {
     Unavailable,
     /// Kafka rejects the password or the certificate, or does not permit a request.
     Denied,
-    /// An earlier copy has a topic or a group that Kafka neither shows nor reports as deleted.
+    /// An earlier backup contains a topic or consumer group that Kafka no longer lists, yet does not report as deleted.
     Hidden,
-    /// The broker's certificate is of a kind that cannot be verified.
+    /// The broker's certificate has an outdated format, which the TLS library cannot verify.
     OutdatedCertificate,
     /// The client properties do not match the listener, or cannot be read.
     Misconfigured,

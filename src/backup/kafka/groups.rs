@@ -35,8 +35,8 @@ pub(super) struct SourceGroupOffsets {
 }
 
 impl SourceGroupOffsets {
-    /// Fetches from every broker the groups that it coordinates. Groups of `earlier` copies that no broker lists are
-    /// requested by name. Fails if coordinators have moved in the meantime.
+    /// Fetches the consumer groups and their committed offsets from all brokers. A group that is in an `earlier` backup
+    /// but no longer listed is requested by name. Fails if the group coordinators change during the call.
     pub async fn read(
         brokers: &SourceBrokers<'_>,
         listing: &SourceTopicListing,
@@ -73,7 +73,7 @@ impl SourceGroupOffsets {
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
             return Err(KafkaFault::Unavailable.with_reason("the group coordinators are moving"));
         }
-        // Kafka hides a group from a client that may not describe it, without an error.
+        // Warn if groups may be missing, because Kafka silently omits those that the client may not describe.
         if groups.positions.is_empty() {
             groups.not_copied.insert(NO_POSITIONS.into());
         } else if !may_describe_cluster(brokers, listing).await? {
@@ -104,8 +104,8 @@ impl SourceGroupOffsets {
             .with_reason(format!("no broker coordinates the group {}", one_line(name))))
     }
 
-    /// Fetches a group's committed offsets. For a final copy, the response marks the partitions in which an open
-    /// transaction holds an offset.
+    /// Fetches a group's committed offsets. For a final backup, the request sets `require_stable`, so that Kafka flags
+    /// the partitions whose offset commit is pending in an open transaction.
     async fn fetch_offsets(
         &mut self,
         brokers: &SourceBrokers<'_>,
@@ -197,8 +197,8 @@ fn is_share_group(group: &ListedGroup) -> bool {
     [&group.group_type, &group.protocol_type].iter().any(|it| it.eq_ignore_ascii_case("share"))
 }
 
-/// Fails if Kafka withholds the offsets of a group whose earlier copy would be deleted. Other hidden groups are only
-/// reported, because applications are often retired together with their ACLs.
+/// Fails if Kafka denies access to a group's offsets and an earlier backup of them is about to be deleted. Otherwise a
+/// denied group is only reported, because a retired application's ACLs are often removed on purpose.
 fn check_not_hidden(
     name: &str,
     offsets: &OffsetFetchResponse,

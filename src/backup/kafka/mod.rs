@@ -1,7 +1,8 @@
 //! Backs up a running Apache Kafka cluster, preserving the offsets of its records. Kafka is only read, never changed.
 //!
-//! Kafka offers no consistent cut. Committed offsets are read before end offsets, so none is ahead of its records.
-//! However, a transaction may be included in some partitions and not in others, unless the source is idle.
+//! Kafka cannot provide a consistent snapshot across partitions. The backup reads committed offsets before end offsets,
+//! so that no committed offset is ahead of the copied records. If producers are active, however, a transaction may be
+//! included in some partitions and not in others.
 
 mod brokers;
 mod catalogue;
@@ -42,7 +43,7 @@ use std::time::Duration;
 use survey::SourceSnapshot;
 use tokio::time::{Instant, sleep_until};
 
-/// The minimum time for which the source must stay unchanged during a final copy.
+/// The minimum time for which Kafka must be seen not to change before a backup counts as final.
 const STILL_MIN: Duration = Duration::from_secs(2);
 /// The maximum number of attempts if topics are deleted or partitions lose records during the copy.
 const ATTEMPTS_MAX: usize = 5;
@@ -57,12 +58,13 @@ pub struct KafkaSource {
     pub security: Security,
     /// The topics to copy.
     pub topics: TopicSelection,
-    /// The number of copies that the caller keeps afterwards. The copy fails unless it accounts for everything in the
-    /// copies that will be deleted.
+    /// The number of backups that the caller will keep afterwards. To prevent data loss, the new backup fails if a
+    /// backup that will be deleted has topics or groups that are neither copied again nor known to be deleted.
     pub keep: Option<u32>,
     /// Whether all records are read, so that no file is shared with an earlier backup.
     pub is_full: bool,
-    /// Whether the backup fails if an end offset or a committed offset moves, or if a transaction is open.
+    /// Whether to require that Kafka is idle. If set, the backup fails when an end offset or a committed offset moves,
+    /// or when a transaction is open.
     pub is_final: bool,
     /// The size limits of the nodes that the backup will be restored to.
     pub limits: BatchLimits,
@@ -91,8 +93,8 @@ pub async fn create(
     Ok((manifest, not_copied))
 }
 
-/// Copies all selected topics. Starts over if records are replaced during the copy, because the end offsets and
-/// committed offsets are then outdated too.
+/// Copies all selected topics. Starts over if a topic is deleted or a partition loses records meanwhile, because the
+/// end offsets and committed offsets that were read at the beginning are then invalid.
 async fn copy_all(
     to: BackupDestination<'_>,
     brokers: &SourceBrokers<'_>,

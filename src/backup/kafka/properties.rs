@@ -1,5 +1,5 @@
 //! Parses the properties files that Kafka's tools use, and the JAAS entries in them. Error messages never quote a
-//! value.
+//! value, because it may be a password.
 
 use duramen_model::{lines_of, unmarked};
 use std::collections::BTreeMap;

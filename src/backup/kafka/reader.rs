@@ -60,7 +60,8 @@ impl<'r> PartitionReader<'r> {
         format!("{}/{}", self.topic.name, self.number)
     }
 
-    /// Returns the first batches in `offsets`. If they continue the previous read, they belong to the same history.
+    /// Fetches the next batches from the start of `offsets`. If this continues the previous read, also verifies that
+    /// Kafka's log has not diverged between the two reads.
     ///
     /// # Errors
     /// [`KafkaFault::Replaced`] if the partition has lost records that it had.
@@ -86,8 +87,8 @@ impl<'r> PartitionReader<'r> {
         Ok(outcome)
     }
 
-    /// Fails unless the leader still has `batch`, which ends at `end`. If retention has removed the batch, so that it
-    /// cannot be compared, returns the partition's start offset.
+    /// Checks that the log has not diverged, by verifying that the leader still has `batch`, which ends at `end`.
+    /// Returns `None` if it does, or the partition's new start offset if retention has removed the batch.
     async fn check_batch_retained(
         &mut self,
         batch: Bytes,
@@ -108,8 +109,8 @@ impl<'r> PartitionReader<'r> {
         )))
     }
 
-    /// Fetches with retries. A throttled response shows that the broker is alive, so waiting for a quota has no
-    /// timeout.
+    /// Fetches records, and retries after failures. Throttled fetches are repeated without a time limit, because they
+    /// show that the broker is alive.
     async fn fetch(
         &mut self,
         offsets: Range<Offset>,
@@ -215,8 +216,8 @@ impl<'r> PartitionReader<'r> {
         Ok(response)
     }
 
-    /// Fails if the partition now ends before `end`, which it had reached earlier. A new leader whose high watermark is
-    /// only temporarily behind responds with a retriable error instead of a lower offset (KIP-207).
+    /// Fails if the partition has been truncated below `end`, an offset that it had reached earlier. A new leader with
+    /// a lagging high watermark causes no false alarm, because it returns a retriable error instead (KIP-207).
     async fn check_not_truncated(&self, leader: &str, end: Offset) -> Result<(), KafkaError> {
         let now = stable_end_of(self.brokers, leader, (self.topic.name, self.number)).await?;
         if now >= end {
@@ -258,8 +259,8 @@ fn follows(previous: &BatchHeader, next: &BatchHeader) -> bool {
     next.leader_epoch == previous.leader_epoch && next.base_offset >= previous.next_offset()
 }
 
-/// Returns whether two batches have the same record before `end`, from the same leader. The batches themselves may
-/// differ, because compaction rebuilds them.
+/// Returns whether two batches have the same leader epoch and the same record at offset `end - 1`. The rest of the
+/// batches may differ, because compaction rewrites them.
 fn has_same_end(one: Bytes, other: Bytes, end: Offset) -> bool {
     let Ok(one_header) = BatchHeader::parse(&one) else { return false };
     let Ok(other_header) = BatchHeader::parse(&other) else { return false };

@@ -43,8 +43,8 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Reads a properties file and the files that it refers to. Also returns the keys that have no effect. This
-    /// function blocks.
+    /// Reads the security settings from a properties file and the files that it refers to. Also returns the names of
+    /// the properties that were ignored. This function blocks.
     ///
     /// # Errors
     /// A file cannot be read, or its settings cannot be used.
@@ -203,7 +203,7 @@ fn client_identity(pem: &[u8], properties: &mut Properties) -> Result<CertifiedK
     let identity = CertifiedKey::new(certificates(pem, "key store")?, key);
     match identity.keys_match() {
         Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(identity),
-        // rustls cannot parse X.509 version 1, but it is the broker that verifies this certificate.
+        // Accept an X.509 version 1 client certificate. rustls cannot parse it, but only the broker has to verify it.
         Err(rustls::Error::InvalidCertificate(error)) if outdated_certificate(&error).is_some() => {
             Ok(identity)
         }

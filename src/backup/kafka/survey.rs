@@ -13,8 +13,9 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The special `ListOffsets` timestamps for the log start offset and the log end offset.
+/// The special `ListOffsets` timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
+/// The special `ListOffsets` timestamp that requests the log end offset.
 const LATEST: i64 = -1;
 /// The topic in which Confluent's Schema Registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -42,8 +43,8 @@ fn fail_as_changed(what: String) -> Result<(), KafkaError> {
 }
 
 impl SourceSnapshot {
-    /// Reads the state of the source cluster. Fails unless each topic and group of the `earlier` copies is either in
-    /// the snapshot or known to be deleted.
+    /// Reads the state of the source cluster. Fails if a topic or group of the `earlier` backups is missing although it
+    /// is not known to have been deleted.
     pub async fn take(
         brokers: &SourceBrokers<'_>,
         earlier: &EarlierCopies,
@@ -94,8 +95,8 @@ impl SourceSnapshot {
         }
     }
 
-    /// Checks that no topic was recreated since this snapshot was taken. Otherwise records of a different topic may
-    /// have been read.
+    /// Fails if a topic was deleted and recreated since this snapshot was taken, because the backup may then contain
+    /// records of the new topic.
     pub fn check_same_topics(&self, now: &SourceTopicListing) -> Result<(), KafkaError> {
         let is_other =
             |name, was: &SourceTopic| now.topics.get(name).is_some_and(|it| it.uuid != was.uuid);
@@ -106,7 +107,8 @@ impl SourceSnapshot {
         }
     }
 
-    /// Checks that nothing has changed except the start offsets, which retention advances.
+    /// Checks that Kafka has not changed between this snapshot and `after`. Start offsets are ignored, because
+    /// retention advances them even in an idle cluster.
     pub fn check_same(&self, after: &Self) -> Result<(), KafkaError> {
         let shape = |of: &Self, name| {
             of.topics.get(name).map(|it: &SourceTopic| (it.uuid, it.leaders.len()))

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The bounds on the size of one fetch. Kafka always sends the first batch, whatever its size.
+/// The maximum number of bytes that one fetch requests. Kafka always sends the first batch, even if it is larger.
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 const FETCH_BYTES_MIN: i32 = 16 << 10;
 
@@ -39,8 +39,8 @@ impl_throttle_time!(
     OffsetFetchResponse
 );
 
-/// The number of bytes that a fetch requests. The partitions share one quota, so they also share this size. Otherwise a
-/// partition that requests more than the others leave over would starve.
+/// The number of bytes that a fetch requests. All partitions use the same size because they share one quota. A
+/// partition with larger fetches than the others might never fit into the remaining quota.
 pub(super) struct FetchSize(Cell<i32>);
 
 impl Default for FetchSize {
@@ -54,7 +54,7 @@ impl FetchSize {
         self.0.get()
     }
 
-    /// Halves the size after a throttled response, and lets it grow slowly after any other.
+    /// Halves the fetch size if the response was throttled, and otherwise increases it by an eighth.
     pub fn adapt(&self, throttle_time: Duration) {
         let bytes = self.0.get();
         let adapted = if throttle_time.is_zero() { bytes + bytes / 8 } else { bytes / 2 };

@@ -1,4 +1,4 @@
-//! Tracks the time of the last backup. The client reports it to every node, which stores it in its data directory.
+//! Tracks the time of the last backup. The backup command reports this time to every node, which saves it on disk.
 
 use crate::history::runner::BackupHoldCounter;
 use crate::log::disk::Disk;
@@ -41,7 +41,7 @@ impl LastBackup {
     /// Records that a backup was taken at this time. This function blocks.
     pub(super) fn record(&self, taken: Timestamp) -> Result<(), LogError> {
         let _writing = self.writing.lock();
-        // Clamp the time, so that a client whose clock is ahead cannot hide the failure of later backups.
+        // Never store a time in the future. It would make the last backup look recent even if later backups fail.
         let taken = taken.min(self.clock.wall());
         *self.at.lock() = Some(taken);
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())

@@ -41,8 +41,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
-/// The time after a read for which a backup still counts as running, because the command may be storing the records on
-/// the same disk.
+/// The time for which a backup still counts as running after its last read, because the backup command may still be
+/// writing the records to this node's disk.
 const STORING_TIME: Duration = Duration::from_secs(1);
 
 /// Serves the backup requests of one node. Cheap to clone.
@@ -58,8 +58,8 @@ struct Inner {
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// The free disk space below which a backup's retention hold is released. This is twice the reserve at which
-    /// appends are rejected.
+    /// The free disk space below which the node resumes retention despite a running backup. This is twice the amount of
+    /// free space at which appends are rejected.
     free_bytes_min: u64,
     logger: Logger,
 }
@@ -128,8 +128,8 @@ impl NodeBackups {
         Ok(CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode())
     }
 
-    /// Returns the backup offsets of those partitions of `topics` whose leadership by this node a majority has
-    /// confirmed.
+    /// Returns the offset ranges to back up for the partitions of `topics` that this node leads. A partition is
+    /// included only if a majority confirms this node's leadership.
     async fn cuts(&self, topics: &[u32]) -> Vec<pb::PartitionCut> {
         let topics: BTreeSet<u32> = topics.iter().copied().collect();
         let mut cutting = FuturesUnordered::new();
@@ -189,8 +189,8 @@ impl NodeBackups {
         let open: Vec<_> = open.collect();
         let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
         let chunk = replica.read_at_cut(from, end, &open, max_bytes).await?;
-        // Check for compaction beyond the cut only after the read. Such compaction can happen if the retention hold was
-        // released, for example for lack of space, or if a snapshot from another replica was installed.
+        // Fail if compaction has advanced past the backup's end offset. This can happen if the node resumed retention,
+        // for example for lack of space, or installed a snapshot. The check follows the read to cover a concurrent run.
         if replica.compacted_offset().0 > cut.compacted.max(cut.stable) {
             return Err(Refusal::not_found("the partition was compacted beyond the cut"));
         }
@@ -208,16 +208,16 @@ impl NodeBackups {
     }
 }
 
-/// Returns the partition's offsets for a backup's cut, or `None` unless the replica is the leader and knows its start
-/// offset.
+/// Returns the offsets up to which this partition is backed up. Returns `None` if the replica is not the leader, or
+/// does not know its start offset yet.
 async fn cut_of(
     topic: TopicId,
     partition: u32,
     replica: PartitionHandle,
 ) -> Option<pb::PartitionCut> {
     let confirmed = confirm_leadership(&replica, replica.leads()?).await.ok()?;
-    // Read the end before the open transactions. A transaction that completes between the two reads must be an abort,
-    // because commits are paused.
+    // Read the end offset before the open transactions. A transaction that ends between the two reads cannot add
+    // records to the backup: commits are paused, so it must have been aborted.
     let end = Some(replica.high_watermark()).filter(|end| *end >= confirmed)?;
     let open = replica.open_transactions().into_iter().filter(|open| open.first_offset < end);
     let open: Vec<_> = open
@@ -263,8 +263,8 @@ struct BackupHoldSession {
 }
 
 impl BackupHoldSession {
-    /// Performs one step of choosing a backup's end offsets, such as pausing commits. An error is the reason why the
-    /// client must repeat all steps.
+    /// Performs one step of choosing a backup's end offsets, such as pausing transaction commits. After an error, the
+    /// backup command must start again from the first step.
     async fn run_cut_step(
         &mut self,
         step: pb::HoldStep,

@@ -1,6 +1,6 @@
 //! Stores the cut id of each backup that this node has taken part in. A cut id identifies a backup's set of end
-//! offsets. An incremental backup looks for its base's id to verify that the node's data directory has not been
-//! replaced by an older copy.
+//! offsets. An incremental backup looks for the previous backup's id, to verify that the node's data directory has not
+//! been replaced by an older copy.
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
@@ -11,8 +11,8 @@ use std::path::Path;
 const NAME: &str = "backup-cuts";
 const MAGIC: [u8; 4] = *b"DCUT";
 const VERSION: u32 = 1;
-/// The maximum number of cut ids that a node keeps. An incremental backup whose base has an older cut compares all
-/// records with the base.
+/// The maximum number of backup cut ids that a node keeps. If the previous backup's id has been evicted, an incremental
+/// backup must compare all records before it can reuse that backup's files.
 const CUTS_MAX: usize = 1024;
 
 /// The ids of the backup cuts that this node has taken part in. They are loaded from disk on first use.
@@ -20,8 +20,8 @@ const CUTS_MAX: usize = 1024;
 pub(super) struct CutHistory(Mutex<Option<pb::NotedCuts>>);
 
 impl CutHistory {
-    /// Records a cut. Returns all recorded cuts, and the result of saving them. An unreadable file counts as empty.
-    /// This function blocks.
+    /// Adds a backup's cut id to the history. Returns all recorded ids, and the result of saving them to disk. An
+    /// unreadable history file is treated as empty. This function blocks.
     pub fn record(
         &self,
         disk: &dyn Disk,

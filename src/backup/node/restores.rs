@@ -18,8 +18,8 @@ pub(crate) struct NodeRestores {
 }
 
 impl NodeRestores {
-    /// Calls `work` with the partition's uploads, its topic's name and its first term. Does nothing if a node has
-    /// already filled the partition. This function blocks.
+    /// Calls `work` with the partition's uploaded files, its topic's name and its initial Raft term. Skips the call if
+    /// some node has already restored the partition. This function blocks.
     fn unless_filled<T: Default>(
         &self,
         topic: u32,

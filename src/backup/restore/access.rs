@@ -11,15 +11,16 @@ pub enum RestoredAccess {
     Same,
     /// Access control is on, because an old node's settings had enabled it.
     TurnedOn,
-    /// Access control is off, but an old node used policy files.
+    /// Access control is off, because the old cluster used policy files, which are not restored.
     LacksFiles,
-    /// Access control is off. There are users or ACLs, but the source does not record whether settings had enabled it.
+    /// Access control is off, but may have been on in the old cluster. That cluster had users or ACLs, and its nodes'
+    /// settings are unknown.
     Doubtful,
 }
 
 impl RestoredAccess {
-    /// Derives the outcome from the old cluster's state. `settings` is the access control that its nodes' settings
-    /// configured, if known.
+    /// Determines the restored cluster's access control from the old cluster's state. `settings` is the access control
+    /// that was configured in the old nodes' settings, if known.
     pub fn of(old: &Catalogue, users: &Users, settings: Option<SettingsAccess>) -> Self {
         let is_used = !users.by_name.is_empty() || old.access.policy != Policy::default();
         match settings {

@@ -24,15 +24,15 @@ pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName
     }
 }
 
-/// Returns the term in which all Raft groups start. `seen` is the highest term that the source has seen outside the
-/// catalogue.
+/// Returns the initial term of all restored Raft groups, which is higher than any known term of the old cluster. `seen`
+/// is the highest term that was found outside the old catalogue.
 pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
     let seen = seen.max(old.controller.term);
     old.partitions().map(|(.., placement)| placement.term).fold(seen, Term::max).after_restore()
 }
 
-/// Returns a catalogue with a single new node that keeps the old ACLs and the old topics, including their ids, settings
-/// and replication factors.
+/// Builds the catalogue of a new single-node cluster. It keeps the old ACLs and topics, including the topics' ids,
+/// settings and replication factors.
 pub(super) fn build_new_catalogue(
     old: &Catalogue,
     chosen: &[TopicName],
@@ -62,7 +62,7 @@ pub(super) fn build_new_catalogue(
             *placement = Placement { replicas, founders: vec![id], term, start };
         }
     }
-    // Cold files need a recent protocol, and no older node has to understand this cluster.
+    // Use the newest cluster protocol, because cold files need a recent one. The new cluster has no older nodes.
     let raised = new.apply(&Command::RaiseProtocol { protocol: PROTOCOL });
     let fault = match raised {
         _ if old.protocol > PROTOCOL => {
@@ -74,7 +74,7 @@ pub(super) fn build_new_catalogue(
     fault.map_or(Ok(new), |reason| Err(RestoreError::Catalogue { reason }))
 }
 
-/// Returns a placeholder for the new node, which reports its name and addresses when it starts.
+/// Returns a placeholder catalogue entry for the new node. The node fills in its name and addresses when it starts.
 fn unstarted_node(uuid: &str) -> Node {
     Node {
         uuid: uuid.to_owned(),

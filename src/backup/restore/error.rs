@@ -6,8 +6,8 @@ use duramen_ops::data_dir::DataDirError;
 use duramen_store::StoreError;
 use std::path::PathBuf;
 
-/// An error that prevented building a data directory. After any of these errors, no node starts on the partly written
-/// directory, and the source is unchanged.
+/// An error that prevented building a data directory. The source of the restore is unchanged, and nodes refuse to start
+/// on a partly written directory.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum RestoreError {

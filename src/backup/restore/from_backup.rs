@@ -33,10 +33,11 @@ pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// Builds a node from a whole backup, or from its `chosen` topics. Another thread must drive `runtime`.
+/// Builds a node's data directory from the `chosen` topics of a backup, or from all topics if `chosen` is empty. This
+/// function blocks, so another thread must drive `runtime`.
 ///
 /// # Errors
-/// [`RestoreError`]. Missing objects are found before anything is written.
+/// [`RestoreError`]. If the backup lacks an object, this is detected before anything is written.
 pub fn restore(
     (store, runtime): (&Store, &Handle),
     manifest: Manifest,
@@ -48,8 +49,8 @@ pub fn restore(
     build(store, runtime, None, manifest, chosen, path, on_progress)
 }
 
-/// Builds a node like [`restore`]. If the store belongs to a standby, `standby` is the store's directory, and its files
-/// are hard-linked instead of copied.
+/// Builds a data directory like [`restore`]. If the backup is a standby's local copy, `standby` is the directory of
+/// that copy, whose files are then hard-linked instead of copied.
 pub(super) fn build(
     store: &Store,
     runtime: &Handle,
@@ -66,7 +67,7 @@ pub(super) fn build(
     }
     let mut chosen = chosen.to_vec();
     if chosen.is_empty() && CopyKind::of(&manifest).is_some() {
-        // The node would mistake a Kafka topic of this name for its own audit log.
+        // Skip a Kafka topic with the name of the audit topic, which the node would mistake for its own audit log.
         chosen.extend(catalogue.topics.keys().filter(|name| name.as_str() != AUDIT_TOPIC).cloned());
     }
     let chosen = chosen.as_slice();
@@ -121,8 +122,8 @@ fn describes(stored: &StoredFile, file: &ColdFile) -> bool {
     file.name() == stored.name && (file.base, file.end) == (stored.base, stored.end)
 }
 
-/// Hard-links a file, which was verified and synced when it was downloaded, into the replica. Returns whether that
-/// succeeded.
+/// Hard-links a standby's cold file into the replica, and returns whether that succeeded. The file was already verified
+/// and synced when the standby downloaded it.
 fn link(replica: &ReplicaBuilder, from: &Path, stored: &StoredFile) -> bool {
     let file = ColdReader::open(&RealDisk, from, None).map(|reader| *reader.file());
     let is_linked = |file: &ColdFile| {

@@ -31,12 +31,13 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use tokio::runtime::Handle;
 
-/// The size at which a new cold file, which is built in memory, is closed.
+/// The target size of a new cold file. Each file is built in memory.
 const FILE_BYTES: u64 = 32 << 20;
 /// The maximum number of partitions that are copied concurrently.
 const COPIED_AT_ONCE: usize = 4;
 
-/// The old cluster's store for tiered topics, and a runtime that another thread drives.
+/// The old cluster's object store for tiered topics, if any, and the Tokio runtime for requests to it. Another thread
+/// must drive that runtime.
 pub type Tier<'t> = Option<(&'t Store, &'t Handle)>;
 
 /// A report of the data that a survivor has, and of what may be missing.
@@ -61,7 +62,7 @@ pub struct FoundPartition {
     pub partition: u32,
     /// The service that keeps its state in the topic, if any.
     pub service: Option<String>,
-    /// Whether the survivor has a replica. If not, the partition begins empty, or after its tiered records.
+    /// Whether the surviving node has a replica. If not, the recovered partition has only its tiered records, if any.
     pub is_here: bool,
     /// Whether the survivor's replica was still catching up.
     pub was_joining: bool,
@@ -73,7 +74,7 @@ pub struct FoundPartition {
     pub end: u64,
     /// The end offset of the records in the store, if the topic is tiered and a store was given.
     pub tiered_end: Option<u64>,
-    /// The number of transactions without a marker on the survivor. Their records are dropped.
+    /// The number of transactions that are still open in the surviving node's log. Recovery drops their records.
     pub open_transactions: usize,
     /// The total size of the partition's files.
     pub bytes: u64,
@@ -98,7 +99,8 @@ pub struct Survivor<'s> {
 }
 
 impl<'s> Survivor<'s> {
-    /// Reads the directory. The partitions in `without`, written like `orders/3`, are treated as missing.
+    /// Locks and inspects a stopped node's data directory. The partitions in `without`, each given as `TOPIC/NUMBER`,
+    /// are treated as missing.
     ///
     /// # Errors
     /// [`RestoreError`]: a node is running on the directory, or the directory cannot be read.
@@ -140,8 +142,8 @@ impl<'s> Survivor<'s> {
         Ok(survivor)
     }
 
-    /// Returns the access control that the survivor's marker file indicates. The file exists even if only the node's
-    /// settings enabled access control.
+    /// Returns whether the surviving node enforced access control, according to a marker file in its directory. Unlike
+    /// the catalogue, that file also reflects access control that only the node's own settings enabled.
     fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
         let is_marked = self.path.join(MARK).try_exists().map_err(io_error_at(&self.path))?;
         Ok(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off })
@@ -155,8 +157,8 @@ impl<'s> Survivor<'s> {
         Ok(RestoredAccess::of(&self.catalogue, &self.users, Some(self.settings_access()?)))
     }
 
-    /// Checks that the tiering store is the old cluster's. A different store would list nothing, and the new cluster
-    /// would lack all tiered records.
+    /// Checks that the given object store belongs to the old cluster. A wrong store would appear empty, and recovery
+    /// would silently omit all tiered records.
     fn check_store(&self) -> Result<(), RestoreError> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
         if !is_needed {
@@ -276,8 +278,8 @@ impl<'s> Survivor<'s> {
         self.catalogue.nodes.get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
     }
 
-    /// Opens a replica's log. Logs are opened for each use, because thousands at once would exceed the limit on open
-    /// files.
+    /// Opens a replica's log. Logs are not kept open between uses, because thousands of them would exceed the limit on
+    /// open files.
     fn log(
         &self,
         group: GroupId,
@@ -377,8 +379,8 @@ fn read_catalogue(
     Ok((catalogue.without_restoring().unwrap_or(catalogue), replay.users().clone(), log.last_term))
 }
 
-/// Takes a shared lock, which keeps nodes from starting and needs no write access. A copy of a directory may lack the
-/// lock file.
+/// Locks the data directory so that no node can start on it. The lock is shared, and needs no write access. Returns
+/// `None` if the lock file cannot be opened, for example in a copy of the directory that lacks it.
 #[allow(clippy::disallowed_methods, reason = "the lock of a data directory")]
 fn lock_against_start(path: &Path) -> Result<Option<File>, RestoreError> {
     let Ok(lock) = File::open(path.join(LOCK)) else { return Ok(None) };

@@ -23,7 +23,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The first offset of the controller's log. At offset 0, nodes would expect the commands that bootstrap a cluster.
+/// The offset at which the restored controller log starts. It is not 0, because nodes expect a log that starts at 0 to
+/// begin with the commands that bootstrap a cluster.
 const CATALOGUE_AT: Offset = Offset(1);
 
 /// The information that a backup or a surviving node provides about the old cluster.
@@ -32,7 +33,7 @@ pub(super) struct OldClusterState<'o> {
     pub users: &'o Users,
     /// The topics to restore. An empty list selects all topics.
     pub chosen: &'o [TopicName],
-    /// The highest term seen in the source, which the catalogue may not include.
+    /// The highest Raft term found in the old data. It may exceed the terms in the catalogue.
     pub term: Term,
     /// The approximate size of the records.
     pub bytes: u64,
@@ -53,8 +54,8 @@ pub(super) struct DataDirBuilder<'n> {
 }
 
 impl<'n> DataDirBuilder<'n> {
-    /// Claims the directory, and creates an empty replica of each partition. A standby's directory already contains the
-    /// records, so it needs no space for them.
+    /// Locks the target directory, and creates an empty replica of each partition. With `is_standby`, no free space is
+    /// required for the records, because the directory already contains them.
     pub fn begin(
         path: &Path,
         is_standby: bool,

@@ -1,4 +1,4 @@
-//! Reads one log of a survivor as recovery would find it, treating all its entries as committed.
+//! Reads one log of a surviving node after running crash recovery on it in memory. All entries count as committed.
 
 use super::overlay::OverlayDisk;
 use super::replica::{BatchCallback, STEP_BYTES};
@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The largest frame that any settings allow.
+/// The size of the largest log frame that a node can write under any settings.
 const FRAME_BYTES_MAX: u64 = 1 << 30;
 /// The maximum number of entries that are read at a time.
 const ENTRIES_MAX: u64 = 4096;
@@ -29,7 +29,7 @@ pub(super) struct SurvivorLog {
 }
 
 impl SurvivorLog {
-    /// Recovers the log in memory. Records before `deleted` are ignored.
+    /// Opens the log, and runs crash recovery without changing its files. Records before offset `deleted` are ignored.
     pub fn open(
         directory: &Path,
         journal: &JournalFiles,
@@ -69,7 +69,7 @@ impl SurvivorLog {
         Ok(Self { cold, offsets, last_term, view, transactions })
     }
 
-    /// Returns the number of transactions that have records in this log, but no marker.
+    /// Returns the number of transactions that have records in this log, but no commit or abort marker.
     pub fn open_transactions(&self) -> usize {
         self.transactions.open.len()
     }
@@ -111,8 +111,8 @@ impl SurvivorLog {
         self.offsets.start.max(self.cold.view().end())
     }
 
-    /// Reads the next batches at `from` and advances it. Markers and the batches of aborted or open transactions are
-    /// omitted. Returns `None` at the end of the log.
+    /// Reads the next batches at offset `from`, and advances `from` past them. Transaction markers and the batches of
+    /// aborted or open transactions are omitted. Returns `None` at the end of the log.
     pub fn next_batches(
         &self,
         from: &mut Offset,

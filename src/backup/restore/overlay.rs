@@ -28,7 +28,7 @@ enum OverlayEntry {
 #[derive(Debug, Default)]
 struct OverlayFileChanges {
     len_bytes: u64,
-    /// The length of the real file's prefix that has not been truncated away.
+    /// The number of leading bytes of the real file that are still visible. Truncating the overlay file reduces it.
     real_bytes: u64,
     /// The modified pages, by page number. Bytes beyond the end of the file are zero.
     pages: BTreeMap<u64, Vec<u8>>,
@@ -233,8 +233,8 @@ impl DiskFile for OverlayFile {
     }
 }
 
-/// Only indexes are mapped, and they are only hints: after a failed read or write here, the log scans its frames
-/// instead.
+/// I/O errors can be ignored here, because only index files are memory-mapped. An index is just a hint, and the log
+/// falls back to scanning its frames.
 impl Map for OverlayFile {
     fn len(&self) -> usize {
         self.mapped_bytes

@@ -3,7 +3,7 @@
 use super::RestoreError;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of threads for tasks that mostly wait for syncs or for responses from a store.
+/// The number of threads for tasks that mostly wait for disk syncs or for the object store.
 pub(super) const WAITING_THREADS: usize = 16;
 
 /// Runs the tasks `0..count`. After the first failure no further task begins.

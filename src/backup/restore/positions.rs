@@ -1,5 +1,5 @@
-//! Computes the records to append to a partition of the groups topic, so that its committed offsets are consistent with
-//! the other restored partitions.
+//! Makes the consumer groups' committed offsets consistent with the restored partitions, by computing correcting
+//! records to append to the internal topic that stores those offsets.
 
 use super::LoweredPosition;
 use crate::log::LogError;
@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 /// The id of each topic, and the end offsets of its partitions.
 pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 
-/// The corrections to a partition of the groups topic, for each key whose newest record must be corrected.
+/// The corrections for one partition of the consumer groups' internal topic, by record key. Only the newest record of
+/// each key is considered.
 #[derive(Debug, Default)]
 pub(super) struct OffsetCorrections(BTreeMap<Bytes, RestoredRecordCorrection>);
 
 impl OffsetCorrections {
-    /// Processes the next batches of the partition.
+    /// Scans the partition's next batches for records that need a correction.
     pub fn scan_batches(
         &mut self,
         batches: &Bytes,

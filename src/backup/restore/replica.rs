@@ -20,15 +20,16 @@ use std::sync::Arc;
 
 /// The number of bytes that are read at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
-/// The size at which an entry of the new log is closed.
+/// The target size of a Raft entry in the new log.
 const ENTRY_BYTES: usize = 256 << 10;
-/// The index after which the new log starts. If it were 0, a leader would not send a snapshot to joining replicas.
+/// The Raft index after which the new log starts. It is above 0 so that joining replicas are sent a snapshot, which is
+/// how they get the cold files.
 const SNAPSHOT_INDEX: RaftIndex = RaftIndex(1);
 
 /// A callback that receives whole batches in offset order.
 pub(super) type BatchCallback<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
 
-/// A replica that is being filled, possibly by several threads at once.
+/// Builds a restored replica's directory. Several threads may add cold files at once.
 #[derive(Debug)]
 pub(super) struct ReplicaBuilder {
     pub record: ReplicaRecord,
@@ -71,8 +72,8 @@ impl ReplicaBuilder {
         self.list.lock().size_bytes()
     }
 
-    /// Writes a file whose bytes were already verified. No temporary name is needed, because no node uses the directory
-    /// yet.
+    /// Writes a cold file whose bytes were already verified. The file is written directly under its final name, which
+    /// is safe because no node uses the directory yet.
     pub fn put(&self, file: &ColdFile, bytes: &[u8]) -> Result<(), RestoreError> {
         let path = self.path_of(file);
         let handle = self.disk.create_new(&path).map_err(io_error_at(&path))?;
@@ -84,7 +85,7 @@ impl ReplicaBuilder {
         Ok(())
     }
 
-    /// Adds a file to the list. The file must already be in the directory under its final name, and synced.
+    /// Adds a file to the replica's list of cold files. The file must already be synced, and have its final name.
     pub fn add_to_list(&self, file: &ColdFile) {
         let mut list = self.list.lock();
         let place = list.files.partition_point(|other| other.base < file.base);
@@ -132,14 +133,14 @@ impl ReplicaBuilder {
         RestoreError::Unreadable { partition, source }
     }
 
-    /// Reads all files that were added.
+    /// Passes the batches of all cold files added so far to `take`.
     pub fn read(&self, take: BatchCallback<'_>) -> Result<(), LogError> {
         let list = self.list.lock().clone();
         list.files.iter().try_for_each(|file| self.read_file(file, take))
     }
 
-    /// Saves the list of cold files, and writes the log that follows them with `records` as its content. All files must
-    /// end after the start offset.
+    /// Completes the replica by saving its list of cold files and writing its log. The log starts after the cold files
+    /// and contains `records`. Every cold file must end after the replica's start offset.
     pub fn finish(&self, term: Term, records: &[Record]) -> Result<(), RestoreError> {
         let Range { start, end } = self.offsets();
         if start < end {
@@ -155,8 +156,8 @@ impl ReplicaBuilder {
         Ok(self.store.reload()?)
     }
 
-    /// Stores a transaction marker at the last offset if that offset has no record. Kafka's consumers advance only by
-    /// batches, so they would never reach an end offset that follows a gap.
+    /// Fills a gap at the end of the partition with a dummy transaction marker. A Kafka consumer advances its position
+    /// only when it receives a batch, so it would otherwise never reach the end offset.
     fn fill_last_offset(&self, end: Offset) -> Result<(), RestoreError> {
         let last_offset = Offset(end.0 - 1);
         let last_file = self.list.lock().files.last().copied().filter(|file| file.end == end);

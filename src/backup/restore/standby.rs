@@ -1,6 +1,7 @@
-//! The data directory of a standby. Its `STANDBY` subdirectory is a store that holds one backup, and prevents nodes
-//! from starting there. Finishing restores that backup next to the subdirectory using hard links, which takes almost no
-//! time or space.
+//! The data directory of a *standby*, which keeps a local copy of the newest backup so that it can be restored quickly.
+//!
+//! The copy is in the `STANDBY` subdirectory, whose presence prevents nodes from starting. *Finishing* the standby
+//! restores the backup into the data directory with hard links, which takes almost no time or space.
 
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
@@ -18,14 +19,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The file that a process locks to ask the standby's follower to exit, so that the restore can be finished. Because
-/// the request is a lock, it disappears with that process, however the process exits.
+/// The lock file that tells `duramen restore --follow` to exit, so that another process can finish the restore. A lock
+/// is used because it is released automatically if that other process dies.
 const FINISH: &str = "FINISH";
-/// The maximum number of times that the process that finishes a standby polls for the follower's exit.
+/// The maximum number of polls while waiting for `duramen restore --follow` to exit.
 const LOOKS_MAX: u32 = 1500;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A standby's directory, locked.
+/// A locked data directory that holds a local copy of a backup, ready to be restored.
 #[derive(Debug)]
 pub struct Standby {
     path: PathBuf,
@@ -49,7 +50,7 @@ fn lock_with_retries(file: &File) -> bool {
 }
 
 impl Standby {
-    /// Claims a directory for following backups. It must be missing, empty or already a standby's.
+    /// Locks a directory for use as a standby. The directory must be missing, empty or already a standby.
     ///
     /// # Errors
     /// [`RestoreError::NotEmpty`], [`RestoreError::InUse`], or the directory cannot be written.
@@ -62,7 +63,7 @@ impl Standby {
         Self::locked(path, |_, lock| try_lock(lock))
     }
 
-    /// Claims a standby's directory in order to finish it, and makes its follower exit.
+    /// Makes the process that downloads backups into this standby exit, and locks the directory for the final restore.
     ///
     /// # Errors
     /// [`RestoreError::NoStandby`], or [`RestoreError::InUse`] if the follower does not exit.
@@ -70,7 +71,7 @@ impl Standby {
         let path = std::path::absolute(path).map_err(io_error_at(path))?;
         let own = path.join(STANDBY);
         let why = if path.join(VERSION).exists() {
-            // An earlier run may have been killed before it removed this subdirectory.
+            // The restore is complete, but may have been killed before it removed the `STANDBY` subdirectory.
             let _ = fs::remove_dir_all(own);
             "it is a node's directory already"
         } else if !own.is_dir() {
@@ -101,14 +102,14 @@ impl Standby {
         if !take(&finish, &lock) {
             return Err(RestoreError::InUse { path });
         }
-        // Check again, because the standby may have been finished in the meantime.
+        // Check again under the lock, because another process may have completed the restore in the meantime.
         check_entries(&path, true)?;
         let store =
             Store::open(&Location::parse(&own.to_string_lossy())?, &StoreOptions::default())?;
         Ok(Self { path, store, finish, _lock: lock })
     }
 
-    /// Returns whether another process is waiting to finish the standby, in which case the follower must exit.
+    /// Returns whether another process is waiting to restore from this standby, in which case the caller must exit.
     pub fn is_asked_to_end(&self) -> bool {
         let is_free = try_lock(&self.finish);
         let _ = flock(&self.finish, FlockOperation::Unlock);

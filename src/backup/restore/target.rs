@@ -1,6 +1,6 @@
-//! The data directory that a restore builds. Everything is written into a staging subdirectory and then moved up, with
-//! `VERSION` last. Nodes of every release reject a directory that has other entries but no `VERSION`. The directory
-//! itself may be a mount point.
+//! The data directory that a restore builds. Everything is written into a staging subdirectory, because the directory
+//! itself may be a mount point. The entries are then moved up, with `VERSION` last. No node can start on an incomplete
+//! restore, because every release rejects a non-empty directory without `VERSION`.
 
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
@@ -17,20 +17,20 @@ use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const VERSION: &str = "VERSION";
-/// The entries that are moved before `VERSION`. Only the access control marker file is optional.
+/// The files and directories that are moved out of staging before `VERSION`. All except `MARK` must exist.
 const PARTS: [&str; 6] = [PARTITIONS, CONTROLLER, MARK, "NODE", "replicas.json", "CLUSTER"];
 /// The directory mode. Only the node's user may access the records and the users' keys.
 const OWN_MODE: u32 = 0o700;
 
-/// A locked directory without data. If it is dropped before [`TargetDirectory::publish`], everything that was written is
-/// removed.
+/// The locked directory into which a restore writes. Dropping this value before [`TargetDirectory::publish`] removes
+/// everything that was written.
 #[derive(Debug)]
 pub(super) struct TargetDirectory {
     path: PathBuf,
     lock: File,
 }
 
-/// Checks that a directory is missing, empty, or holds only the leftovers of an interrupted run. Changes nothing.
+/// Checks that a directory is missing, empty, or holds only the leftovers of an interrupted restore. Changes nothing.
 ///
 /// # Errors
 /// [`RestoreError::NotEmpty`], or the directory cannot be read.
@@ -56,7 +56,7 @@ pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), Restore
 }
 
 impl TargetDirectory {
-    /// Creates the directory if it is missing, locks it, and removes the leftovers of an interrupted run.
+    /// Creates the directory if it is missing, locks it, and removes the leftovers of an interrupted restore.
     pub fn begin(path: &Path, needed_bytes: u64, is_standby: bool) -> Result<Self, RestoreError> {
         check_entries(path, is_standby)?;
         let path = create_target(path)?;
@@ -86,7 +86,7 @@ impl TargetDirectory {
         self.path.join(UNFINISHED)
     }
 
-    /// Durably moves the finished entries into place.
+    /// Durably moves the restored files from the staging directory into the data directory.
     pub fn publish(self, after_step: &dyn Fn()) -> Result<(), RestoreError> {
         let staging = self.staging();
         for name in PARTS.into_iter().chain([VERSION]) {
@@ -97,12 +97,12 @@ impl TargetDirectory {
             let moved = fs::rename(staging.join(name), self.path.join(name));
             moved.and_then(|()| sync_directory(&self.path)).map_err(io_error_at(&self.path))?;
         }
-        // The staging directory now holds only its own lock file, and nodes ignore it.
+        // A failure to remove the staging directory is harmless. It holds only a lock file, and nodes ignore it.
         let _ = fs::remove_dir_all(staging);
         Ok(())
     }
 
-    /// Removes everything that was written, except the staging directory itself, which prevents nodes from starting.
+    /// Removes everything that was written. The empty staging directory is kept, so that no node can start here.
     fn clear(&self) -> io::Result<()> {
         let staged = fs::read_dir(self.staging())?.map(|entry| entry.map(|entry| entry.path()));
         for path in staged.chain(PARTS.map(|name| Ok(self.path.join(name)))) {
@@ -123,7 +123,8 @@ impl Drop for TargetDirectory {
         if matches!(self.path.join(VERSION).try_exists(), Ok(false)) {
             let _ = self.clear(); // else the next run does it
         }
-        // Unlock explicitly, because closing the file is not enough while another thread is spawning a child process.
+        // Unlock explicitly. Closing the file would not release the lock if a child process that another thread is
+        // spawning has briefly inherited the descriptor.
         let _ = flock(&self.lock, FlockOperation::Unlock);
     }
 }

@@ -1,9 +1,9 @@
 //! Stages the files of partitions that are being restored into a running cluster, until a replica starts on them.
 //!
 //! Each partition has a directory in `restoring/`. A file is named `NAME.part` while it is uploaded, and `NAME.upload`
-//! once it is verified and synced. Sealing turns the files into a replica directory, and writes the hard state last.
-//! The replica's id is unknown until the catalogue assigns it, so adopting rewrites the hard state and the marker file,
-//! and then moves the directory into place.
+//! once it is verified and synced. `seal` turns the files into a replica directory, and writes the hard state last.
+//! The catalogue assigns the replica's id only after that. `adopt` then writes this id into the hard state and the
+//! directory's marker file, and moves the directory into place.
 
 use super::RestoreError;
 use super::replica::{ReplicaBuilder, write_vote};
@@ -28,10 +28,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const DIRECTORY: &str = "restoring";
 const PART: &str = ".part";
 const UPLOAD: &str = ".upload";
-/// The space that uploads leave free in addition to the log's reserve, so that they stop before appends are rejected.
+/// The disk space that uploads leave free beyond the log's reserve, so that a restore fails before producers do.
 const SPARE_BYTES: u64 = 48 << 20;
 
-/// The uploads of a node. All methods block unless documented otherwise.
+/// The backup files that restores have uploaded to this node. All methods block unless documented otherwise.
 #[derive(Debug)]
 pub(crate) struct Uploads {
     disk: Arc<dyn Disk>,
@@ -99,8 +99,8 @@ impl Uploads {
         }
     }
 
-    /// Locks a partition's upload directory. The caller must read the catalogue only afterwards, so that no file
-    /// arrives after `sweep` has removed the directory.
+    /// Locks a partition's upload directory. Check in the catalogue that the restore is still running only after taking
+    /// this lock. Otherwise a file could be written after `sweep` has removed the directory.
     pub fn lock_partition(&self, group: GroupId) -> PartitionUploads<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
         let directory = self.root.join(format!("{}-{partition}", topic.0));
@@ -114,7 +114,8 @@ impl Uploads {
         self.may_have_any.load(Relaxed)
     }
 
-    /// Removes the directories of restores that are over, and of partitions that another node has filled.
+    /// Removes the upload directories that are no longer needed, because the restore has ended or another node has
+    /// restored the partition.
     pub fn sweep(&self, catalogue: &Catalogue, me: NodeId) -> io::Result<()> {
         let _changing = self.changing.lock();
         let mut is_any_kept = false;
@@ -187,14 +188,16 @@ impl PartitionUploads<'_> {
             return Err(UploadError::Invalid("the name is that of another file"));
         }
         if let Err(error) = disk.open(&path)?.sync_data() {
-            // Remove the file, because a second sync would report success without writing the data.
+            // Force a new upload. Retrying the failed sync could report success although the data never reached the
+            // disk.
             disk.remove(&path)?;
             return Err(error.into());
         }
         Ok(disk.rename(&path, &self.path(name, UPLOAD))?)
     }
 
-    /// Writes a replica with these files and offsets. If some files are missing, returns their names instead.
+    /// Turns the uploaded files in `names` into a replica directory that covers `offsets`. If some files have not been
+    /// uploaded yet, returns their names instead.
     pub fn seal(
         &self,
         topic: &TopicName,
@@ -203,12 +206,13 @@ impl PartitionUploads<'_> {
         term: Term,
     ) -> Result<Vec<String>, UploadError> {
         if self.is_sealed()? {
-            // The partition may have lost another node's replica in the meantime, which raised its term.
+            // The directory is already sealed, but its term may be outdated. The partition's term rises if it was
+            // restored on another node in the meantime, and that replica was lost.
             if let Some(vote) = self.read_hard_state()?.filter(|vote| vote.term < term) {
                 write_vote(self.disk(), &self.directory, ReplicaId::FIRST, term, vote.commit)
                     .map_err(RestoreError::from)?;
             }
-            // The node may have been killed before it synced the directory.
+            // Sync again, because the node may have been killed before the earlier call synced the directory.
             return Ok(self.disk().sync_dir(&self.directory).map(|()| Vec::new())?);
         }
         if !names.iter().all(|name| is_file_name(name)) {
@@ -299,8 +303,8 @@ impl PartitionUploads<'_> {
             disk.rename(&self.directory, target)?;
         }
         disk.sync_dir(parent)?;
-        // Sync the old parent too. Otherwise a power cut could bring back the old name, and sweeping it would empty the
-        // replica.
+        // Also sync the directory that the replica was moved out of. Otherwise the old name could reappear after a
+        // power cut, and `sweep` would delete the replica's files through it.
         if disk.exists(&self.uploads.root)? { disk.sync_dir(&self.uploads.root) } else { Ok(()) }
     }
 

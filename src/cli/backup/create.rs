@@ -67,7 +67,8 @@ struct KafkaArgs {
     record_bytes_max: Option<usize>,
 }
 
-/// Parses a size limit. The maximum ensures that a file with such a batch can still be read from a store.
+/// Parses a size limit for batches or records. The limit is capped so that a backup file with a batch of that size can
+/// still be read back from the object store.
 fn parse_size_limit(text: &str) -> Result<usize, String> {
     let size = text
         .parse::<ByteSize>()
@@ -148,7 +149,7 @@ struct BackupRunner<'a> {
 }
 
 impl BackupRunner<'_> {
-    /// Makes a backup at every interval. Returns only if the first backup fails with an error that waiting cannot fix.
+    /// Makes a backup at every interval. Returns only if a permanent error occurs before any backup has succeeded.
     async fn every(&mut self, interval: Duration) -> Failure {
         loop {
             let began = Instant::now();

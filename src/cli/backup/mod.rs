@@ -18,9 +18,9 @@ use report::{
 use std::io::IsTerminal;
 use std::time::Duration;
 
-/// The interval between progress updates on a terminal. Elsewhere, a line is printed once every `TICKS_PER_LINE`
-/// intervals.
+/// The interval between progress updates on a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of progress intervals between printed lines when the output is not a terminal.
 const TICKS_PER_LINE: u64 = 150;
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 

@@ -84,8 +84,8 @@ impl BackupSummary {
 }
 
 impl BackupCreateReport<'_> {
-    /// Formats the result. Entries of `not_copied` that are in `printed` are skipped, because an earlier backup of this
-    /// run has printed them.
+    /// Formats the result as text. Entries of `not_copied` that are also in `printed` are omitted, so that periodic
+    /// backups do not repeat them.
     pub fn text(&self, printed: &[String]) -> String {
         let BackupSummary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
         let mut text = format!(

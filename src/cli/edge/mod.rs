@@ -1,4 +1,4 @@
-//! `duramen edge`: an HTTP cache in front of a server, with purges that arrive through a topic.
+//! `duramen edge`: an HTTP cache in front of an origin server. It reads requests to purge URLs from a topic.
 
 mod purges;
 
@@ -29,9 +29,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default address of an edge.
+/// The default listen address of an edge cache.
 const LISTEN_DEFAULT: &str = "127.0.0.1:8088";
-/// The timeout for an edge to list its cache entries.
+/// The timeout for fetching the list of entries from a running edge cache.
 const LIST_MAX: Duration = Duration::from_secs(10);
 
 /// Arguments of `duramen edge`.
@@ -84,7 +84,7 @@ fn parse_origin(text: &str) -> Result<Uri, &'static str> {
     uri.ok_or("expected http:// or https:// with a host and no path, such as http://127.0.0.1:3000")
 }
 
-/// Runs the subcommand, or without one, runs an edge until it receives a signal. This function blocks.
+/// Runs the given subcommand. If there is none, runs an edge cache until it receives a signal. This function blocks.
 pub fn run(args: EdgeArgs) -> Result<(), Failure> {
     match args.action {
         Some(EdgeSubcommand::Purge(purge)) => block_on(purges::purge(*purge)),
@@ -165,7 +165,8 @@ async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get(LIST_PATH).body(body).expect("it is a path");
     let answer = edge.send_request(request, LIST_MAX).await;
-    // Prefer the error's source, because the message of an `OriginError` refers to an origin server.
+    // Show the underlying cause. The message of `OriginError` speaks of an origin server, but this request goes to the
+    // edge cache.
     let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
     let answer = answer.map_err(|error| failed(cause(error)))?;
     let body = answer.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();

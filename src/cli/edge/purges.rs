@@ -18,11 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
 
-/// The retention of the purge topic. An edge drops a cached response after a day, with or without a purge.
+/// The retention of the purge topic. Older purges are not needed, because no response is cached for more than a day.
 const RETENTION: (&str, &str) = ("retention_age", "7d");
 /// The timeout for a newly created purge topic to get a leader.
 const LEADER_MAX: Duration = Duration::from_secs(5);
-/// The time that an edge waits for a node at startup before it serves without purges.
+/// The time that an edge cache waits at startup to connect to a node. After that, it starts serving even though it
+/// cannot receive purges yet.
 const FIRST_MAX: Duration = Duration::from_secs(5);
 /// The time for which the nodes may be unreachable before a warning is logged.
 const AWAY_MAX: Duration = Duration::from_secs(2);
@@ -115,14 +116,14 @@ pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
     stdout::write_text(&format!("purged {url} (offset {offset} of {name})\n"))
 }
 
-/// Applies purges to an edge.
+/// Reads the purge topic, and removes the purged URLs from an edge cache.
 pub struct PurgeFollower {
     topic: PurgeTopic,
     logger: Logger,
     open: Option<ClusterChunks>,
     /// The offset at which to resume after an outage, or `None` if it is unknown.
     next: Option<Offset>,
-    /// Whether purges are currently not arriving and a warning has been logged.
+    /// Whether the purge topic is currently unreachable, and a warning about that has been logged.
     is_away: bool,
 }
 
@@ -158,7 +159,7 @@ impl PurgeFollower {
                 None => match self.topic.open(self.next).await {
                     Ok(open) => {
                         if self.next.is_none() {
-                            // Purges before this moment may have been missed.
+                            // Clear the whole cache, because earlier purges may have been missed.
                             edge.purge_all();
                         }
                         self.on_connected(open);
@@ -168,7 +169,7 @@ impl PurgeFollower {
                 },
             };
             if failure.class == FailureClass::BadInput {
-                // Either the topic or the record at `next` was deleted.
+                // Reading cannot resume at `next`, because that record or the whole topic was deleted.
                 self.next = None;
             }
             self.open = None;

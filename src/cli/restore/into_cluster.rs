@@ -1,4 +1,4 @@
-//! `duramen restore --into-cluster`.
+//! `duramen restore --into-cluster`: restores topics from a backup into a running cluster.
 
 use super::{RestoreArgs, lowered_text, notes, print_json};
 use crate::cli::backup::failure::backup_failure;
@@ -126,7 +126,8 @@ fn user_topics(manifest: &Manifest) -> BTreeSet<TopicName> {
     let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
     topics.retain(|name, topic| {
         let has_records = || manifest.files().any(|(of, _)| of.topic == topic.id);
-        // The committed offsets and schemas of the restored topics are restored along with them.
+        // Do not report these two internal topics as left out. Committed offsets and schemas are restored together with
+        // the topics that they belong to.
         let is_included = matches!(topic.internal(), Some(groups::SERVICE | schemas::SERVICE));
         match topic.internal() {
             Some(_) if !is_included && has_records() => {

@@ -30,9 +30,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The maximum number of backups that are searched for a topic that the chosen backup lacks. The error names up to
-/// `NAMED_MAX` of them.
+/// The maximum number of other backups to search when the chosen backup lacks a requested topic.
 const SEARCHED_MAX: usize = 1000;
+/// The maximum number of backups that the error for a missing topic suggests.
 const NAMED_MAX: usize = 3;
 const INTO_CLUSTER: &str = "Into the running cluster";
 const A_STANDBY: &str = "A standby";
@@ -174,7 +174,7 @@ impl RestoreArgs {
     }
 }
 
-/// Returns the error for a topic that the chosen backup lacks. It names the newest backups that have the topic.
+/// Returns the error for a topic that the chosen backup lacks. The error suggests the newest backups that have it.
 async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
     let names = backup::names(store).await.unwrap_or_default();
     let mut found = Vec::new();

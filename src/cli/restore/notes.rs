@@ -10,7 +10,7 @@ use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_model::{Timestamp, TopicName};
 use duramen_store::Store;
 
-/// Warns if a backup that started after the newest complete one has not finished.
+/// Warns if there is an unfinished backup that is more recent than `newest`, the newest complete backup.
 pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
     // Ignore store errors here, because the restore itself reports them.
     if let Ok(Some(later)) = backup::unfinished_after(store, &newest.name).await {
@@ -22,7 +22,7 @@ pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
     }
 }
 
-/// Returns the topics that a new node gets, in the form that [`before_restore`] takes.
+/// Returns the topics that are restored to a new node, as the pairs of old and new name that [`before_restore`] takes.
 pub(super) fn topics_of_new_node(
     manifest: &Manifest,
     chosen: &[TopicName],
@@ -46,7 +46,7 @@ pub(super) fn topics_of_new_node(
 /// Prints the notes and warnings. `names` holds each topic's name in the backup and after the restore.
 ///
 /// # Errors
-/// A topic copied from Kafka would become the audit log.
+/// A topic copied from Kafka would be restored under the name of the audit topic.
 pub(super) fn before_restore(
     manifest: &Manifest,
     names: &[(TopicName, TopicName)],

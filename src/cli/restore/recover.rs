@@ -1,4 +1,4 @@
-//! `duramen recover`: builds the data directory of a new cluster's first node from a survivor.
+//! `duramen recover`: builds a new cluster's first node from a surviving node of a cluster that has lost its majority.
 
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::StoreFlags;

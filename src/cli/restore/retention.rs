@@ -1,12 +1,12 @@
-//! Tells the user which topics are over their size limit in a backup, and so lose records soon after the restore.
+//! Warns about topics that exceed their size limit, from which retention will delete records soon after the restore.
 
 use crate::cli::backup::report::format_size;
 use crate::cli::store_flags::note;
 use duramen::backup::{Manifest, Partition};
 use duramen_model::TopicName;
 
-/// Prints a note for each topic that has a partition over its `retention_bytes`. `topics` has the name in the backup and
-/// the new name of each.
+/// Prints a note for each topic that has a partition larger than its `retention_bytes`. Each pair in `topics` is a
+/// topic's name in the backup and its name after the restore.
 pub(super) fn note_over_limit(manifest: &Manifest, topics: &[(TopicName, TopicName)]) {
     // The restore itself reports a catalogue that cannot be read.
     let Ok((catalogue, _)) = manifest.snapshot() else { return };

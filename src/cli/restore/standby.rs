@@ -1,4 +1,4 @@
-//! `duramen restore --follow` and `--finish`.
+//! `duramen restore --follow` keeps a local copy of the newest backup (a standby), and `--finish` restores that copy.
 
 use super::{RestoreArgs, note_other_clusters, print_json, restore_failure, run_blocking};
 use crate::cli::backup::failure::{backup_failure, failure_with_context};
@@ -25,7 +25,7 @@ use tokio::time::sleep;
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum pause between a standby's attempts to catch up. The pause doubles with each consecutive failure.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The interval at which the follower checks whether it should exit.
+/// The interval at which `--follow` checks whether a `--finish` command is waiting for it to exit.
 const END_LOOK: Duration = Duration::from_millis(50);
 
 /// The values of the standby's metrics.
@@ -108,7 +108,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Keeps the standby up to date. Gives up only if the directory has no backup and waiting would not help.
+/// Keeps the standby up to date. Gives up only if a permanent error occurs while the standby has no backup yet.
 async fn keep_current(
     args: &RestoreArgs,
     store: &Store,

@@ -41,7 +41,7 @@ pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<ColdFileRepo
     if !path.is_dir() {
         return Ok(reports);
     }
-    // A running node may have replaced files meanwhile.
+    // Reload the list, because a running node may have replaced cold files during the verification.
     let list = ColdList::load(&RealDisk, path)?;
     reports.retain(|report| report.file.is_some_and(|file| list.files.contains(&file)));
     match log_start.filter(|start| !list.files.is_empty() && list.end < *start) {
@@ -92,8 +92,8 @@ impl ColdFileReport {
         format!("{name} {verdict}{reason}: offsets {base}..{end}, {records} {kind}, {bytes} bytes")
     }
 
-    /// Formats the report as JSON. It includes the fields of a store file's report, so that scripts can treat both
-    /// alike.
+    /// Formats the report as JSON. It has all the fields of the report for a segment's store file, so that scripts can
+    /// handle both kinds of file alike.
     pub fn json(&self) -> String {
         let (verdict, reason) = self.status();
         let file = self.file.as_ref();
@@ -124,7 +124,8 @@ pub struct BatchPrintOptions {
     pub for_terminal: bool,
 }
 
-/// Calls `print` with the text of each batch, up to the first damaged block. Returns false as soon as `print` does.
+/// Calls `print` with the text of each batch, up to the first damaged block. If `print` returns `false`, stops early
+/// and returns `false`.
 pub fn dump(
     (path, listed): &ListedColdFile,
     style: BatchPrintOptions,

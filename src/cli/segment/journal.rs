@@ -8,11 +8,11 @@ use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;
 
-/// The number of reads that must all fail before damage is reported, because a running node writes and reuses journal
-/// files while they are read.
+/// The number of attempts to read the journal before damage is reported. A single read can fail spuriously, because a
+/// running node may be writing or reusing the journal's files.
 const READS: usize = 3;
 
-/// Prints one line if the journal holds entries or is damaged. This function blocks.
+/// Verifies the journal, and prints a summary line if it holds entries or is damaged. This function blocks.
 pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     let read = || JournalFiles::read(&RealDisk, data_dir);
     let found = (1..READS).fold(read(), |found, _| found.or_else(|_| read()));

@@ -1,4 +1,4 @@
-//! `duramen segment`: prints and checks the files of a log, without a node. Read-only.
+//! `duramen segment`: prints and verifies the files of a log. It needs no running node, and changes no file.
 
 mod cold;
 mod journal;

@@ -19,9 +19,9 @@ const ADVICE_DAMAGED: &str =
     "copy the directory before anything else; `duramen segment dump` prints the undamaged part";
 const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that version";
 
-/// Prints a line for each cold file and store file. This function blocks.
+/// Verifies the logs or files at `path`, and prints the result for each file. This function blocks.
 pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
-    // Like a node, this command keeps all segments of a log open at once.
+    // Raise the limit on open files, because verifying a log opens all its segments at once.
     raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
     if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
         return verify_all_logs(path, as_json).and(super::journal::verify(path, as_json));
@@ -124,7 +124,8 @@ fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 /// Checks all files of a log in a data directory.
 fn check(log: &Path) -> Result<(Vec<cold::ColdFileReport>, Vec<StoreReport>), LogError> {
     let reports = match inspect::verify(&RealDisk, log) {
-        // There is neither a store file nor a checkpoint, so the node stopped before it first opened the log.
+        // The log has neither a segment nor a checkpoint. That is not damage: the node stopped before it first opened
+        // this log.
         Err(LogError::FileMissing { .. }) => Vec::new(),
         verified => verified?,
     };
@@ -160,7 +161,7 @@ fn print(
     stdout::write_as(as_json, &text)
 }
 
-/// Returns the status of a store file's tail, and the reason for it.
+/// Returns a status word for how a segment's store file ends, such as `torn`, and an explanation.
 fn tail_status(report: &StoreReport) -> (&'static str, String) {
     match &report.tail {
         Tail::End => ("whole", String::new()),
@@ -210,8 +211,8 @@ fn report_json(report: &StoreReport) -> String {
     .to_string()
 }
 
-/// Fails if any cold file is damaged. Cold files are complete before they are listed, so a crash cannot explain any
-/// damage.
+/// Fails if any cold file is damaged. Unlike a segment, a cold file cannot be torn by a crash, because it is added to
+/// the log only once it is complete.
 fn fail_if_cold_damaged(reports: &[cold::ColdFileReport]) -> Result<(), Failure> {
     let damaged = reports.iter().find_map(|report| Some((report, report.damage.as_ref()?)));
     let Some((report, damage)) = damaged else { return Ok(()) };

@@ -17,7 +17,7 @@ impl ServeArgs {
         let list = |parts: &[String]| (!parts.is_empty()).then(|| parts.join(","));
         let discover = self.discover.then(|| MULTICAST_GROUP.to_owned());
         let gossip_key = self.gossip_key_file.as_deref().map(read_key).transpose()?;
-        // As in proglog, an empty file name means no file.
+        // For compatibility with proglog's flags, an empty file name is treated as `none`.
         let named = |file: &Option<String>| {
             file.clone().map(|file| if file.is_empty() { "none".to_owned() } else { file })
         };

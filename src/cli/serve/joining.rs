@@ -6,10 +6,11 @@ use duramen_commands::support::misdirected;
 use duramen_ops::settings::GossipSettings;
 use std::time::Duration;
 
-/// The time for which a node tries to join before the ports are checked. It doubles after each check.
+/// The time for which a node tries to join before it checks whether the `--join` addresses are gossip ports at all. The
+/// delay doubles after each check.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Resolves if the node can never join, because none of the given ports is for gossip.
+/// Completes with a failure if none of the `--join` addresses is a gossip port, so that the node could never join.
 pub async fn no_node_to_join(node: &Node, gossip: GossipSettings) -> Failure {
     let GossipSettings { join, multicast, .. } = gossip;
     let mut pause = PATIENCE;

@@ -147,7 +147,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     }
 }
 
-/// Like [`run`], but runs a mirror if `mirror` is given. This function blocks.
+/// Runs a single node in this process, as a mirror if `mirror` is given. This function blocks.
 pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), Failure> {
     let mut sources = SettingSources::gather(args.flags()?, args.config.as_deref())?;
     let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
@@ -163,7 +163,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
         return dry_run(&loaded);
     }
     let (logger, handle) = logger::start(&loaded.settings.logger, Arc::new(SystemClock::new()));
-    // This is the first logger of the process, so the libraries do not have one yet.
+    // Route the log messages of third-party libraries to this logger, which is the first in the process.
     handle.control().install_for_libraries(logger.clone());
     log_startup(&logger, &loaded);
     raise_open_files(&logger);
@@ -173,7 +173,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     if let Err(failure) = &outcome {
         error!(logger, "duramen ends"; "error" => &failure.error, "cause" => &failure.cause);
     }
-    // Write the last log lines before the failure is printed.
+    // Flush the logger, so that its last lines appear before the failure is printed.
     drop(handle);
     outcome
 }
@@ -184,7 +184,7 @@ fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
     let (logger, handle) = logger::start(&settings.logger, Arc::new(SystemClock::new()));
     log_warnings(&logger, loaded);
     let denied = Node::rehearse(settings, &logger);
-    // Write the warnings before the result is printed.
+    // Flush the logger, so that the warnings appear before the result.
     drop(handle);
     let denied = denied.map_err(failure::not_started)?;
     if !denied.is_empty() {

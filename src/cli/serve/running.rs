@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The interval at which the progress of recovery is reported to the service manager.
 const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Runs a node from startup to shutdown. Requires a running actix system. Only a temporary node has a [`Startup`].
+/// Runs a node from startup to shutdown, inside an actix system. `startup` is given only for `--temporary`.
 pub(super) async fn serve(
     reloader: Reloader,
     mirror: Option<MirrorPlan>,
@@ -81,7 +81,7 @@ struct RunningNode<'n> {
 }
 
 impl RunningNode<'_> {
-    /// Handles signals until a stop is requested, which returns `Ok`, or the node fails.
+    /// Handles signals while the node runs. Returns `Ok` when a stop is requested, or an error if the node fails.
     async fn handle_signals(
         &mut self,
         signals: &mut Signals,
@@ -91,7 +91,8 @@ impl RunningNode<'_> {
         let notifier = self.notifier.clone();
         let settings = self.settings.clone();
         let logger = self.logger;
-        // The controller runs on this thread and has not run yet, so it cannot have bootstrapped or joined a cluster.
+        // If the node is already a cluster member, this is a restart. It cannot have become one during this start,
+        // because the controller runs on this thread and has not been scheduled yet.
         let is_restart = node.data_dir().cluster().is_some();
         let mut announced = pin!(async {
             announce(node, &notifier, logger).await;
@@ -142,7 +143,8 @@ impl RunningNode<'_> {
         self.reloader.reload(self.handle, self.logger);
         self.node.show_settings(self.reloader.loaded());
         self.node.advertise_kafka(self.reloader.settings().kafka.advertised_addr.as_ref());
-        // `Notifier::ready` ends the reload but also reports readiness, so call it only once the node is ready.
+        // Tell the service manager that the reload is over. The same notification also means that the node is ready, so
+        // it must not be sent during startup.
         if is_announced {
             self.notifier.ready("serving");
         }
@@ -183,7 +185,7 @@ async fn announce(node: &Node, notifier: &Notifier, logger: &Logger) {
         }
     };
     if let Err(error) = node.data_dir().write_addresses(node.ports().addresses()) {
-        // The disk may be full. The node serves anyway, and its addresses are logged below.
+        // This is not fatal. The node must serve even on a full disk, and its addresses are also logged below.
         warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
     }
     if !node.data_dir().keeps_names() {

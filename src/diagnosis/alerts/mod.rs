@@ -1,8 +1,8 @@
 //! The actor that raises alerts.
 //!
-//! In each round, it samples all replicas and passes the active alerts to each [`Reaction`]. Every few rounds, it also
-//! collects the problems that `cluster health` and `explain node` report. It reads only state that partitions publish,
-//! so it works while a shard or a disk hangs.
+//! At every interval, it samples all replicas and passes the active alerts to each [`Reaction`]. Less often, it also
+//! collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only state that
+//! partitions publish, so it keeps working while a shard thread or a disk hangs.
 
 mod reactions;
 
@@ -28,9 +28,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of alert evaluations between two symptom checks, which are expensive because they visit every actor.
+/// The number of alert evaluations per scan for health problems. A scan is expensive, because it visits every actor.
 const ROUNDS_PER_LOOK: u32 = 5;
-/// The maximum time between symptom checks, regardless of `alerts.interval`.
+/// The maximum time between scans for health problems, regardless of `alerts.interval`.
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl Alerter {
         ]
     }
 
-    /// Runs the checks as separate loops, so that a hung disk delays no alert.
+    /// Runs the checks as concurrent loops, so that a check that blocks on a hung disk does not delay alerts.
     async fn run(self) {
         let symptoms = RefCell::default();
         tokio::join!(

@@ -15,20 +15,20 @@ use tokio::task::JoinSet;
 
 /// An automatic action that a node takes for as long as an alert is active.
 pub(super) trait Reaction {
-    /// Reconciles the node with the active alerts, and describes the result in [`Alert::reaction`].
+    /// Starts or stops this reaction to match the active alerts, and describes the result in [`Alert::reaction`].
     ///
     /// The alerter calls this method at every evaluation, even without alerts, so a failed step is retried and no
     /// action outlasts its alert. The method must not block.
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>);
 }
 
-/// Labels the node in the catalogue while its disk is slow or it has damaged replicas. The controller then prefers
-/// other leaders, and does not balance leadership back to this node.
+/// Keeps leadership away from this node while its disk is slow or it has damaged replicas. It sets a label on the node
+/// in the catalogue, so that the controller prefers other leaders and does not rebalance leadership back to it.
 ///
 /// Leaders on a node with a slow disk do not wait for the label. They transfer leadership based on the node's in-memory
 /// health state, which needs no disk write.
 pub(super) struct HandOverLeadership {
-    /// Whether a slow disk is labelled. If not, a label left over from before the node's start is removed.
+    /// Whether to label the node while its disk is slow. If `false`, a label left from before a restart is removed.
     is_on: bool,
     control: Arc<dyn ControlApi>,
     checker: Arc<IntegrityChecker>,
@@ -95,7 +95,7 @@ impl Reaction for ThrottleFloods {
         for (cause, alert) in active {
             let Cause::Flood(partition) = cause else { continue };
             let flood = floods.of(partition, &self.clock);
-            // Pick a client only during the traffic spike. Afterwards, the busiest client is an ordinary one.
+            // Blame the busiest client only while the spike lasts. Afterwards, that would be an innocent client.
             if alert.client.is_none()
                 && alert.worst.departure.is_current
                 && let Some((client, bytes_per_second)) = flood.busiest()

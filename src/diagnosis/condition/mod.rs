@@ -1,6 +1,6 @@
 //! The task that measures this node's [`NodeCondition`], and notifies the replicas when any node's condition changes.
 //!
-//! It reads only memory, so it works while the disk or a shard hangs.
+//! The task reads only in-memory state, so it keeps working while the disk or a shard thread hangs.
 
 mod stall;
 
@@ -24,8 +24,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
-/// The interval between measurements of the node's condition. A stalled disk is noticed at most this long after
-/// `cluster.disk_stall_after`.
+/// The interval between measurements of the node's condition. Detecting a stalled disk takes at most
+/// `cluster.disk_stall_after` plus this interval.
 const ROUND: Duration = Duration::from_millis(250);
 /// The number of measurements per scan of all replicas. Scans are less frequent because a node may have thousands of
 /// replicas.
@@ -37,7 +37,7 @@ pub(crate) struct ConditionMonitor {
     pub pending_writes: Arc<PendingWrites>,
     pub metrics: Arc<NodeMetrics>,
     pub control: Arc<dyn ControlApi>,
-    /// This node's replica of the controller's group.
+    /// This node's replica of the controller's Raft group.
     pub controller: Arc<OnceLock<PartitionHandle>>,
     pub logger: Logger,
 }
@@ -91,8 +91,8 @@ impl ConditionMonitor {
             if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) {
                 self.scan_replicas(&mut condition);
             }
-            // A slow disk needs no waiting period before the node leads again, because its alert clears only after a
-            // calm period.
+            // Only problems worse than a slow disk make the node wait before it may lead again. The slow-disk alert
+            // has its own delay, because it clears only after the disk has been fast for a while.
             let is_sick = condition.handicap() >= Handicap::KafkaPort;
             condition.is_on_probation = probation.observe(is_sick, now);
             self.conditions().set_own(self.control.node(), condition.clone());
@@ -121,13 +121,13 @@ impl ConditionMonitor {
         }
     }
 
-    /// Wakes the replicas if leadership may have to move. Replicas of idle groups do not tick, so they would not notice
-    /// otherwise.
+    /// Notifies the local replicas when any node's condition has changed, because leadership may have to move. Replicas
+    /// of idle Raft groups do not tick, so they would not notice the change by themselves.
     fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeCondition>) {
         let mut current = BTreeMap::new();
         for (node, condition) in self.conditions().unwell() {
-            // Ignore `is_disk_delayed`, which changes often and matters only to leaders on unhealthy nodes. Those
-            // leaders tick anyway.
+            // Do not wake the replicas for `is_disk_delayed`, which changes often. Only leaders on unhealthy nodes use
+            // it, and they are awake anyway.
             let condition = NodeCondition { is_disk_delayed: false, ..(*condition).clone() };
             if condition != NodeCondition::default() {
                 current.insert(node, condition);
@@ -138,7 +138,7 @@ impl ConditionMonitor {
         }
         let step = TaskStep::named("AnnounceConditions");
         for (_, replica) in self.context.groups.all() {
-            // A replica that rejects the message is busy or restarting, and ticks in either case.
+            // Ignore a failure to send. Such a replica is busy or restarting, so it does not need to be woken.
             let _ = replica.raft.tell(ConditionsChanged);
         }
         step.end(true);

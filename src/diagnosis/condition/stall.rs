@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-/// The time for which a disk still counts as delayed after its calls have returned. If all disks recover at once, this
-/// lets each node notice its own recovery before it picks another node as a successor.
+/// The time for which a disk still counts as delayed after it has recovered. This avoids needless leadership transfers
+/// when all disks recover at once, because each node notices its own recovery before its peers look healthy.
 const DELAY_LINGERS: Duration = Duration::from_secs(1);
 /// The length of the first probation, as a multiple of `cluster.disk_stall_after`. A probation is the time that a
 /// recovered node waits before it regains leadership.
 const PROBATION_FACTOR: u32 = 6;
 /// The maximum time that a node waits to regain leadership after its first recovery.
 const FIRST_PROBATION_MAX: Duration = Duration::from_secs(30);
-/// The maximum number of times that a recovered node's wait for leadership doubles. It doubles each time that the node
-/// becomes unhealthy again.
+/// The maximum number of times that the probation, a recovered node's wait before it may lead, is doubled. It is
+/// doubled each time that the node becomes unhealthy again.
 const DOUBLINGS_MAX: u32 = 6;
-/// The time for which a node must stay healthy until its earlier failures are forgotten, as a multiple of its first
-/// wait for leadership. By default, the result is an hour.
+/// The time for which a node must stay healthy before its probation is reset to the initial length, as a multiple of
+/// that length. With the default settings, this is one hour.
 const FORGET_FACTOR: u32 = 120;
 
 /// Detects a stalled disk from the age of the oldest pending write.
@@ -90,7 +90,7 @@ mod tests {
 
     const STALL_AFTER: Duration = Duration::from_secs(5);
 
-    /// Returns the seconds at which the node becomes unhealthy while it may lead.
+    /// Simulates a node for `seconds`, and returns the times at which it became unhealthy while it was allowed to lead.
     fn outages(seconds: u64, is_sick: impl Fn(u64) -> bool) -> Vec<u64> {
         let mut probation = LeadershipProbation::new(STALL_AFTER);
         let mut may_lead = true;

@@ -82,7 +82,7 @@ fn supervisor(place: &TreeStatus, facts: &NodeObservations) -> Explanation {
     }
 }
 
-/// Explains an actor or supervisor by its state alone; `None` if it is running.
+/// Explains why an actor or supervisor is not running. Returns `None` if it is running.
 pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
     let path = place.path.as_str();
     let last = place.last_exit.as_ref().filter(|exit| exit.is_crash());

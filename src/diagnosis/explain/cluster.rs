@@ -1,4 +1,5 @@
-//! Problems between a node and its cluster: it has not joined, lacks the catalogue or policy, or its ports are full.
+//! Explains node-wide problems, for example that the node has not joined a cluster, lacks the catalogue or the access
+//! policy, or has reached a port's connection limit.
 
 use super::wording::blank_explanation;
 use super::{
@@ -10,7 +11,7 @@ use duramen_api::presence::Duplicate;
 
 /// The path of the actor that bootstraps or joins a cluster, relative to the tree's root.
 const FORMATION: &str = "/controller/formation";
-/// The maximum number of partitions that are listed as failing to accept results of the work queue.
+/// The maximum number of partitions to list when the work queue cannot append job results to them.
 const RESULTS_NAMED_MAX: usize = 5;
 
 /// Returns all problems between this node and its cluster or its clients.

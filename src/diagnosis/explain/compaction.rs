@@ -4,7 +4,7 @@ use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
 
-/// Explains what compaction is doing or waiting for. The `Reason` is a healthy one unless an operator must act.
+/// Explains what compaction is doing or waiting for. The result is marked as a problem only if an operator must act.
 pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.compaction.as_ref()?;
     let topic = known.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);

@@ -25,7 +25,7 @@ pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explana
     Explanation { sentence, next: next.into(), advice, ..blank_explanation(path, reason) }
 }
 
-/// Combines a partition's damage with the explanation of why it is down. Either may be absent.
+/// Returns the explanations for a partition that is out of service (`down`), has damaged files (`damage`), or both.
 pub(super) fn with_damage(
     down: Option<Explanation>,
     damage: Option<&DamagedReplicaInfo>,

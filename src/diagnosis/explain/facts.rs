@@ -23,7 +23,7 @@ pub struct NodeObservations {
     pub tree: TreeStatus,
     /// The current activity of each actor and worker, by path.
     pub readings: BTreeMap<String, Reading>,
-    /// The partitions, and the controller's group.
+    /// The state of each local replica, including that of the controller's Raft group.
     pub partitions: Vec<PartitionFacts>,
     /// The node's ongoing attempt to join a cluster, if any.
     pub joining: Option<Joining>,
@@ -47,7 +47,7 @@ pub struct NodeObservations {
 pub struct ClusterObservations {
     /// The human-readable name of each node, such as `b (node 2, 10.0.0.2:8400)`.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Whether the catalogue may be older than the start of this node.
+    /// Whether this node's catalogue may be stale, because it has not been confirmed as current since the node started.
     pub is_behind: bool,
     pub is_removed: bool,
     /// Whether any write or sync of this node has been pending for `cluster.disk_stall_after`.
@@ -56,9 +56,10 @@ pub struct ClusterObservations {
     pub leaving: Option<String>,
     /// The reason that this node cannot check permissions, or `None` if it can.
     pub policy: Option<String>,
-    /// Whether the node has yet to learn or confirm the policy, as opposed to the policy being invalid.
+    /// Whether permission checks are unavailable only because the node has yet to learn or confirm the access policy.
+    /// It is `false` if the policy is invalid.
     pub waits_for_policy: bool,
-    /// This node's Kafka address, if that is a loopback address although other machines can reach the gRPC port.
+    /// This node's Kafka address, set only if other machines can reach the gRPC port but the Kafka address is loopback.
     pub hidden_kafka: Option<String>,
     /// The Kafka listeners that only some members have, each with the names of the members that lack it.
     pub missing_listeners: BTreeMap<String, Vec<String>>,
@@ -68,9 +69,9 @@ pub struct ClusterObservations {
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
     pub elsewhere: Vec<RemotePartitionInfo>,
-    /// Partitions to which this node keeps failing to append results of the work queue.
+    /// The partitions to which the work queue on this node keeps failing to append job results.
     pub results: Vec<ResultAppendFailure>,
-    /// Transactions that this node coordinates, and whose markers keep failing.
+    /// The transactions that this node coordinates and whose commit or abort markers repeatedly fail to be written.
     pub markers: Vec<StuckTransactionMarker>,
     pub transactions: TransactionNames,
     /// The replicas on this node that are damaged.
@@ -93,7 +94,7 @@ pub struct StuckTransactionMarker {
     pub participant: String,
     /// The last error from sending the transaction marker.
     pub error: String,
-    /// The time for which the marker has been failing.
+    /// How long the attempts to write the transaction marker have been failing.
     pub lasts: Duration,
 }
 
@@ -147,7 +148,7 @@ pub struct PortConnectionUsage {
 pub struct GroupFacts {
     /// The nodes that vote, and whether each can be reached.
     pub voters: BTreeMap<NodeId, bool>,
-    /// The previous voters during a membership change. A majority of them is needed as well.
+    /// The voters of the old configuration during a joint membership change. Commits also need a majority of these.
     pub outgoing: BTreeMap<NodeId, bool>,
     /// The monotonic time since which no leader has been known.
     pub leaderless: Option<Duration>,
@@ -165,11 +166,11 @@ pub struct PartitionFacts {
     pub is_full: bool,
     /// The event that the log's I/O is waiting for, and the start time of that wait.
     pub flush: (Wait, Duration),
-    /// The event that the next entry is waiting for, and the start time of that wait.
+    /// The event that the raft actor needs before it can build the next entry, and the start time of that wait.
     pub entry: (Wait, Duration),
     /// The partition's readers, longest-waiting first.
     pub readers: Vec<ReaderStatus>,
-    /// The failures of the partition's service, while it keeps failing.
+    /// The recent failures of the service, such as the group coordinator, that runs on this internal partition.
     pub service_failures: Option<crate::diagnosis::service_failures::FailureSeries>,
     /// The number of requests in progress.
     pub in_flight: usize,
@@ -191,7 +192,7 @@ pub struct PartitionFacts {
     pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
     /// The tiering status, if the topic is tiered.
     pub tiering: Option<duramen_api::tiering::TieringStatus>,
-    /// The open transaction that holds readers back.
+    /// The oldest open transaction, beyond whose start `read_committed` consumers cannot read.
     pub oldest_transaction: Option<duramen_api::producers::OpenTransaction>,
 }
 
@@ -216,7 +217,7 @@ impl OverloadFacts {
     }
 }
 
-/// The name of the controller's group. It cannot collide with a partition name, because those end in a number.
+/// The name of the controller's Raft group. It cannot collide with a partition name, because those end in a number.
 const CONTROLLER: &str = "controller";
 
 impl PartitionFacts {
@@ -225,12 +226,12 @@ impl PartitionFacts {
         self.raft.rsplit_once('/').map_or(&*self.raft, |(above, _)| above)
     }
 
-    /// Returns the name that users know the partition by, such as `log/0`, or `controller` for the controller's group.
+    /// Returns the partition's user-facing name, such as `log/0`, or `controller` for the controller's Raft group.
     pub fn name(&self) -> &str {
         self.path().split_once("/partitions/").map_or(CONTROLLER, |(_, name)| name)
     }
 
-    /// Returns whether this is the controller's group, which stores the catalogue.
+    /// Returns whether this is the controller's Raft group, which stores the catalogue.
     pub fn is_controller(&self) -> bool {
         self.name() == CONTROLLER
     }

@@ -27,8 +27,8 @@ pub struct RaftGroupProblem {
     pub advice: String,
 }
 
-/// Explains why a group currently cannot commit. Returns `None` if it can, or if the replica's own state is the
-/// explanation.
+/// Explains why a Raft group currently cannot commit. Returns `None` if it can commit, or if the cause lies in the
+/// local replica's state rather than in the group.
 pub fn group_problem(
     role: ReplicaRole,
     leader: Option<NodeId>,
@@ -100,7 +100,7 @@ fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {
     there > voters.len() / 2
 }
 
-/// Explains requests that the leader has stored and that wait for another replica.
+/// Reports a slow follower, if requests that are already on the leader's disk are waiting to be replicated.
 pub(super) fn slow_replica(
     known: &PartitionFacts,
     facts: &NodeObservations,

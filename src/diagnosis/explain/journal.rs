@@ -59,7 +59,7 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &NodeObservations) -> 
     explain_retained_files(facts).next().or_else(|| journal_problem(facts)).unwrap_or(actor)
 }
 
-/// Returns an explanation if an old journal file is being kept for this partition.
+/// Returns an explanation if this partition prevents an old journal file from being erased.
 pub(super) fn explain_retained_file(
     partition: &str,
     facts: &NodeObservations,

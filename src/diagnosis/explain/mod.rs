@@ -1,7 +1,7 @@
-//! Explains why something makes no progress: in one sentence, with a reason from a closed list.
+//! Explains why a node, partition or actor makes no progress. Each explanation has one sentence and a `Reason` code.
 //!
-//! The rules are pure functions from [`NodeObservations`] to an [`Explanation`]. They never guess, because the code that waits
-//! records what it is waiting for ([`duramen_observe::Wait`], [`duramen_api::readers`], the tree's states).
+//! The rules are pure functions from [`NodeObservations`] to an [`Explanation`]. They never guess, because waiting code
+//! records what it is waiting for, in [`duramen_observe::Wait`], [`duramen_api::readers`] or the supervision tree.
 
 mod actor;
 mod cluster;

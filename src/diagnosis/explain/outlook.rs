@@ -15,11 +15,11 @@ use std::time::Duration;
 const DAY: Duration = Duration::from_secs(86_400);
 /// A certificate that expires within this time is reported.
 pub const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
-/// Expiry is urgent only in this last fraction (one tenth) of a certificate's validity. A certificate that is valid for
-/// only hours is renewed automatically, possibly late in its lifetime.
+/// A certificate's expiry counts as urgent only in the last tenth of its validity period. This avoids false alarms for
+/// short-lived certificates, which are renewed automatically, possibly shortly before they expire.
 const LAST_SHARE_OF_VALIDITY: u32 = 10;
-/// The time for which the disk must stay full before the measurement is reported. Partitions report a full disk
-/// immediately, whereas the measurement may be stale.
+/// The time for which the free-space measurement must show a full disk before this is reported, because a measurement
+/// may be stale. Partitions that cannot write report a full disk immediately.
 const FULL_MIN: Duration = Duration::from_secs(20);
 
 /// The disk, certificate and backup state from which early warnings are derived.
@@ -40,8 +40,8 @@ pub struct EarlyWarningInputs {
     pub backup_age_max: Duration,
 }
 
-/// Returns each early warning with its alert kind. A warning's `Reason` counts as healthy as long as the node still
-/// serves.
+/// Returns each early warning with its kind of alert. A warning does not mark the node as unhealthy as long as the node
+/// can still serve clients.
 pub(super) fn early_warnings(facts: &NodeObservations) -> Vec<(&'static Kind, Explanation)> {
     [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
         .into_iter()

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 /// The duration from which a flush counts as slow.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
-/// The minimum duration at which even a single slow disk job is reported. Healthy disks have outliers too, but shorter
-/// ones.
+/// The duration from which a single slow disk operation is reported. Shorter outliers also occur on healthy disks.
 const SLOW_EVEN_ONCE: Duration = Duration::from_secs(1);
 /// The log jobs whose duration depends on the disk, with their human-readable names.
 const DISK_JOBS: [(&str, &str); 3] =
@@ -30,14 +29,14 @@ pub(super) fn partition(known: &PartitionFacts, facts: &NodeObservations) -> Exp
     partition_at(known, facts.tree.find(&known.path().into()), facts)
 }
 
-/// Explains a partition whose supervisor the caller has already looked up.
+/// Explains the state of a partition. `place` is the status of the partition's supervisor, if it has one.
 pub(super) fn partition_at(
     known: &PartitionFacts,
     place: Option<&TreeStatus>,
     facts: &NodeObservations,
 ) -> Explanation {
     let path = known.path();
-    // Causes come before effects: a crash explains a flush that does not finish, which in turn explains an overload.
+    // List causes before their effects. For example, a crash can block a flush, which in turn causes an overload.
     let down = place
         .and_then(|place| explain_state(place, facts).or_else(|| explain_children(place, facts)));
     let group = group_problem(
@@ -119,7 +118,7 @@ fn explain_group_problem(
     Explanation { sentence, since, next, advice, ..blank_explanation(known.path(), reason) }
 }
 
-/// Explains a partition by the states of its actors, if its supervisor is running.
+/// Returns the most serious explanation among the partition's actors that are not running, if there are any.
 fn explain_children(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
     let worst = place.children.iter().filter_map(|child| explain_state(child, facts));
     worst.min_by_key(|explanation| explanation.reason)

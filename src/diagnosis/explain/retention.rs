@@ -1,4 +1,4 @@
-//! Explains why a partition keeps older or more records than its retention says.
+//! Explains why a partition keeps older or more records than its retention settings allow.
 
 use super::wording::{blank_explanation, format_size};
 use super::{Explanation, NodeObservations, PartitionFacts, Reason};

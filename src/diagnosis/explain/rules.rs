@@ -76,7 +76,7 @@ pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> 
         places.insert(place.path.as_str(), place);
     });
     let mut found: Vec<Explanation> = Vec::new();
-    // The ancestors and descendants of a partition are covered by that partition's explanation.
+    // Skip the supervisors above a partition and the actors below it, because the partition's explanation covers them.
     let mut partitions = BTreeSet::new();
     let mut above = BTreeSet::new();
     for known in &facts.partitions {
@@ -119,7 +119,7 @@ fn path_and_ancestors(path: &str) -> impl Iterator<Item = &str> {
 }
 
 fn node(facts: &NodeObservations) -> Explanation {
-    // The replicas of a removed node cannot reach their peers, but advice about that would not help.
+    // On a removed node, report only the removal. That its replicas cannot reach their peers is just a consequence.
     if facts.cluster.is_removed {
         return removed(facts);
     }

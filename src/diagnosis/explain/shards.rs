@@ -4,7 +4,7 @@ use super::wording::{blank_explanation, format_duration, plural};
 use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
-/// The time after which an unresponsive shard is reported. Before that, it may just be busy.
+/// The time after which an unresponsive shard thread is reported. Until then, the thread may just be busy.
 const LONG_SILENCE: Duration = Duration::from_secs(1);
 
 /// Returns an explanation for each shard thread that has been unresponsive for too long.
@@ -31,7 +31,7 @@ pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> 
     silent.collect()
 }
 
-/// Adds the actor's shard to its explanation, if the node has several shards.
+/// Adds the shard thread on which an actor runs to the actor's explanation, if the node has several such threads.
 pub(super) fn with_shard(mut found: Explanation, facts: &NodeObservations) -> Explanation {
     let Some(number) = facts.shards.actors.get(&found.subject) else { return found };
     if facts.shards.each.len() > 1 {

@@ -1,4 +1,4 @@
-//! Reports a stalled disk that no partition reports.
+//! Reports a stalled disk even if no partition has noticed the stall.
 //!
 //! A partition knows only whether its own writes are waiting. The disk call that hangs may instead be a write of the
 //! shared journal or of a Raft vote.

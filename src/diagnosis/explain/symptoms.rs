@@ -25,8 +25,8 @@ pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
         facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
     for finding in all {
         let known = partitions.get(finding.subject.as_str()).copied();
-        // A Raft group without a leader raises its own alert, with the right runbook, so alerts for its consequences
-        // are suppressed.
+        // Suppress alerts for problems that only result from a leaderless Raft group. The missing leader raises its own
+        // alert, which links to the right runbook.
         let is_consequence = match finding.reason {
             Reason::PolicyUnknown => facts.cluster.waits_for_policy && lacks_controller,
             Reason::ServiceFailing => {
@@ -62,8 +62,8 @@ fn partition_in(path: &str) -> Option<&str> {
     Some(&below[..end])
 }
 
-/// Returns the alert kind for an explanation. Returns `None` if it describes a healthy state, or damage, which already
-/// has its own alert.
+/// Returns the kind of alert that an explanation raises. Returns `None` for a healthy state, and for damaged files,
+/// whose alert is raised separately.
 fn alert_kind_of(
     finding: &Explanation,
     known: Option<&PartitionFacts>,

@@ -1,4 +1,4 @@
-//! Explains why reads of a table are slow, and its conditional writes rejected.
+//! Explains a missing key index, which makes reads of a table topic slow and causes conditional writes to be rejected.
 
 use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
@@ -7,8 +7,8 @@ use crate::partition::table::IndexState;
 const MEANWHILE: &str = "appends continue; reads by key search the records, and conditional \
      writes are rejected while this replica leads";
 
-/// Returns an explanation if a table's replica lacks its key index. The `Reason` counts as healthy unless an operator
-/// must act.
+/// Returns an explanation if the key index of a table topic's replica is not ready. The result is marked as a problem
+/// only if an operator must act.
 pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
     let (reason, (sentence, advice)) = match status.state.trouble() {

@@ -1,7 +1,7 @@
 //! Distinguishes a follower that has been lagging for a long time from one that is only briefly behind.
 //!
-//! Lag in entries cannot show this, because it depends on the load. Instead, a leader remembers its log end at earlier
-//! times, and a follower counts as lagging while it lacks an entry that is older than [`LAG_MAX`].
+//! The number of missing entries is a poor measure, because it depends on the load. Instead, a leader samples its last
+//! index over time, and a follower counts as lagging while it lacks an entry that is older than [`LAG_MAX`].
 
 use duramen_model::{RaftIndex, Term};
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ impl LogEndSamples {
     /// Records that the log now ends at `last`. Returns the index that every follower should have reached by now.
     pub fn observe(&mut self, term: Term, last: RaftIndex, now: Duration) -> Option<RaftIndex> {
         if self.term != term {
-            // Another leader may have replaced the entries meanwhile.
+            // Discard the samples of an earlier term, because another leader may have replaced those entries since.
             self.term = term;
             self.samples.clear();
         }

@@ -1,5 +1,5 @@
 //! Finds nodes and replicas that are running but unhealthy, for `cluster health`. It reads only published state, so it
-//! works while a shard or a disk hangs.
+//! keeps working while a shard thread or a disk hangs.
 
 mod lag;
 mod problems;
@@ -25,7 +25,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which leaders sample their log ends.
+/// The interval at which each leader's last log index is sampled, to measure how long followers have been lagging.
 const LAG_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The children of the root supervisor that a node needs in order to replicate and serve fully.
@@ -52,7 +52,7 @@ pub(crate) struct HealthCheck {
     tree: TreeHandle,
     checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
-    /// The log end samples of the groups that this node leads.
+    /// Samples of the last log index, for each Raft group that this node leads.
     log_ends: Mutex<BTreeMap<GroupId, LogEndSamples>>,
 }
 
@@ -73,7 +73,8 @@ impl HealthCheck {
         Self { groups, partitions, tree, checker, space, log_ends: Mutex::default() }
     }
 
-    /// Samples the log ends forever, so that even the first health check knows how old an entry is.
+    /// Periodically samples each leader's last log index, so that even the first health check can tell how long a
+    /// follower has been lagging. Never returns.
     pub async fn sample_lag(&self) {
         loop {
             tokio::time::sleep(LAG_SAMPLE_INTERVAL).await;
@@ -81,7 +82,8 @@ impl HealthCheck {
         }
     }
 
-    /// Returns the voters that are behind in the groups that this node leads, and takes a sample of those groups.
+    /// Returns the names of the lagging voters by node, for the Raft groups that this node leads. Also samples each
+    /// group's last log index.
     fn followers_behind(&self) -> BTreeMap<NodeId, Vec<String>> {
         let view = &self.groups.view;
         let mut log_ends = self.log_ends.lock();
@@ -122,7 +124,7 @@ impl HealthCheck {
         let mut sickness = NodeHealthProblems {
             is_disk_full: self.space.is_full(),
             is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
-            // A policy that is not known yet is already reported as a cluster problem.
+            // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
             is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),
             damaged: self.checker.facts().into_iter().map(|damage| damage.partition).collect(),
             ..NodeHealthProblems::default()
@@ -134,7 +136,7 @@ impl HealthCheck {
             match local.state().0 {
                 PartitionState::Quarantined => sickness.quarantined.push(local.plan.name()),
                 PartitionState::Serving => {}
-                // No client waits for a topic that is being restored.
+                // Skip a topic that is being restored, because clients cannot use it yet.
                 _ if local.is_hidden() => {}
                 _ => sickness.not_running.push(local.plan.name()),
             }
@@ -184,7 +186,7 @@ impl HealthApi for HealthCheck {
         let mut behind = self.followers_behind();
         let mut problems = Vec::new();
         for (&node, entry) in &catalogue.nodes {
-            // An unreachable member is already reported as a cluster problem, and its last report is stale.
+            // Skip an unreachable member. It is already reported as a cluster problem, and its last report is stale.
             if entry.state == NodeState::Removed || !view.is_there(node) {
                 continue;
             }
@@ -200,7 +202,7 @@ impl HealthApi for HealthCheck {
     }
 }
 
-/// Adds the path of `part` if it is quarantined, otherwise the paths of the quarantined actors below it.
+/// Adds the paths of the topmost quarantined components in the subtree `part` to `found`.
 fn find_quarantined(part: &TreeStatus, found: &mut Vec<String>) {
     if matches!(part.state, State::Quarantined { .. }) {
         found.push(part.path.to_string());

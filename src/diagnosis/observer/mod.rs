@@ -1,6 +1,5 @@
-//! Exposes a node's internals to front ends: its tree, taps, explanations and operator actions. Front ends use
-//! [`ObserveApi`], and know nothing of the tree or of mailboxes. No call here sends a message to an actor, so all of
-//! them work while a shard hangs.
+//! Implements [`ObserveApi`], through which front ends inspect the supervision tree, tap messages, get explanations and
+//! run operator actions. No call here sends a message to an actor, so all calls work while a shard thread hangs.
 
 mod report;
 mod resolve;
@@ -24,9 +23,9 @@ use slog::{Logger, info};
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum length of a name, in bytes.
+/// The maximum length in bytes of an actor path or a partition name in a request.
 const NAME_BYTES_MAX: usize = 4096;
-/// The path prefix of partitions in the tree.
+/// The path prefix of partitions in the supervision tree.
 const PARTITIONS: &str = "partitions/";
 
 /// The node's implementation of [`ObserveApi`].
@@ -38,12 +37,13 @@ pub struct NodeObserver {
     pub clock: Arc<dyn Clock>,
     /// The control of the log levels, or `None` if the node does not control its logger.
     pub log_levels: Option<Arc<dyn LogLevelControl>>,
-    /// Explains why something waits.
+    /// Explains why the node, a partition or an actor makes no progress.
     pub explainer: Arc<dyn Explainer>,
     /// The alerts as of their latest evaluation.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,
-    /// The path of the front end that operators use. It cannot be quarantined, because nobody could then release it.
+    /// The path of the front end that receives operators' commands. Operators may not quarantine it, because they could
+    /// not reach the node afterwards to undo that.
     pub entrance: ActorPath,
     /// The logger for operator actions.
     pub logger: Logger,
@@ -72,7 +72,7 @@ impl NodeObserver {
             self.explainer.explain(&Subject::Partition(name.into()))
         };
         explained(path).ok_or_else(|| {
-            // The path may lead to an actor of a partition: suggest that partition.
+            // If the path names an actor inside a partition, suggest that partition in the error.
             let mut above = path.match_indices('/').map(|(at, _)| &path[..at]);
             let nearest = above.rfind(|above| explained(above).is_some());
             let nearest = nearest.map(str::to_owned);
@@ -139,7 +139,7 @@ impl ObserveApi for NodeObserver {
     fn explain(&self, subject: Subject) -> Result<Explanation, ObserveError> {
         let subject = match subject {
             Subject::Node => Subject::Node,
-            // A mistyped partition is looked up in the tree, like an actor.
+            // If no partition has exactly this name, the name is resolved like an actor's path, to get a suggestion.
             Subject::Partition(name) => {
                 check_len(&name)?;
                 // Try the name directly first, which also covers partitions that only other nodes have, and the
@@ -229,7 +229,7 @@ impl ObserveApi for NodeObserver {
     }
 }
 
-/// Rejects a name that is too long, before it is compared with anything.
+/// Rejects a name longer than `NAME_BYTES_MAX`. Call this before matching the name against the known paths.
 fn check_len(text: &str) -> Result<(), ObserveError> {
     if text.len() <= NAME_BYTES_MAX {
         return Ok(());
@@ -242,7 +242,7 @@ fn check_len(text: &str) -> Result<(), ObserveError> {
     Err(ObserveError::Invalid { message })
 }
 
-/// Converts the error of an action on an actor or supervisor that is now in `current_state`.
+/// Converts the error of a failed operator `action` into an API error. `current_state` is the state of its target.
 fn to_observe_error(
     error: TreeError,
     action: Action,
@@ -265,8 +265,8 @@ fn to_observe_error(
     }
 }
 
-/// Returns the path and state of the member at `path`, and of the other members of its fault domain that are not
-/// running.
+/// Returns the paths and states of the components that an operator action has affected. These are the component at
+/// `path`, and the others in its fault `domain` that are not running.
 fn affected_members(
     root: &TreeStatus,
     path: &ActorPath,

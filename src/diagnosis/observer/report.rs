@@ -1,4 +1,4 @@
-//! Joins the status of each member of the supervision tree with the counters of its recorder.
+//! Builds a report on each component of the supervision tree, from its status and its message counters.
 
 use duramen_api::observe::{CurrentMessage, PartKind, PartReport};
 use duramen_observe::{Reading, Recorder};
@@ -19,8 +19,8 @@ pub fn state_name(state: &State) -> &'static str {
     }
 }
 
-/// Reports on all members of a tree, with each actor followed by its workers. `now` is the time on the recorders'
-/// clock.
+/// Returns a report for each component of the supervision tree. An actor's report is followed by those of its workers.
+/// `now` must come from the message recorders' clock.
 pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> Vec<PartReport> {
     let mut readings: BTreeMap<&str, Reading> =
         recorders.iter().map(|recorder| (&**recorder.path_text(), recorder.reading())).collect();

@@ -17,8 +17,8 @@ pub fn resolve_path(paths: &[String], text: &str) -> Result<String, ObserveError
         path.strip_suffix(wanted).is_some_and(|before| !wanted.is_empty() && before.ends_with('/'))
     };
     let found: Vec<&String> = paths.iter().filter(is_tail).collect();
-    // On a node with one partition, `raft` means that partition's actor. The controller's raft actor needs a longer
-    // path.
+    // Prefer matches outside the controller. On a node with one partition, `raft` then means that partition's actor
+    // instead of being ambiguous.
     let is_own = |path: &&&String| !path.starts_with("node/controller/");
     let own: Vec<&String> = found.iter().filter(is_own).copied().collect();
     let found = if own.is_empty() { found } else { own };

@@ -18,13 +18,13 @@ pub(super) async fn run_compaction(
 ) -> CompactionRunOutcome {
     match call(compactor, |reply| QueuePass { task, reply }).await {
         Ok(outcome) => outcome,
-        // The run fails instead of waiting, because retention is blocked while a run is queued.
+        // The compactor is out of service. Fail instead of waiting for it, because a queued run blocks retention.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
             CompactionRunOutcome::Rejected(CompactionFailure::failed(format!(
                 "compaction cannot run: {refused}"
             )))
         }
-        // The compaction run has not begun, because a run that has begun always gets a reply from its thread.
+        // The compactor dropped the run before starting it. A run that has started always sends a reply.
         Err(_) => CompactionRunOutcome::Dropped,
     }
 }
@@ -44,8 +44,8 @@ pub(super) async fn call_store(
     }
 }
 
-/// Sends a request once the actor has started and has room for it, and waits for the response. There is no deadline: a
-/// replica must not start new work while its earlier work may still be running.
+/// Sends a request once `actor` is running and has mailbox space, and waits for the response. There is no timeout,
+/// because a replica must not start new work while its earlier work may still be running.
 async fn call<A, M, R>(
     actor: ActorRef<A>,
     make_message: impl FnOnce(Reply<R>) -> M,

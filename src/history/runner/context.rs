@@ -1,5 +1,5 @@
-//! The resources for old records that all replicas of a node share: the compactor, the holds of backups, and access to
-//! other nodes.
+//! The node-wide resources with which replicas manage their old records: the compactor, the count of running backups,
+//! and access to other nodes.
 
 use crate::actors::compactor::Compactor;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub(crate) trait ColdPeers: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
 
-    /// Whether the other nodes could change the catalogue without this one.
+    /// Returns whether this node is cut off from enough peers that they could change the catalogue without it.
     fn is_cut_off(&self) -> bool;
 
     /// Reads bytes of a cold file from the group's replica on another node. Returns no bytes at the end of the file.
@@ -32,15 +32,15 @@ pub(crate) trait ColdPeers: Send + Sync {
 /// The node-wide context for handling old records.
 #[derive(Default)]
 pub(crate) struct HistoryContext {
-    /// `None` for a log outside a node. Such a log has no cluster either, and so never requests compaction.
+    /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
     pub holds: BackupHoldCounter,
     pub names: Names,
-    /// The node's cluster. The reference is weak, because the cluster's components hold the replicas, which hold this
-    /// context.
+    /// Access to the rest of the cluster. The reference is weak to avoid a cycle, because the cluster's components own
+    /// the replicas, which own this context.
     peers: OnceLock<Weak<dyn ColdPeers>>,
     is_allowed: AtomicBool,
-    /// Whether the replicas still lack confirmed settings since the node started or was cut off.
+    /// Whether the topics' settings have yet to be confirmed as current, after the node started or was disconnected.
     awaits_settings: AtomicBool,
     settings_awaited: Notify,
     /// Notified when a replica asks which of its tombstones may expire.
@@ -66,21 +66,22 @@ impl HistoryContext {
         self.is_allowed.store(true, Ordering::Release);
     }
 
-    /// Resolves when the replicas need the settings of a confirmed catalogue.
+    /// Waits until the replicas need to have their settings confirmed against a current catalogue.
     pub async fn until_settings_awaited(&self) {
         while !self.awaits_settings.load(Ordering::Acquire) {
             self.settings_awaited.notified().await;
         }
     }
 
-    /// Records that the replicas have received confirmed settings.
+    /// Records that the replicas have received their settings from a catalogue that was confirmed as current.
     pub fn note_current_settings(&self) {
         self.awaits_settings.store(false, Ordering::Release);
     }
 
-    /// Returns `false` while a topic's settings may have changed without this node knowing. Once the node is found to
-    /// be cut off, that lasts until [`HistoryContext::note_current_settings`], because its connections return before
-    /// its catalogue is current.
+    /// Returns whether the topics' settings on this node are known to be current.
+    ///
+    /// After the node has been disconnected, this returns `false` until [`HistoryContext::note_current_settings`] is
+    /// called. Reconnecting is not enough, because the catalogue catches up only later.
     pub(super) fn has_current_settings(&self) -> bool {
         if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_cut_off()) {
             self.awaits_settings.store(true, Ordering::Release);
@@ -89,7 +90,7 @@ impl HistoryContext {
         !self.awaits_settings.load(Ordering::Acquire)
     }
 
-    /// The node's cluster; `None` while the node may not write cold files.
+    /// Returns access to the other nodes, or `None` while this node is not yet allowed to write cold files.
     pub(super) fn peers(&self) -> Option<Arc<dyn ColdPeers>> {
         let peers = self.peers.get()?;
         if self.is_allowed.load(Ordering::Acquire) { peers.upgrade() } else { None }
@@ -102,7 +103,7 @@ impl fmt::Debug for HistoryContext {
     }
 }
 
-/// Counts the backups that read. Meanwhile no replica of the node removes or compacts records.
+/// Counts the running backups. While the count is above zero, no replica on this node removes or compacts records.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BackupHoldCounter(Arc<AtomicUsize>);
 

@@ -27,17 +27,17 @@ impl fmt::Debug for ColdCopyTask {
     }
 }
 
-/// The reason why a copy stopped early.
+/// The reason why copying cold files from another node stopped early.
 enum ColdCopyInterruption {
     /// The files are no longer wanted, or the log actor has stopped.
     Unwanted,
-    /// The other node did not send a part.
+    /// The other node failed to send a part of a file, for the given reason.
     Unsent(String),
     Failed(LogError),
 }
 
 impl ColdCopyTask {
-    /// Runs the copy on behalf of the log actor. A panic in it crashes that actor.
+    /// Copies the cold files on behalf of the log actor. A panic during the copy crashes that actor.
     pub async fn run(self) {
         let mut task = pin!(self.copy());
         poll_fn(|context| {
@@ -71,7 +71,7 @@ impl ColdCopyTask {
         let wanted = Arc::clone(&self.source);
         let missing = self.blocking(move |session| {
             session.store.discard_copies(&wanted.list)?;
-            // Local files of the same name are checked, and copied only if they are damaged.
+            // Also include the wanted files that this replica already has. They are verified, and replaced if damaged.
             let mut files = session.store.missing(&wanted.list)?;
             let own = session.store.view();
             files.extend(own.list().files.iter().filter(|file| wanted.list.files.contains(file)));
@@ -119,8 +119,8 @@ impl ColdCopyTask {
         }
         let finished = self.blocking(move |_| incoming.finish()).await;
         if matches!(finished, Err(ColdCopyInterruption::Failed(LogError::Corrupt { .. }))) {
-            // Tell the sender that the file arrived damaged, because it does not verify what it sends. If this request
-            // is lost, the next attempt repeats it.
+            // Ask the sender to check its copy, since it sends files without verifying them. A failure is ignored,
+            // because the next attempt repeats this request.
             let _ = read(ColdCopySource::ARRIVED_DAMAGED).await;
         }
         finished
@@ -136,7 +136,7 @@ impl ColdCopyTask {
         }
         let session = Arc::clone(&self.session);
         let done = tokio::task::spawn_blocking(move || {
-            // `Unwanted` remains the result if the work panics, which stops the log.
+            // If `work` panics, the log actor stops and the result stays `Unwanted`.
             let mut done = Err(ColdCopyInterruption::Unwanted);
             session.worker.run(|| {
                 if let Some(_inside) = session.enter() {

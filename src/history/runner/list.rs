@@ -28,8 +28,8 @@ impl OpenLog {
         }
     }
 
-    /// Removes the cold records below `deleted`, and those that have exceeded the retention limits. In a tiered
-    /// replica, returns the offset up to which retention would remove them if the store had them.
+    /// Removes the records in cold files that are below `deleted` or exceed the retention limits. For a tiered replica,
+    /// returns the offset up to which retention could remove records once they are in the object store.
     pub(crate) fn trim_cold(
         &self,
         deleted: Offset,
@@ -71,7 +71,8 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Removes the segments below `removable` that the cold files cover. Used instead of `Log::retain`.
+    /// Removes the segments below offset `removable` whose records are now in cold files. A replica with cold files
+    /// calls this instead of `Log::retain`.
     pub(crate) fn release_to_cold(&mut self, removable: Offset) -> Result<Removed, LogError> {
         if self.log.is_aged() {
             let closed = self.log.close_segment();
@@ -86,7 +87,8 @@ impl OpenLog {
         })
     }
 
-    /// Resets the log, and replaces all cold files by those of `list`, which are here.
+    /// Installs a snapshot by resetting the log and replacing its cold files with those in `list`. These files must
+    /// already have been copied to this replica.
     pub(crate) fn reset_with_cold(
         &mut self,
         start: ResetTo,
@@ -95,8 +97,8 @@ impl OpenLog {
     ) -> Result<(), LogError> {
         let store = &self.cold.store;
         let state = self.cold.published();
-        // The reset is rejected if files are missing or a copy is running, because a copy for another snapshot removes
-        // the files that it does not need. The leader then sends a snapshot again.
+        // Reject the reset if cold files are missing, or if a running copy for another snapshot might still remove
+        // some. The leader will resend its snapshot.
         if is_copying || !store.missing(list)?.is_empty() {
             let file = self.plan.directory.display().to_string();
             let source = std::io::Error::other("the snapshot's cold files are not all here");
@@ -105,9 +107,11 @@ impl OpenLog {
         store.save_ahead(&list.adopted_at(self.plan.clock.wall()))?;
         state.set_installing(true);
         self.plan.published.table().inspect(|table| table.discard());
-        // If anything but a full disk fails from here on, recovery publishes the list.
+        // A full disk leaves the old log in use. After any other error, the installation stays marked as in progress
+        // until recovery publishes the list of cold files.
         self.log.reset(start).inspect_err(|error| state.set_installing(!error.is_disk_full()))?;
-        // The log is reset, so no error may count as a refused append.
+        // The log has already been reset, so an error here is fatal. It must not look like a rejected append, which
+        // would mean that nothing has changed.
         store.reload().map_err(|error| LogError::Poisoned { cause: error.to_string() })?;
         state.set_installing(false);
         self.cold.report(Event::Reset);

@@ -1,4 +1,5 @@
-//! Runs the state machine in the log actor: gathers the facts for each event, publishes the state, and starts the work.
+//! Runs the state machine for old records inside the log actor. For each event, it gathers the inputs, publishes the
+//! new state, and executes the resulting commands.
 
 use super::pass::CompactionRunTask;
 use super::{ColdCopyTask, HistorySession, WrittenFile, calls};
@@ -26,7 +27,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// An event of the state machine as a message, which taps show by the event's name.
+/// Delivers an `Event` to the log actor as a message. `duramen tap` shows the message under the event's name.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct HistoryEvent(pub Event);
@@ -67,11 +68,11 @@ impl Handler<HistoryEvent> for LogActor {
 pub(crate) struct HistoryRunner {
     state: Arc<HistoryStateMachine>,
     me: Arc<ActorRef<LogActor>>,
-    /// The session for compaction runs and copies, which is set once the log is open.
+    /// The context in which compaction runs and copies of cold files work. It is set once the log is open.
     session: Option<Arc<HistorySession>>,
-    /// The cancel flag of the compaction run or the copy. At most one of them is active.
+    /// The flag that cancels the current compaction run or copy of cold files. The two never run at the same time.
     cancel: Option<Arc<AtomicBool>>,
-    /// The permits for requests to the object store, which are held for the current sync cycle.
+    /// The concurrency permits that this replica holds during its current series of object store requests.
     room: Vec<OwnedSemaphorePermit>,
     /// The timer for [`Event::Look`], and the time that it was set to.
     look: Option<(SpawnHandle, Duration)>,
@@ -118,13 +119,14 @@ impl LogActor {
         plan
     }
 
-    /// Called before an append is queued. Returns whether the append resets the log while a copy of cold files is still
-    /// running.
+    /// Notifies the state machine of an append that is about to be queued. Returns `true` if the append resets the log
+    /// while cold files are still being copied, in which case the reset must be rejected.
     pub(crate) fn before_append(&mut self, resets: bool, context: &mut Context<Self>) -> bool {
         if resets {
             self.step(Event::Resetting, context);
         }
-        // Tiering checks for work soon, because the append may close a segment or be the first entry of a new leader.
+        // Check for tiering work soon. The append may close a segment or be a new leader's first entry, and either can
+        // make an upload due.
         if self.history.look.is_some() {
             self.schedule_check(TierState::LOOK_SOON, context);
         }
@@ -136,7 +138,7 @@ impl LogActor {
     }
 
     pub(crate) fn cold_file_written(&mut self, written: WrittenFile) {
-        // Dropping `written` tells the compaction run that the file is not listed.
+        // If the run was cancelled, `written` is dropped, which tells the run that its cold file was not accepted.
         if self.history.state.may_list() {
             self.send(LogJob::SwitchCold(written));
             // Housekeeping saves the producer table, and releases the segments that the new cold file covers.
@@ -200,7 +202,8 @@ impl LogActor {
         }
     }
 
-    /// Prepares a new compaction run or copy, and returns its session and cancel flag.
+    /// Resets the published progress before a compaction run or a copy of cold files starts. Returns the session and a
+    /// new cancel flag for that work, or `None` if the log is not open.
     fn begin_work(&mut self) -> Option<(Arc<HistorySession>, Arc<AtomicBool>)> {
         self.plan.published.history().set_progress(Progress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
@@ -215,10 +218,10 @@ impl LogActor {
         else {
             return self.end_compaction(context);
         };
-        // The aborted transactions are read before the run reads the log. They cover all transactions below `until`.
+        // Take the list of aborted transactions before compaction reads the log. The list is complete up to `until`.
         let aborted = self.plan.published.settled().aborted;
-        // A table's key index may have started since the run was decided, and must still see the tombstones that it has
-        // not read.
+        // Keep the tombstones that the topic's key index has not read yet. The index may have been started after this
+        // compaction run was planned.
         let kept_from = kept_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
         let partition = self.partition_name().to_owned();
@@ -231,15 +234,15 @@ impl LogActor {
         self.plan.shared.history.compactor.as_ref().map(|compactor| &compactor.actor)
     }
 
-    /// Returns `users/0` for the actor `node/partitions/users/0/log`.
+    /// Returns the partition's name from the actor's path, such as `users/0` for `node/partitions/users/0/log`.
     fn partition_name(&self) -> &str {
         let path = self.env.path().as_str();
         let path = path.strip_suffix("/log").unwrap_or(path);
         path.split_once("/partitions/").map_or(path, |(_, name)| name)
     }
 
-    /// Delivers the outcome of a request through the mailbox, so that it arrives after everything that the work itself
-    /// has reported.
+    /// Sends the outcome of `request` to this actor as an event. It goes through the mailbox, so that it cannot
+    /// overtake the messages that the requested work has sent while it ran.
     fn report_when_done<T: 'static>(
         &self,
         request: impl Future<Output = T> + 'static,
@@ -256,7 +259,7 @@ impl LogActor {
         self.env.notify(context, HistoryEvent(Event::PassEnded(outcome)));
     }
 
-    /// Queues the copy as a job, so that it begins after all earlier changes to the list of cold files.
+    /// Queues the copying of cold files as a log job, so that it starts after all earlier changes to the list of files.
     fn queue_copy(&mut self, source: Arc<ColdCopySource>, context: &mut Context<Self>) {
         match self.begin_work().zip(self.plan.shared.history.peers()) {
             Some(((session, cancel), peers)) => {
@@ -273,8 +276,8 @@ impl LogActor {
     fn cancel(&self) {
         let Some(cancel) = &self.history.cancel else { return };
         cancel.store(true, Ordering::SeqCst);
-        // A queued compaction run is cancelled at once, so that a copy of cold files need not wait for the runs of
-        // other partitions.
+        // Remove a queued run from the compactor's queue now. This replica cannot copy cold files until the run has
+        // ended, and would otherwise have to wait for the runs of other partitions.
         if !self.history.state.is_copying()
             && let Some(compactor) = self.compactor()
         {
@@ -344,8 +347,8 @@ impl LogActor {
     }
 }
 
-/// Returns the term in which the replica leads. The published leadership is ignored while the replica is recovering or
-/// down, because it outlives the raft actor that published it.
+/// Returns the current term if the replica is the leader. Returns `None` while the replica is recovering or down,
+/// because the published role may then be left over from a raft actor that has stopped.
 fn active_leader_term(published: &Published) -> Option<Term> {
     let term = published.leads()?;
     let is_down = matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. });

@@ -9,6 +9,8 @@ use crate::log::compact::{Backlog, Verdict, Wait};
 use duramen_model::Offset;
 
 impl OpenLog {
+    /// Closes the active segment and measures the compaction backlog, as far as `plan` asks for these steps.
+    ///
     /// # Errors
     /// Fails only if the log cannot continue.
     pub(crate) fn prepare_compaction(
@@ -27,7 +29,8 @@ impl OpenLog {
                 Err(error) => return Err(error),
             }
         }
-        // Aborted transactions are counted until the log has released their records.
+        // Do not purge aborted transactions again until the log has removed the segments that were last compacted,
+        // because their transactions still count until then.
         let is_released = self.cold.store.view().end() <= self.log.view().start();
         let published = &self.plan.published;
         let is_needed = self.config.policy.has_passes
@@ -53,9 +56,10 @@ impl OpenLog {
         let log = self.log.view();
         let cold = self.cold.store.view();
         let now = self.plan.clock.wall();
-        // A follower may have written an entry before its leader has.
+        // Clamp the follower's index to this log, because a follower may persist an entry before its leader does.
         let follower = follower.map(|(node, last)| (node, log.end_of(last.min(log.last_index()))));
-        // Records that a follower lacks stay in the log. While it copies the cold files, those stay too.
+        // Do not compact records that the slowest follower lacks. If it is copying the cold files, leave those
+        // unchanged.
         let needed = follower.map_or(committed, |(_, end)| end.unwrap_or(Offset(0)));
         let bound = stable.min(needed).max(log.start());
         let due = cold.list().oldest_due(config.rules.tombstone_retention, now);

@@ -4,8 +4,9 @@
 //! [`crate::actors::compactor`] executes compaction runs ([`pass`]), and [`crate::actors::tiering`] makes the requests
 //! to the store.
 //!
-//! Compaction runs and copies ([`copy`]) only write files that are not listed yet. The list of cold files changes only
-//! in jobs of the log ([`list`]), so those changes are ordered with the log's own.
+//! Compaction and the copying of a leader's cold files ([`copy`]) write only new files, which are not in the replica's
+//! list of cold files yet. That list is changed only by log jobs ([`list`]), so its changes are ordered with the log's
+//! other writes.
 
 mod calls;
 mod context;

@@ -18,17 +18,18 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{fmt, io};
 
-/// The interval at which a compaction run checks whether the log actor has stopped, while it waits for its file to be
-/// listed. Polling is needed because a hung log thread would never drop the request.
+/// The interval at which a compaction run checks that the log actor is still running, while it waits for the log to
+/// accept a new cold file. Without this check, the run would wait for ever if the log's thread hung.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A change to the list of cold files. The compaction run waits until it is listed, or until this value is dropped.
+/// A compaction run's request to change the list of cold files. The run waits until it gets a response or the request
+/// is dropped.
 #[derive(Debug)]
 pub(crate) struct WrittenFile {
-    /// The change to apply. The compaction run takes back an unapplied change, because dropping it removes its file,
-    /// which must happen inside the fence.
+    /// The change to apply. It is shared so that the compaction run can take it back if it is not applied. Dropping a
+    /// change deletes its file, which is allowed only while holding the log's write fence.
     pub(super) change: Arc<Mutex<Option<Change>>>,
-    /// Receives whether the change was listed.
+    /// The channel that tells the compaction run whether the change was applied.
     pub(super) answer: SyncSender<Result<bool, LogError>>,
 }
 
@@ -55,8 +56,8 @@ impl fmt::Debug for CompactionRunTask {
 }
 
 impl CompactionRunTask {
-    /// Runs the compaction inside the replica's fence. Blocks. A run writes only files that are not listed, so a panic
-    /// in it leaves the replica intact.
+    /// Runs the compaction while holding the log's write fence. This method blocks. A panic leaves the replica intact,
+    /// because compaction writes only new files that are not in use yet.
     pub fn run(&self) -> CompactionRunOutcome {
         match self.session.enter() {
             Some(_inside) => self.run_inside(),
@@ -101,7 +102,8 @@ impl CompactionRunTask {
         }
     }
 
-    /// Returns a summary of the cold files, which changes with every run that has an effect.
+    /// Returns the cold files' end offset, compacted offset and size. Comparing these values before and after a
+    /// compaction run shows whether the run changed anything.
     fn extent(&self) -> (Offset, Offset, u64) {
         let view = self.session.store.view();
         (view.end(), view.list().compacted, view.size_bytes())

@@ -21,12 +21,12 @@ pub(crate) struct PublishedHistory {
     has_passes: AtomicBool,
     /// Whether the log is being reset, during which its start offset and the list of cold files may be inconsistent.
     is_installing: AtomicBool,
-    /// The number of times that clients have requested compaction. A log that is down sees the request at its first
-    /// housekeeping run.
+    /// The number of times that clients have requested compaction. If the log actor is down during a request, it
+    /// notices the higher count at its first housekeeping run after the restart.
     requests: AtomicU64,
-    /// The completed and total bytes of the active compaction run or copy.
+    /// The completed and total bytes of the active compaction run or copy of cold files.
     progress: [AtomicU64; 2],
-    /// The state after the newest event, and the only actor that may replace it.
+    /// The latest published state, and the log actor that is currently allowed to update it.
     current: RwLock<(Arc<HistoryStateMachine>, Weak<ActorRef<LogActor>>)>,
 }
 
@@ -50,7 +50,7 @@ impl PublishedHistory {
         let _ = actor.map(|actor| actor.tell(HistoryEvent(event)));
     }
 
-    /// The cold files; `None` until the log was recovered once.
+    /// Returns the replica's cold files, or `None` before the log's first recovery has finished.
     pub fn store(&self) -> Option<Arc<ColdStore>> {
         self.store.load_full()
     }
@@ -60,22 +60,22 @@ impl PublishedHistory {
         LiveRecordReader { log, cold: &self.store }
     }
 
-    /// The listed files; `None` if they cover no offset.
+    /// Returns a view of the current cold files, or `None` if they cover no offsets.
     pub fn view(&self) -> Option<Arc<ColdView>> {
         self.store.load().as_ref().map(|store| store.view()).filter(|view| !view.is_empty())
     }
 
-    /// The start of a partition whose log starts at `log_start`.
+    /// Returns the partition's start offset including its cold files, given that its log starts at `log_start`.
     pub fn start_with(&self, log_start: Offset) -> Offset {
         self.store.load().as_ref().map_or(log_start, |store| store.view().start_with(log_start))
     }
 
-    /// Whether the list is being replaced by the leader's.
+    /// Returns whether the replica's cold files are being replaced by those of the leader's snapshot.
     pub fn is_installing(&self) -> bool {
         self.is_installing.load(Ordering::SeqCst)
     }
 
-    /// Whether the replica has cold files, or makes them.
+    /// Returns whether the replica has cold files, or is configured to create them.
     pub fn is_in_use(&self) -> bool {
         self.has_passes.load(Ordering::Relaxed) || self.view().is_some()
     }
@@ -87,9 +87,10 @@ impl PublishedHistory {
         has_passes
     }
 
-    /// Returns the compaction status, or `None` if the replica neither has, creates nor copies cold files.
+    /// Returns the compaction status, or `None` if the replica does not use cold files.
     pub fn status(&self) -> Option<CompactionStatus> {
-        // Read in this order, so that the list is at least as new as a state that shows a run as finished.
+        // Read the state before the cold files. If the state shows a finished compaction run, the files then include
+        // that run's result.
         let requests = self.requests();
         let state = self.state();
         let view = self.store().map(|store| store.view());
@@ -105,7 +106,7 @@ impl PublishedHistory {
         self.requests.load(Ordering::SeqCst)
     }
 
-    /// Hands the state to a new incarnation of the log actor.
+    /// Makes a newly started log actor the owner of the published state, and returns the state for it to start from.
     pub(super) fn take_over(
         &self,
         actor: &Arc<ActorRef<LogActor>>,
@@ -118,7 +119,7 @@ impl PublishedHistory {
         Arc::clone(&current.0)
     }
 
-    /// Publishes a new state, unless it comes from an actor whose thread has hung and was replaced.
+    /// Publishes a new state. The call is ignored if `actor` has been replaced, for example because its thread hung.
     pub(super) fn publish(
         &self,
         actor: &Arc<ActorRef<LogActor>>,
@@ -130,7 +131,7 @@ impl PublishedHistory {
         }
     }
 
-    /// Publishes the cold files that a new incarnation of the log has opened.
+    /// Publishes the cold files after the log has been opened or reopened.
     pub(super) fn publish_store(&self, store: Arc<ColdStore>) {
         self.store.store(Some(store));
         self.set_installing(false);
@@ -147,7 +148,7 @@ impl PublishedHistory {
 }
 
 impl Published {
-    /// The records on this replica's disk; `None` until the log was recovered once.
+    /// Returns a view of the records on this replica's disk, or `None` before the log's first recovery has finished.
     pub(crate) fn local(&self) -> Option<Local> {
         Some(Local { log: self.view()?, cold: self.history().store()?.view() })
     }

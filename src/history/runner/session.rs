@@ -1,4 +1,5 @@
-//! The context that one incarnation of an open log gives to the compaction runs and copies that work on its directory.
+//! The context in which compaction runs and copies of cold files write to a replica's directory. It is valid until the
+//! log actor stops.
 
 use super::{HistoryContext, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{CounterGuard, LogPlan};
@@ -17,7 +18,7 @@ pub(crate) struct HistorySession {
     pub(super) worker: Worker,
     fence: FenceToken,
     pub store: Arc<ColdStore>,
-    /// The offset below which a tiered replica had no records when it became tiered. See [`Event::Opened`].
+    /// The replica's start offset at the time when tiering was enabled. See [`Event::Opened`].
     pub(super) floor: Option<Offset>,
 }
 
@@ -28,7 +29,8 @@ impl fmt::Debug for HistorySession {
 }
 
 impl HistorySession {
-    /// Opens the cold files and publishes them. Blocks; call it inside the fence, after the log is open.
+    /// Opens the cold files and publishes them. This function blocks. The caller must hold the log's write fence, and
+    /// must have opened the log.
     pub(crate) fn open(
         worker: &Worker,
         fence: &FenceToken,
@@ -42,14 +44,14 @@ impl HistorySession {
         Ok(Arc::new(Self { worker: worker.clone(), fence: fence.clone(), store, floor }))
     }
 
-    /// Whether a backup is reading. The state machine checks this before it starts work, and the work checks again
-    /// before it removes anything.
+    /// Returns whether a running backup forbids removing records. The state machine checks this before it starts
+    /// compaction or retention, and these check again before they remove anything.
     pub fn is_held(&self) -> bool {
         self.node().holds.is_held()
     }
 
-    /// Saves and reports the start offset of a replica that has just become tiered. Blocks, and must be called inside
-    /// the fence.
+    /// Saves and reports the start offset of a replica that has just become tiered. This method blocks, and the caller
+    /// must hold the log's write fence.
     pub(crate) fn begin_tiering(&self, log_start: Offset) {
         let floor = load_floor(&self.worker.plan, self.store.view().start_with(log_start));
         self.report(Event::TieringBegan { floor });
@@ -72,11 +74,11 @@ impl HistorySession {
         self.worker.reports.is_actor_stopped()
     }
 
-    /// Permits writing to the replica's directory, or returns `None` if this incarnation has stopped. The log counts as
-    /// open meanwhile, so that the directory is neither deleted nor given to a replica with another fence.
+    /// Acquires the guards needed to write to the replica's directory, or returns `None` if the log actor has stopped.
+    /// While they are held, the log counts as open, so the directory cannot be deleted or reused by another replica.
     pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, CounterGuard)> {
-        // The log is counted as open before the check for a stopped actor, because the log is closed only after its
-        // actor has stopped.
+        // Mark the log as open before checking the actor. A log is closed only after its actor has stopped, so if the
+        // actor is still running, the code that later closes the log is sure to see the mark.
         let open = self.worker.plan.count_open();
         let fenced = self.fence.enter().ok()?;
         if self.has_stopped() {

@@ -1,5 +1,5 @@
-//! Metrics, lag histories and alerts for the consumer groups that this node coordinates. Collecting them takes requests
-//! to coordinators and other nodes, so it is done periodically, in ways that wake no Raft group.
+//! Metrics, lag histories and alerts for the consumer groups that this node coordinates. They are collected
+//! periodically, because that takes requests to coordinators and other nodes. These requests wake no idle Raft group.
 
 use crate::hosting::groups::stuck_group::{LastGroupActivity, StuckGroupAlert};
 use arc_swap::ArcSwap;
@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of groups with members that are monitored for alerts.
+/// The maximum number of non-empty consumer groups that are monitored for alerts.
 const GROUPS_IN_USE_MAX: usize = 10_000;
-/// The maximum number of (group, topic) pairs with a metric series. Groups without members are checked only while there
-/// are fewer groups than this.
+/// The maximum number of (consumer group, topic) pairs with a metric series. Groups without members are monitored only
+/// as long as the number of monitored groups stays below this limit.
 const SERIES_MAX: usize = 1_000;
 /// The maximum number of partitions with a lag history, across all consumer groups. Each history takes about a
 /// kilobyte.
@@ -139,7 +139,8 @@ impl GroupMetrics {
                 }
             }
         }
-        // Only a group with members and unread records can become stuck, so those get a history first.
+        // The number of lag histories is limited, so prefer the groups that can become stuck, which are those with
+        // members and unread records.
         consumer_groups.sort_by_cached_key(|(name, group, partitions)| {
             let has_read_all = lag::unread(partitions) == Some(0);
             (!before.alerts.contains_key(name), group.members.is_empty(), has_read_all)
@@ -259,7 +260,7 @@ impl GroupMetricsSnapshot {
         self.extend_series(topics);
     }
 
-    /// Updates a group's history and its alert.
+    /// Updates a consumer group's lag history, and raises an alert if the group is stuck.
     fn update_group(
         &mut self,
         before: &Self,
@@ -271,7 +272,8 @@ impl GroupMetricsSnapshot {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
         history.observe(group, partitions, now.0);
         let mut findings = lag::diagnose_group(group, partitions, &history, now.0, now.1);
-        // Caches and broadcast listeners read without ever committing, and the coordinator sees only commits.
+        // Do not report a group as stuck if it has never committed. Some consumers, such as caches, read without
+        // committing, so the coordinator cannot see their progress.
         let commits = partitions.iter().any(|one| one.committed().is_some());
         findings.retain(|one| {
             one.kind != GroupDiagnosisKind::Stuck
@@ -298,7 +300,7 @@ impl GroupMetricsSnapshot {
         self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
     }
 
-    /// Adds the series of one group, up to `SERIES_MAX` in total.
+    /// Adds the metric series of one consumer group, and drops any beyond a total of `SERIES_MAX`.
     fn extend_series(&mut self, series: impl Iterator<Item = GroupTopicSeries>) {
         self.series.extend(series);
         if self.series.len() > SERIES_MAX {
@@ -308,9 +310,9 @@ impl GroupMetricsSnapshot {
     }
 }
 
-/// Returns the groups to check, most important first: stuck groups, then groups with members, and then the others by
-/// most recent commit. The commit time matters because consumers with manually assigned partitions commit without being
-/// members, while abandoned groups linger for days.
+/// Returns the consumer groups to monitor, most important first: stuck groups, then groups with members, and then empty
+/// groups by most recent commit. A recent commit shows that an empty group is not abandoned but used by consumers with
+/// manually assigned partitions.
 fn prioritize_groups(
     mut listed: Vec<ListedGroup>,
     before: &GroupMetricsSnapshot,
@@ -363,8 +365,8 @@ mod tests {
     use std::future::ready;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// A fake with the given number of groups. Each has committed offset 1 in two partitions of `a` and in one
-    /// partition of its own topic. A member reads `a/0`.
+    /// A fake coordinator with the given number of consumer groups. Each group has committed offset 1 in two partitions
+    /// of topic `a` and in one partition of a topic of its own. One member is assigned `a/0`.
     #[derive(Debug)]
     struct FakeGroupsApi(usize);
 

@@ -50,8 +50,8 @@ const NUMBERED_SINCE: u32 = 7;
 const LOADING_MAX: Duration = Duration::from_secs(1);
 /// The interval at which a group listing polls coordinators that are still loading.
 const LOADING_LOOK: Duration = Duration::from_millis(50);
-/// The interval at which a request polls for the start of its coordinator's replica and host. Neither sends a
-/// notification when it starts.
+/// The interval at which a request checks whether its group coordinator has started on this node. Polling is needed,
+/// because neither the coordinator nor its partition's replica sends a notification when it starts.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The timeout for the controller to confirm that the catalogue is current.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
@@ -75,8 +75,8 @@ struct Inner {
 #[derive(Clone, Copy)]
 enum LeadershipCheckMode {
     Needed,
-    /// The coordinator responds without confirming its leadership. Metrics use this mode, because they must not wake
-    /// the partition's Raft group.
+    /// The coordinator responds without confirming its leadership. Metrics use this mode, because a confirmation would
+    /// wake the partition's idle Raft group.
     Skipped,
 }
 
@@ -121,7 +121,7 @@ impl NodeGroupCoordinators {
         Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
     }
 
-    /// Runs the coordinators below `root`. `ends` provides the end offsets for their lag metrics.
+    /// Starts the group coordinators under the supervisor `root`. `ends` provides the end offsets for lag metrics.
     pub fn spawn(
         &self,
         root: &Supervisor,
@@ -144,8 +144,8 @@ impl NodeGroupCoordinators {
         });
     }
 
-    /// Creates the internal topic on demand. Also makes coordinators clean up when they become leaders and when topics
-    /// are deleted.
+    /// Creates the internal topic when a client first needs it. Also has the coordinators discard their state for
+    /// deleted topics, whenever a topic is deleted or a coordinator takes over a partition.
     async fn run(self) {
         let Inner { topics, hosts, wanted, logger, .. } = &*self.0;
         let mut catalogues = topics.control().watch();
@@ -178,8 +178,8 @@ impl NodeGroupCoordinators {
         led.collect()
     }
 
-    /// Confirms that the catalogue is current, and makes these coordinators reconcile their groups with it. Returns
-    /// whether all of them did.
+    /// Has the coordinators of the `led` partitions discard their state for deleted topics, after confirming that the
+    /// catalogue is current. Returns whether all of them have started to do so.
     async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
         let Inner { topics, hosts, .. } = &*self.0;
         if led.is_empty() {
@@ -194,8 +194,8 @@ impl NodeGroupCoordinators {
         join_all(asked).await.iter().all(Option::is_some)
     }
 
-    /// Returns the groups that this node coordinates, and whether the list is complete. It is complete if every
-    /// partition with a local replica has responded or is led by another node.
+    /// Returns the groups that this node coordinates, and whether the list is complete. It is complete if each local
+    /// partition of the internal topic has either listed its groups or is led by another node.
     async fn list_local_groups(
         &self,
         confirmation: LeadershipCheckMode,
@@ -218,8 +218,8 @@ impl NodeGroupCoordinators {
         (answers.into_iter().flatten().flatten().collect(), is_whole)
     }
 
-    /// Returns the groups that this node coordinates in one partition, or `None` if the node may be about to become
-    /// their coordinator.
+    /// Returns the groups that this node coordinates in one partition of the internal topic. Returns `None` if that is
+    /// not known yet, because this node may be about to become the partition's coordinator.
     async fn list_groups_in_partition(
         &self,
         topic: TopicId,
@@ -269,7 +269,7 @@ impl NodeGroupCoordinators {
         Some((name.clone(), topic.id, partition_of_group(group, partitions)))
     }
 
-    /// Returns the local host of the group's partition, if this node may be the coordinator.
+    /// Returns a handle to the local coordinator for `group`. Fails if this node cannot currently coordinate the group.
     fn host_of(&self, group: &str) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
         let Some((_, topic, partition)) = self.partition_of(group) else {
             return Err(self.permanent_error().unwrap_or(GroupError::Loading));
@@ -278,14 +278,14 @@ impl NodeGroupCoordinators {
         if self.0.hosts.is_catalogue_current() {
             return Ok(host);
         }
-        // A coordinator with a stale catalogue would wrongly treat topics as deleted.
+        // Reject the request until the catalogue is current, because the coordinator would treat new topics as deleted.
         Err(match self.coordinator(group) {
             node if node.is_some() && node == self.0.topics.control().node() => GroupError::Loading,
             _ => GroupError::NotCoordinator,
         })
     }
 
-    /// Returns whether clients are directed to this node for the group, although its coordinator is not serving yet.
+    /// Returns whether this node is advertised as the group's coordinator, but cannot serve requests for it yet.
     fn is_starting(&self, group: &str) -> bool {
         let Inner { topics, hosts, .. } = &*self.0;
         let Some((name, topic, partition)) = self.partition_of(group) else { return false };
@@ -295,8 +295,8 @@ impl NodeGroupCoordinators {
             && topics.leader(name.as_str(), partition).is_some_and(is_me)
     }
 
-    /// Like [`NodeGroupCoordinators::host_of`], but first waits for a starting coordinator, because librdkafka's admin client does
-    /// not retry.
+    /// Like [`NodeGroupCoordinators::host_of`], but waits briefly if the coordinator is still starting. librdkafka's
+    /// admin client would not retry after an error.
     async fn started_host_of(
         &self,
         group: &str,
@@ -308,7 +308,7 @@ impl NodeGroupCoordinators {
         self.host_of(group)
     }
 
-    /// Waits until the group's new coordinator is known, and then returns `NotCoordinator`.
+    /// Returns `NotCoordinator` once the group's new coordinator is known, so that the client's next lookup finds it.
     async fn not_coordinator(&self, group: &str) -> GroupError {
         if let Some((_, topic, partition)) = self.partition_of(group) {
             self.0.hosts.until_elected(topic, partition).await;
@@ -326,8 +326,8 @@ impl NodeGroupCoordinators {
         let this = self.clone();
         let group = group.to_owned();
         let control = self.0.topics.control();
-        // Confirm the catalogue before fetching offsets, because a topic may just have been recreated. If the
-        // controller is unavailable, no topic can have been recreated, so consumers proceed anyway.
+        // Before fetching committed offsets, confirm that the catalogue is current, because a topic may just have been
+        // recreated. If the controller is unavailable, proceed anyway, since topics cannot be recreated without it.
         let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
         Box::pin(async move {
             let coordinator = this.started_host_of(&group).await?;

@@ -77,7 +77,7 @@ impl NodeGroupCoordinators {
         topics.client_for_node(node, links).send_share_request(group, &request).await
     }
 
-    /// Collects the names of the groups that have settings from all coordinators.
+    /// Asks all coordinators for the names of the groups that have their own settings.
     async fn list_configured_groups(&self) -> Result<RelayedShareResponse, RelayError> {
         let catalogue = self.0.topics.control().catalogue();
         let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 /// The time for which a member must be stuck before an alert is raised. Some clients commit only once a minute.
 pub(crate) const ALERT_AFTER: Duration = Duration::from_secs(60);
-/// The uncertainty in the measured time for which a member was stuck. Both its start and its end are observed up to one
-/// check interval late, and an automatic commit can follow the last poll.
+/// The tolerance when comparing how long a member was stuck with its `max.poll.interval.ms`. The start and end of that
+/// period are each observed up to one check interval late, and an automatic commit may follow the last poll.
 const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
 
 /// The most recent activity of a group's members.
@@ -19,7 +19,7 @@ pub(crate) struct LastGroupActivity {
     pub commit_age: Option<Duration>,
 }
 
-/// The active alert of a group.
+/// The state of an active `stuck_group` alert for one consumer group.
 #[derive(Debug, Clone)]
 pub(crate) struct StuckGroupAlert {
     pub condition: Condition,
@@ -68,11 +68,11 @@ impl StuckGroupAlert {
         })
     }
 
-    /// Returns whether the last member of the now empty group was closed deliberately.
+    /// Returns whether the group's last consumer was shut down on purpose, rather than leaving because it hung.
     ///
-    /// librdkafka sends the same request when it is closed as when its application hangs. Only the timing differs: a
-    /// hung consumer leaves `max.poll.interval.ms` after its last poll. That poll happened when records began to wait
-    /// or, if the record being processed was committed automatically, just before the last commit.
+    /// librdkafka sends the same request to leave the group in both cases, so they are told apart by timing. A hung
+    /// consumer leaves `max.poll.interval.ms` after its last poll. That poll is taken to be either when records began
+    /// to wait, or just before the last commit if the record being processed was committed automatically.
     fn was_closed(&self, activity: LastGroupActivity, now: Duration) -> bool {
         let Some(MemberExit::Left { poll_interval }) = activity.exit else { return false };
         let is_poll_interval = |age: Duration| age.abs_diff(poll_interval) <= TIMING_TOLERANCE;

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 /// The maximum number of queues with their own series on one node.
 const QUEUES_MAX: usize = 200;
-/// The maximum number of queues that get metric series because of their dead letters. Dead letters stay for a long
-/// time, and must not displace all other queues.
+/// The maximum number of queues that are selected for metrics by their dead-letter count. Dead letters are kept for a
+/// long time, so without this limit such queues could displace all others.
 const BY_DEAD_LETTERS_MAX: usize = QUEUES_MAX / 2;
 pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
-/// The queues with the most dead letters, and those with the most messages that are yet to be processed.
+/// The queues that get their own metric series: those with the most dead letters or the most unprocessed messages.
 #[derive(Debug, Default)]
 pub(super) struct TopQueueBacklogs {
     named: Vec<(TopicName, String, QueueBacklogMetrics)>,
     omitted: usize,
 }
 
-/// A queue together with its dead-letter queue.
+/// The metrics of one queue, including its dead-letter queue.
 #[derive(Debug, Default)]
 struct QueueBacklogMetrics {
     /// The message counts, in the order of [`STATES`].

@@ -10,9 +10,10 @@ use std::time::Duration;
 /// The time for which a dead letter counts as new.
 const NEW_FOR: Duration = Duration::from_secs(300);
 
-/// The dead-letter counts of the shards that this node leads, at one check. There is one entry per queue, and those
-/// shards keep each queue in memory anyway. The map has no limit of its own, because old dead letters would crowd out
-/// new ones.
+/// The dead-letter count of each queue in the queue shards that this node leads, as of one check.
+///
+/// The map has no size limit, because queues with old dead letters could fill it and hide new ones. Its size is bounded
+/// by the number of queues, which the shards keep in memory anyway.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterTracker(BTreeMap<(String, usize), DeadLetterCount>);
 
@@ -24,7 +25,8 @@ struct DeadLetterCount {
 }
 
 impl DeadLetterTracker {
-    /// Adds the queues of a namespace's shards. A shard is `None` if another node leads it.
+    /// Records the dead-letter counts of a namespace, and notes which have grown since the check `before`. An element
+    /// of `shards` is `None` if another node leads that queue shard.
     pub fn add(
         &mut self,
         before: &Self,

@@ -15,7 +15,7 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The minimum interval between log messages about one series of failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A shard's number, and the partition that its results go to.
+/// A queue shard's number, and the partition to which it appends job results.
 type ResultFailureKey = (u32, ResultPartition);
 
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
-//! Stops enqueueing before the disk is full. Acknowledgements are records too: without room for them, a queue that
-//! has filled the disk could never be emptied.
+//! Rejects new queue messages before the disk is completely full. Acknowledging a message also writes a record, so a
+//! queue that had used up all the space could never be emptied.
 
 use crate::log::disk::Disk;
 use crate::replicas::partition::SharedReplicaContext;
@@ -17,7 +17,7 @@ const OVERHEAD_BYTES: usize = 256;
 pub(crate) struct QueueDiskReserve {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// The space that must stay free, which is twice the reserve at which all appends are rejected.
+    /// The disk space that enqueueing must leave free. It is twice the free space at which all appends are rejected.
     kept_bytes: u64,
     /// The number of bytes that may be enqueued without checking the free space again.
     budget_bytes: AtomicU64,

@@ -1,5 +1,5 @@
-//! Per-namespace metrics of the shards that this node leads. They are collected periodically, and a scrape returns the
-//! latest values.
+//! Per-namespace metrics of the work queue shards that this node leads. The metrics are collected periodically, and a
+//! scrape returns the latest values.
 
 use super::backlogs::{STATES, TopQueueBacklogs};
 use crate::hosting::queues::NodeQueues;
@@ -39,9 +39,9 @@ pub(crate) struct QueueMetrics {
 #[derive(Debug, PartialEq)]
 struct NamespaceMetrics {
     namespace: TopicName,
-    /// Messages by state.
+    /// The number of messages in each state, in the order of `STATES`.
     messages: [usize; 4],
-    /// The longest time for which the next message of any queue has been ready.
+    /// The longest time that the message at the head of any queue has been waiting for a worker.
     ready_for: Duration,
 }
 

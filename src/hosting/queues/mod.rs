@@ -1,4 +1,5 @@
-//! The work queue on this node: each namespace is an internal topic, and the leader of each partition serves a shard.
+//! Hosts the work queue on this node. Each namespace is an internal topic. Each of its partitions is a *queue shard*,
+//! which the partition's leader serves.
 
 mod backlogs;
 mod dead_letters;
@@ -60,7 +61,7 @@ pub(crate) struct NodeQueues {
     replication_factor: u32,
     /// A cache of messages that were read ahead from the log.
     ahead: Arc<Mutex<RecentMessageCache>>,
-    /// Notified when a message is finished with a result that must be appended.
+    /// Notified when a worker finishes a message with a result, which must then be appended to its target topic.
     results_wanted: Arc<Notify>,
     metrics: Arc<QueueMetrics>,
 }
@@ -115,8 +116,8 @@ impl NodeQueues {
         QueueResultsTask { hosts, route, control, wanted, failures, clock, logger }
     }
 
-    /// Starts the task that runs the queue namespaces, as a child of `root`. They run on the shard's thread, so only
-    /// requests that arrive over HTTP have to change threads.
+    /// Starts the task that runs the queue namespaces, as a child of `root`. The namespaces run on a shard thread, like
+    /// gRPC connections, whereas HTTP requests reach them from the control thread.
     pub fn spawn(
         &self,
         root: &Supervisor,
@@ -155,7 +156,8 @@ impl NodeQueues {
         })
     }
 
-    /// Like [`QueueApi::queues`], but does not wake the shard's Raft group. Used for metrics.
+    /// Like [`QueueApi::queues`], but without confirming leadership, so that collecting metrics does not wake an idle
+    /// Raft group.
     pub async fn queues_hint(&self, namespace: &Namespace, shard: u32) -> Option<Vec<QueueStatus>> {
         let host = self.hosts.get(TopicId(namespace.id), shard)?;
         match host.request_hint(QueueShardRequest::Queues).await {
@@ -164,7 +166,8 @@ impl NodeQueues {
         }
     }
 
-    /// Retires the draining shards that this node leads, once they are empty.
+    /// Retires each queue shard that a resize has left draining, once it is empty. Only shards led by this node are
+    /// handled.
     async fn retire_drained(&self) {
         let control = self.topics.control();
         let mut catalogues = control.watch();
@@ -190,7 +193,7 @@ impl NodeQueues {
         }
     }
 
-    /// Completes once the namespace has been resized beyond `generation`.
+    /// Waits until the namespace is resized, so that its shard layout has a newer generation than `generation`.
     async fn wait_until_resized(&self, name: &TopicName, generation: u64) {
         let is_newer = |topic: &Topic| topic.shards().generation > generation;
         let mut catalogues = self.topics.control().watch();
@@ -324,7 +327,8 @@ impl QueueApi for NodeQueues {
     }
 
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
-        // Check this before reading the catalogue, which may catch up between the two calls.
+        // Check whether the catalogue is current before reading it. In the other order, it could catch up in between,
+        // and a namespace that is missing from the stale copy would be reported as unknown.
         let knows_all = self.hosts.is_catalogue_current();
         let catalogue = self.topics.control().catalogue();
         let named = catalogue.topics.get_key_value(asked).and_then(namespace);

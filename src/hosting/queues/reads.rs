@@ -1,4 +1,4 @@
-//! Reads the payloads of messages from a shard's log.
+//! Reads the payloads of messages from a queue shard's log.
 
 use super::{NodeQueues, QueueShardKey, namespace_by_number};
 use bytes::Bytes;
@@ -8,12 +8,13 @@ use duramen_services::queue::{QueueShardRequest, ShardLeasedMessage};
 
 /// The maximum number of messages, and the approximate number of bytes, in one read from the log.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
-/// The maximum number of attempts to read a message, which can be moved within the log during a read.
+/// The maximum number of attempts to read a message. A read fails if the message has just been rewritten at a new
+/// offset.
 const READS_MAX: usize = 3;
 
 impl NodeQueues {
-    /// Loads the payloads of messages and returns their deliveries. Leased messages that cannot be read now become
-    /// ready again immediately.
+    /// Loads the payloads of messages and returns their deliveries. If a leased message cannot be read, its lease is
+    /// released, so that it can be dequeued again immediately.
     pub(super) async fn load_deliveries(
         &self,
         at: QueueShardKey,
@@ -53,7 +54,7 @@ impl NodeQueues {
         for _ in 0..READS_MAX {
             let offset = host.locate(vec![id]).await.ok()?.pop()??;
             let (records, bytes) = READ_AT_ONCE;
-            // An error means that the message has been moved since.
+            // A read error means that the message has moved to another offset since it was looked up.
             let read = partition.read_records(offset, records, bytes).await;
             let mut found = None;
             for (place, record) in read.unwrap_or_default() {

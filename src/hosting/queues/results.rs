@@ -1,6 +1,6 @@
-//! Appends the results of finished messages to their topics. A shard's leader acts as an idempotent producer, and
-//! stores the results' sequence numbers in the shard's log, so a result that is resent after a crash is stored only
-//! once.
+//! Appends the results of finished work queue messages to their target topics, exactly once. A queue shard's leader
+//! acts as an idempotent producer, and stores the sequence numbers in the shard's log. A result that is resent after a
+//! crash is therefore recognised as a duplicate.
 //!
 //! While results are waiting, each pair of a shard and a target partition has its own task, so a hung partition does
 //! not delay the others.
@@ -33,16 +33,17 @@ use tokio::time::{sleep, timeout};
 
 /// The interval at which a leader checks for results left by an earlier leader, and retries failed appends.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout for the target partition's leader to respond. The result is then resent with the same sequence number.
+/// The timeout for appending a result to its partition. After a timeout, it is resent with the same sequence number.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// The maximum number of result appenders with a request to their shard in flight. It is limited because client
-/// requests wait in the same mailbox.
+/// The maximum number of concurrent requests that result appenders send to queue shards. The limit leaves room for
+/// client requests, which use the same mailboxes.
 const ASKING_MAX: usize = 1_000;
-/// A salt that keeps the producer ids for queue results apart from other numbers that are derived from small seeds.
+/// A salt for deriving the producer ids of queue results. It avoids collisions with other values that are derived from
+/// the same small seeds.
 const PRODUCERS: u64 = 0x7175_6575_6500_0000;
-/// The first cluster protocol in which a producer epoch for results may begin at any sequence number.
+/// The first cluster protocol in which the work queue may start a new producer epoch at a non-zero sequence number.
 const FIRST_NUMBER_SINCE: u32 = 7;
-/// The error reported when a new epoch cannot help, because the cluster runs an older protocol.
+/// The error reported when results need a new producer epoch, but the cluster's protocol is too old to allow that.
 const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's \
      protocol to allow that: upgrade all nodes, then run `duramen cluster finish-upgrade`";
 
@@ -58,7 +59,7 @@ pub(crate) struct QueueResultsTask {
     pub logger: Logger,
 }
 
-/// Appends the results of one shard to one partition.
+/// Appends the job results of one queue shard to one target partition.
 struct QueueResultAppender {
     results: QueueResultsTask,
     host: ServiceHandle<QueueShard>,
@@ -88,7 +89,7 @@ impl ResultAppendError {
         )
     }
 
-    /// Returns the cause to report to the shard, or `None` if the same result may be accepted later.
+    /// Returns the rejection to report to the queue shard, or `None` if the append can be retried unchanged.
     fn cause(&self) -> Option<ResultRejectionCause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
@@ -135,7 +136,7 @@ impl QueueResultsTask {
                 }
             }
             let first = tokio::select! {
-                // Check again when a task exits, because a result may have arrived just then.
+                // Look for results again when an appender exits, because it may have missed one that arrived just then.
                 Some(ended) = tasks.join_next() => Some(ended),
                 () = self.wanted.notified() => None,
                 () = sleep(LOOK_INTERVAL) => None,
@@ -152,7 +153,7 @@ impl QueueResultsTask {
 }
 
 impl QueueResultAppender {
-    /// Runs until no results are waiting or the shard stops responding.
+    /// Appends results until none are waiting or the queue shard stops responding.
     async fn run(self) {
         let QueueResultsTask { failures, clock, logger, .. } = &self.results;
         let mut appended = Vec::new();
@@ -209,8 +210,8 @@ impl QueueResultAppender {
         }
     }
 
-    /// Reports the outcome of the previous results to the shard. Returns the next results, or `None` if the shard does
-    /// not respond.
+    /// Tells the queue shard which results were appended or rejected, and returns the next results to append. Returns
+    /// `None` if the shard does not respond.
     async fn advance(
         &self,
         appended: Vec<Xid>,
@@ -229,13 +230,13 @@ impl QueueResultAppender {
         self.results.control.catalogue().protocol >= FIRST_NUMBER_SINCE
     }
 
-    /// Appends results, and returns the length of the prefix that was stored. An error applies only to the first
-    /// result. The others may have been stored or may have failed because of it, and are handled when their turn comes.
+    /// Appends results in order, and returns how many were stored. An error describes only the first result. The
+    /// outcome of the others is then unknown, and a later call sends them again.
     async fn append_some(&self, next: &[OutgoingJobResult]) -> Result<usize, ResultAppendError> {
         let mut outcome = self.append_together(next).await;
         let mut next = Cow::Borrowed(next);
-        // The results are older than the topic allows, so retry with the current time. A result that is already stored
-        // is still recognised by its sequence number.
+        // If the topic rejects the results' timestamps as too old, retry with the current time. This creates no
+        // duplicates, because a stored result is recognised by its sequence number.
         if outcome.as_ref().is_err_and(ResultAppendError::is_invalid_timestamp) {
             let now = self.results.clock.wall();
             for outgoing in next.to_mut() {
@@ -317,7 +318,7 @@ impl QueueResultAppender {
 fn topic_with_number(catalogue: &Catalogue, number: u32) -> Result<TopicName, ResultAppendError> {
     match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
         Some((name, _)) => Ok(name.clone()),
-        // Topic ids are assigned in order and never reused.
+        // Topic ids are assigned in order and never reused, so a missing id up to `last_topic` has been deleted.
         None if number <= catalogue.last_topic => Err(ResultAppendError::Deleted),
         None => Err(ResultAppendError::NotKnownYet),
     }

@@ -1,5 +1,5 @@
-//! Tracks the work queue shards that respond late to this node's requests. Dequeues skip such a shard and still
-//! succeed, so its messages starve without any client seeing an error.
+//! Tracks the work queue shards that respond late to this node's requests, so that an alert can report them. Clients
+//! would not notice: a dequeue skips a slow shard and still succeeds, while that shard's messages stay undelivered.
 
 use duramen_model::TopicName;
 use duramen_observe::alerts::kinds::SLOW_QUEUE_SHARD;

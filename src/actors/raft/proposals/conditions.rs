@@ -1,5 +1,6 @@
-//! Conditional writes to a table. Conditions are evaluated only while every entry is committed and indexed. The writes
-//! that pass go first in the next entry, at most one per key, so no record can come between a condition and its write.
+//! Conditional writes to a table topic. No record may change a key between the check of a condition and its write.
+//! Conditions are therefore evaluated only while every entry is committed and indexed. The writes whose condition holds
+//! are placed first in the next entry, with at most one write per key.
 
 use super::{PendingProposal, ProposalOutcomes, Proposals};
 use crate::actors::raft::messages::{Precondition, ProposeIf, UnmetPrecondition};

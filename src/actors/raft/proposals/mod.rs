@@ -65,7 +65,8 @@ impl PendingRequester {
 }
 
 impl PendingProposal {
-    /// Returns the producer information of an idempotent batch or a marker, which is always alone in its request.
+    /// Returns the producer information if this is an idempotent batch or a transaction marker. Such a proposal always
+    /// consists of a single batch.
     fn producer_batch(&self) -> Option<ProducerBatch> {
         match &self.body {
             ProposalBody::Records(_) | ProposalBody::Copied(_) => None,
@@ -174,7 +175,7 @@ impl Proposals {
         self.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Whether proposals are part of entries that are not committed.
+    /// Returns whether any proposal is waiting for its Raft entry to be committed.
     pub fn has_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }
@@ -191,9 +192,9 @@ impl Proposals {
         self.gather.decide(waiting, self.pending_bytes, unanswered, waited)
     }
 
-    /// Makes an entry of queued proposals, up to its maximum size. Records of several
-    /// producers share a batch; whole batches stay as they are. Idempotent batches
-    /// that are repeated or out of sequence are left out. `None` if nothing is left.
+    /// Builds the next Raft entry from as many queued proposals as fit. Individual records of several producers are
+    /// combined into one batch, while ready-made batches stay unchanged. Idempotent batches that are duplicates or out
+    /// of sequence are skipped. The returned entry is `None` if nothing remains to be stored.
     pub(super) fn gather(
         &mut self,
         sequences: &mut ProducerSequenceTracker,
@@ -264,8 +265,8 @@ impl Proposals {
         ((relative > 0).then_some(GatheredEntry { payload, requesters, handle }), answers)
     }
 
-    /// Returns an idempotent batch if it must be stored, and otherwise its outcome. There is no outcome yet if the same
-    /// batch is already in flight, in which case both requests get their response together.
+    /// Checks the sequence number of an idempotent batch. Returns the proposal if it must be stored, and otherwise its
+    /// outcome. A retry of a batch that is still in flight has no outcome yet, and gets its response with the original.
     fn check_sequence(
         &mut self,
         pending: PendingProposal,
@@ -400,7 +401,7 @@ impl Proposals {
         answers
     }
 
-    /// Fails all proposals whose entries are not committed with this error.
+    /// Sends `error` to all proposals that are part of an uncommitted entry.
     pub fn fail_in_flight(&mut self, error: &ProduceError) -> ProposalOutcomes {
         let answer = if error.is_definite() { Answer::Refused } else { Answer::Unknown };
         let mut answers = ProposalOutcomes::new();
@@ -414,7 +415,7 @@ impl Proposals {
         answers
     }
 
-    /// Fails all proposals that are not part of an entry yet with this error, except for markers.
+    /// Sends `error` to all proposals that are not part of an entry yet. Only transaction markers stay queued.
     pub fn reject_pending_records(&mut self, error: &ProduceError) -> ProposalOutcomes {
         let is_marker = |pending: &PendingProposal| matches!(pending.body, ProposalBody::Marker(_));
         let (markers, records) = self.pending.drain(..).partition(is_marker);
@@ -425,7 +426,7 @@ impl Proposals {
         answers
     }
 
-    /// Fails all proposals that are not part of an entry yet with this error.
+    /// Sends `error` to all proposals that are not part of an entry yet.
     pub fn reject_pending(&mut self, error: &ProduceError) -> ProposalOutcomes {
         self.pending_bytes = 0;
         let mut answers = ProposalOutcomes::with_capacity(self.pending.len());
@@ -447,7 +448,7 @@ impl Proposals {
     }
 }
 
-/// Adds a record to the batch that is being built, or to the next one.
+/// Adds a record to `builder`. If the record does not fit, moves the current batch to `batches` and starts a new one.
 fn push(builder: &mut BatchBuilder, record: &Record, batches: &mut Vec<ValidBatches>) {
     if builder.push(record).is_err() {
         // The batch is full, or the timestamp is too far from that of its first record.

@@ -1,6 +1,7 @@
-//! `--nodes`: runs each node as a child process, so that a test can kill and restart it. This process owns the
-//! directory, so it can remove it even if the test runner is killed. Each child exits when its pipe from this process
-//! closes.
+//! `duramen serve --temporary --nodes N` runs each node as a child process, so that a test can kill and restart it.
+//!
+//! The parent process owns the temporary directory, and removes it even if the test runner is killed. Each child exits
+//! when its pipe from the parent closes.
 
 use super::input::{Command, StdinWatcher};
 use super::{ReadinessCondition, directory};
@@ -40,8 +41,8 @@ struct ChildNode {
     tls_dir: Option<PathBuf>,
     /// The JSON line that the node printed at its last start.
     line: Value,
-    /// The child process and its standard input. The pipe is stored separately, because waiting for the child would
-    /// close it.
+    /// The child process and the pipe to its standard input. The pipe is kept outside `Child`, because `Child::wait`
+    /// would close it and thereby stop the node.
     process: Option<(Child, Option<ChildStdin>)>,
     /// Sockets that keep other processes from taking the node's ports while it is down.
     reserved: Vec<TcpSocket>,
@@ -99,9 +100,9 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
         )))
 }
 
-/// Returns each node's own `--tls-dir` if it needs one, because a certificate is valid for only one node name. `duramen
-/// tls init` writes the first node's files to the directory itself, and `duramen tls node` writes the others' to
-/// subdirectories.
+/// Returns a separate `--tls-dir` for each node that needs one, because a certificate is valid for only one node name.
+/// The first node's files are in the directory itself, where `duramen tls init` writes them. Those of the other nodes
+/// are in the subdirectories that `duramen tls node` creates.
 fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure> {
     // Ignore invalid settings here, because each node reports them when it starts.
     let tls =
@@ -220,8 +221,8 @@ impl TemporaryCluster {
 }
 
 impl ChildNode {
-    /// Starts the node with this process's arguments, and waits for its JSON startup line. Later flags override earlier
-    /// ones.
+    /// Starts the node, and waits for its JSON startup line. The node gets this process's arguments, followed by
+    /// node-specific flags that override them.
     #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is opened")]
     async fn start(&mut self, member: ReadinessCondition, seeds: Vec<String>) -> io::Result<()> {
         let mut command = tokio::process::Command::new(std::env::current_exe()?);
@@ -293,8 +294,8 @@ impl ChildNode {
     }
 }
 
-/// Binds the address without listening. Clients are refused, the system does not assign the port to another process,
-/// and the node can still listen on it.
+/// Reserves a stopped node's port by binding it without listening. Connections are refused, and the system does not
+/// assign the port to another process. The node can still listen on it when it restarts.
 fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

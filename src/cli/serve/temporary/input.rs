@@ -1,12 +1,12 @@
-//! Watches the standard input of a temporary node. A test runner holds the other end of the pipe, which closes however
-//! the runner exits.
+//! Watches the standard input of a temporary node, so that the node exits with its test runner. The runner holds the
+//! other end of the pipe, which closes even if the runner is killed.
 
 use duramen_commands::Failure;
 use rustix::fs::{FileType, fstat};
 use std::io::{self, BufRead, Read};
 use tokio::sync::{mpsc, watch};
 
-/// The maximum length of a command line. The rest of a longer line is discarded.
+/// The maximum length of a command read from standard input. The rest of a longer line is discarded.
 const LINE_BYTES_MAX: u64 = 256;
 /// The maximum number of queued commands. While the queue is full, standard input is not read.
 const COMMANDS_MAX: usize = 1024;
@@ -27,7 +27,7 @@ impl StdinWatcher {
     /// A watcher that never reports a close, for a node that keeps running when standard input closes.
     pub const IGNORED: Self = Self(None);
 
-    /// Watches standard input and discards its content. A terminal or a file is not read.
+    /// Watches for standard input to close, and discards its content. Does nothing unless standard input is a pipe.
     pub fn watch() -> Result<Self, Failure> {
         if is_pipe() {
             Self::read(|| drop(io::copy(&mut io::stdin(), &mut io::sink())))

@@ -43,7 +43,7 @@ const ISOLATED: [(&str, &str); 14] = [
     ("cluster.founders", ""),
 ];
 
-/// The defaults of a temporary node. A flag, file or variable overrides them.
+/// The default settings of a temporary node. Flags, the configuration file and environment variables override them.
 const DEFAULTS: [(&str, &str); 2] = [("kafka.allow_faults", "true"), ("node.ballast_bytes", "0B")];
 
 /// The flags of `duramen serve` for tests.

@@ -1,5 +1,5 @@
-//! Waits until a temporary node is ready, creates its topics, and prints its addresses as one JSON line. After that
-//! line, a test can produce immediately, and can kill any one of three nodes.
+//! Waits until a temporary node is ready, creates its topics, and prints its addresses as one JSON line. Once that line
+//! is printed, a test can produce immediately, and a cluster of three nodes survives the loss of any one.
 
 use super::{NewTopic, ReadinessCondition, TemporaryArgs};
 use duramen::log::disk::{Disk, RealDisk};
@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of controller voters needed to survive the loss of one.
 const VOTERS_NEEDED: usize = 3;
 
-/// The work to do between a node's start and printing its JSON line.
+/// The steps that prepare a temporary node for a test, before the node prints its addresses.
 #[derive(Debug)]
 pub struct Startup {
     topics: Vec<NewTopic>,
@@ -78,7 +78,7 @@ impl Startup {
     }
 }
 
-/// Rejects a directory in which the node could not store a single record.
+/// Fails if the data directory's disk has so little free space that the node would reject every write.
 fn check_free_space(settings: &Settings) -> Result<(), Failure> {
     let reserve = settings.log.reserve_free_bytes;
     // Ignore errors from the file system here, because the first write reports them.

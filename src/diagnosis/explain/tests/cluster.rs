@@ -1,4 +1,4 @@
-//! Explanations of what delays a produce, a read or a change of members in a cluster of several nodes.
+//! Tests the explanations for delayed writes, reads and membership changes in a cluster of several nodes.
 
 use super::*;
 use duramen_api::partition::ReplicaProgress;
@@ -8,7 +8,7 @@ fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId(node), 1)
 }
 
-/// A partition with three replicas, seen from node 1, which reaches the nodes in `reached`.
+/// Returns node 1's observations of a partition with three replicas. Node 1 can reach only the nodes in `reached`.
 fn of_three(role: ReplicaRole, leader: Option<u32>, reached: &[u32]) -> NodeObservations {
     let mut facts = calm();
     let nodes = (1..=3).map(NodeId);
@@ -82,7 +82,7 @@ fn an_election_is_reported_and_one_that_does_not_end_has_its_own_reason() {
         (explanation.reason, explanation.since),
         (Reason::NoLeader, Some(Duration::from_secs(30)))
     );
-    // The connection to the leader is lost, and nothing was heard of another.
+    // The connection to the leader is lost, and no new leader is known yet.
     let explanation = of_node(&of_three(ReplicaRole::Follower, Some(3), &[2]));
     assert_eq!(explanation.reason, Reason::Electing);
     assert!(explanation.sentence.contains("name-3 (node 3, h:3) is lost"), "{explanation:?}");

@@ -34,7 +34,7 @@ fn place(path: &str, kind: Kind, children: Vec<TreeStatus>) -> TreeStatus {
     }
 }
 
-/// A node without problems and without work.
+/// Returns the observations of a healthy, idle node.
 fn calm() -> NodeObservations {
     let leaf = |path: &str| place(path, Kind::Actor, Vec::new());
     let partition = place(
