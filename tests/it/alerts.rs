@@ -1,10 +1,13 @@
 // Faults raise alerts, and reactions last as long as their alert. `.ci/check alerts` does so with the default interval.
 
 use crate::harness::binary::{http, run};
+use duramen::api::partition::PartitionApi;
 use duramen::log::disk::SimDisk;
+use duramen::model::{Record, Timestamp};
 use duramen::observe::alerts::kinds;
 use duramen::ops::settings::Settings;
-use duramen::testing::{Cluster, LoadPlan, TestNode, block_on};
+use duramen::supervision::Fault;
+use duramen::testing::{Cluster, LoadPlan, PATIENCE, TestNode, block_on, eventually};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
 use pb::observe_client::ObserveClient;
@@ -22,10 +25,24 @@ fn quick(settings: &mut Settings) {
 fn active(node: &TestNode, kind: &str, subject: &str) -> Option<pb::Alert> {
     // Each look opens a connection, and alerts change only once a round.
     std::thread::sleep(ROUND / 4);
+    active_alerts(node).into_iter().find(|alert| alert.kind == kind && alert.subject == subject)
+}
+
+fn active_alerts(node: &TestNode) -> Vec<pb::Alert> {
     let mut client =
         block_on(ObserveClient::connect(format!("http://{}", node.rpc_addr()))).unwrap();
     let all = block_on(client.alerts(pb::AlertsRequest {})).unwrap().into_inner().alerts;
-    all.into_iter().find(|one| one.kind == kind && one.subject == subject && one.ended_ms.is_none())
+    all.into_iter().filter(|alert| alert.ended_ms.is_none()).collect()
+}
+
+/// Waits until an alert of this kind fires on the node. Call it under `simulate`, because some kinds take minutes.
+pub fn until_alert_fires(node: &TestNode, kind: &kinds::Kind) -> pb::Alert {
+    let alert = eventually(kind.after + 2 * PATIENCE, || {
+        // Poll only as often as the node evaluates its alerts, to save CPU time.
+        std::thread::sleep(node.settings().alerts.interval);
+        active_alerts(node).into_iter().find(|alert| alert.kind == kind.name)
+    });
+    alert.unwrap_or_else(|| panic!("{} did not fire; active: {:?}", kind.name, active_alerts(node)))
 }
 
 /// Appends a record in each of so many rounds that the node learns what is usual.
@@ -82,6 +99,56 @@ fn the_leader_reports_a_follower_until_it_has_caught_up() {
         cluster.until("an alert", is_reported);
         cluster.restart(3);
         cluster.until("its end", |cluster| !is_reported(cluster));
+    });
+}
+
+#[test]
+fn a_crashed_node_raises_node_lost_and_later_too_few_replicas() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        // Only a partition's leader reports its unreachable replicas.
+        let leader = cluster.leader_of("log", 0);
+        let follower = leader % 3 + 1;
+        cluster.crash(follower);
+
+        let node_lost = until_alert_fires(cluster.node(leader), &kinds::NODE_LOST);
+        assert_eq!(node_lost.subject, format!("node {follower}"));
+        let current_leader = cluster.node(cluster.leader_of("log", 0));
+        let too_few_replicas = until_alert_fires(current_leader, &kinds::TOO_FEW_REPLICAS);
+        assert!(node_lost.since_ms < too_few_replicas.since_ms, "{too_few_replicas:?}");
+    });
+}
+
+#[test]
+fn a_partition_crash_raises_restarts() {
+    simulate(|| {
+        let node = TestNode::start();
+        node.inject("node/partitions/log/0/log", Fault::Panic("injected".into()));
+        assert_eq!(until_alert_fires(&node, &kinds::RESTARTS).subject, "log/0");
+    });
+}
+
+#[test]
+fn a_quarantined_replica_raises_out_of_service() {
+    simulate(|| {
+        let node = TestNode::start();
+        block_on(node.tree().quarantine(&node.path("partitions/log/0"), "a test")).unwrap();
+        let alert = until_alert_fires(&node, &kinds::OUT_OF_SERVICE);
+        assert!(alert.sentence.contains("log/0"), "{alert:?}");
+    });
+}
+
+#[test]
+fn a_blocked_sync_raises_stalled() {
+    simulate(|| {
+        let disk = SimDisk::new();
+        let node = TestNode::builder().sim_disk(&disk).start();
+        let hold = disk.hold_syncs();
+        let record = Record::of_value("x", Timestamp(0));
+        let _pending = node.log().propose_records(vec![record]).unwrap();
+        until_alert_fires(&node, &kinds::STALLED);
+        hold.release();
     });
 }
 

@@ -1,12 +1,15 @@
 // Full disks, failing disks, corrupt bytes and power cuts. Most tests run on the simulated
 // disk, in this process; those that depend on the operating system run on real files.
 
+use crate::frontends::kafka_answers;
 use crate::harness::binary::{Binary, run, serve};
 use duramen::api::partition::{PartitionApi, PartitionState, PendingAck, ProduceError};
+use duramen::log::batch::Compression;
 use duramen::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, SimDisk};
 use duramen::model::{Durability, Offset, Record, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::testing::{TestNode, What, block_on, until};
+use kafka_protocol::error::ResponseError;
 use std::path::Path;
 use std::time::Duration;
 
@@ -56,6 +59,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers_when_space_returns() {
     assert!(stored.len() > 100, "only {} records fit", stored.len());
     let again = append(&node, "still full").unwrap_err();
     assert!(matches!(again, ProduceError::DiskFull { .. }), "{again:?}");
+    let record = Record::of_value("x".repeat(10_000).into_bytes(), Timestamp(1));
+    let batch = kafka_answers::batch(&[record], Compression::None);
+    let (kafka_error, _) = kafka_answers::produce(&node, "log", -1, batch);
+    assert_eq!(kafka_error, Some(ResponseError::KafkaStorageError));
     assert!(values(&node) == stored, "reads go on");
     let status = node.log().describe();
     assert!(status.reason.contains("disk full"), "{}", status.reason);

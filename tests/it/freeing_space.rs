@@ -9,6 +9,7 @@ use duramen::log::disk::{Disk, SimDisk};
 use duramen::model::{Record, Timestamp, TopicName};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
+use duramen_sim::simulate;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -228,4 +229,24 @@ fn a_leader_with_room_rejects_records_when_its_followers_are_full() {
     assert!(error.to_string().contains("no majority"), "{error}");
     cluster.nodes().for_each(|(_, node)| node.sim_disk().set_capacity(2 * CAPACITY));
     until_it_stores(node, "events");
+}
+
+#[test]
+fn leadership_moves_from_a_full_disk_to_a_replica_with_space() {
+    simulate(|| {
+        let cluster = cluster_on_small_disks();
+        cluster.create_topic("events", 1, 3);
+        let old_leader = cluster.leader_of("events", 0);
+        let disk = cluster.node(old_leader).sim_disk();
+        disk.set_capacity(disk.used_bytes() + RESERVE * 3 / 4);
+
+        // Write to the old leader too, because a replica detects a full disk when an append fails.
+        cluster.until("another leader acknowledges a record", |cluster| {
+            let leader = cluster.leader_of("events", 0);
+            let partition = cluster.node(leader).partition("events", 0);
+            let record = Record::of_value(vec![7; 40_000], Timestamp(1));
+            let result = partition.propose_records(vec![record]).and_then(block_on);
+            result.is_ok() && leader != old_leader
+        });
+    });
 }

@@ -340,3 +340,49 @@ fn every_place_that_deletes_data_names_a_test_that_exists() {
         }
     }
 }
+
+#[test]
+fn every_test_in_the_table_of_failures_exists() {
+    let page = fs::read_to_string(root().join("docs/reliability.md")).unwrap();
+    let (_, rest) = page.split_once("\n| Failure | What clients see |").unwrap();
+    let rows: Vec<_> = rest.lines().skip(2).take_while(|line| line.starts_with('|')).collect();
+    assert!(!rows.is_empty(), "the table of failures is empty");
+    let mut sources = Vec::new();
+    for directory in ["tests/it", "tests/sim", "tests/faults"] {
+        collect(&root().join(directory), &mut sources);
+    }
+    for row in rows {
+        let last_cell = row.trim_end_matches('|').rsplit('|').next().unwrap();
+        for entry in last_cell.split(';') {
+            let (suite, tests) = entry.trim().split_once(": ").expect(row);
+            let names: Vec<_> = tests.split('`').skip(1).step_by(2).collect();
+            assert!(!names.is_empty(), "no test in {row}");
+            for name in names {
+                assert!(suite_has_test(&sources, suite, name), "suite {suite} has no test {name}");
+            }
+        }
+    }
+}
+
+/// Returns whether `name` selects a test of the suite. For `it`, the name is a module path or a prefix of a test's name.
+fn suite_has_test(sources: &[Source], suite: &str, name: &str) -> bool {
+    let contains = |path: &str, text: &str| {
+        sources.iter().any(|source| source.path.starts_with(path) && source.text.contains(text))
+    };
+    match suite {
+        "it" if name.contains("::") => {
+            contains(&format!("tests/it/{}.rs", name.replace("::", "/")), "#[test]")
+        }
+        "it" => contains("tests/it", &format!("#[test]\nfn {name}")),
+        "sim" => contains("tests/sim/regressions.rs", &format!("name: \"{name}\"")),
+        "faults" => contains("tests/faults", &format!("\"{name}\"")),
+        "check" => {
+            let script = fs::read_to_string(root().join(".ci/check")).unwrap();
+            script.lines().any(|line| {
+                let mut words = line.split(' ').map(|word| word.trim_matches('\''));
+                matches!(words.next(), Some("check" | "external")) && words.next() == Some(name)
+            })
+        }
+        _ => panic!("unknown suite {suite}"),
+    }
+}

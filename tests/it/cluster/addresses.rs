@@ -1,5 +1,6 @@
 // Commands that have the addresses of several nodes, of which the first cannot serve.
 
+use super::five_nodes;
 use crate::harness::binary::run;
 use duramen::testing::{Cluster, TestNode, until, until_ok};
 use serde_json::Value;
@@ -9,12 +10,9 @@ use std::thread;
 
 /// Runs a command. Returns its JSON, or its error.
 fn attempt(line: &str, addresses: &str) -> Result<Value, String> {
-    let line = format!("{line} --json --addr {addresses}");
-    let output = run(&line.split(' ').collect::<Vec<_>>(), b"");
-    if !output.status.success() {
-        return Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)));
-    }
-    Ok(serde_json::from_slice(&output.stdout).unwrap())
+    let output = five_nodes::command(addresses, &format!("{line} --json"))
+        .map_err(|error| format!("{line}: {error}"))?;
+    Ok(serde_json::from_str(&output).unwrap())
 }
 
 /// Runs a command that must succeed, and returns its JSON.

@@ -1,6 +1,7 @@
 //! One node and its store.
 
 use super::*;
+use crate::alerts::until_alert_fires;
 use crate::harness::binary::{http, run};
 use crate::harness::{on_a_system, settings, silent};
 use crate::telemetry::metrics::{scrape, sum};
@@ -9,8 +10,10 @@ use duramen::log::batch::BatchBuilder;
 use duramen::log::cold::ColdEncoder;
 use duramen::model::TopicName;
 use duramen::node::{MirrorPlan, Node, Surroundings};
+use duramen::observe::alerts::kinds;
 use duramen::testing::until_async;
 use duramen::wire::client::Bearer;
+use duramen_sim::simulate;
 use std::time::Duration;
 
 /// `NOT_LEADER_OR_FOLLOWER`.
@@ -82,6 +85,18 @@ fn while_the_store_is_away_nothing_local_goes_and_old_reads_are_retried() {
     assert_eq!(command(&node, &["consume", TOPIC, "--format", "json"]).lines().count(), 45);
     assert_eq!(numbers(&node), Vec::from_iter(0..45));
     node.until("all is well", |node| status(node).state == TieringState::Working);
+}
+
+#[test]
+fn an_unavailable_store_raises_store_away() {
+    simulate(|| {
+        let (node, _store, faults) = tiered();
+        faults.set_away(true);
+        append(&node, 30..45);
+        node.until("an upload fails", |node| status(node).state == TieringState::Failing);
+        let alert = until_alert_fires(&node, &kinds::STORE_AWAY);
+        assert!(alert.sentence.starts_with("t/0: tiering"), "{alert:?}");
+    });
 }
 
 #[test]
