@@ -122,5 +122,5 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
     });
     Err(Failure::new(FailureClass::Conflict, "the condition does not hold, and nothing was stored")
         .cause(cause)
-        .advice("read the key again with `duramen get --with-version`, then retry"))
+        .advice("read the key again with `duramen get --with-version`, then decide whether to retry"))
 }

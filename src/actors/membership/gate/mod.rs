@@ -337,7 +337,7 @@ impl GossipFilter {
 impl fmt::Debug for GossipFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GossipFilter")
-            .field("is_unencrypted", &self.is_open)
+            .field("is_open", &self.is_open)
             .finish_non_exhaustive()
     }
 }
