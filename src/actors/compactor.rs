@@ -22,9 +22,9 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedMutexGuard;
 
 /// The maximum number of queued or active compaction runs. Each replica has at most one.
-const PASSES_MAX: usize = 1 << 16;
+const RUNS_MAX: usize = 1 << 16;
 /// The mailbox capacity, which leaves room for one [`CancelPass`] per compaction run.
-const MAILBOX_LEN_MAX: usize = 2 * PASSES_MAX;
+const MAILBOX_LEN_MAX: usize = 2 * RUNS_MAX;
 /// The niceness of the compaction thread, relative to the threads that serve clients.
 const NICENESS: i32 = 5;
 
@@ -32,7 +32,7 @@ const NICENESS: i32 = 5;
 /// the replicas request them again.
 fn spec() -> ChildSpec {
     ChildSpec {
-        admission: Admission { messages_max: PASSES_MAX, bytes_max: usize::MAX },
+        admission: Admission { messages_max: RUNS_MAX, bytes_max: usize::MAX },
         mailbox_len_max: MAILBOX_LEN_MAX,
         ..ChildSpec::new("compactor")
     }
@@ -69,7 +69,7 @@ impl Compactor {
 struct SharedCompactorState {
     /// A compaction thread holds this lock until it has stopped writing. A new incarnation waits for the same lock, so
     /// its runs never overlap with a run of an earlier incarnation.
-    fence: Arc<tokio::sync::Mutex<()>>,
+    run_lock: Arc<tokio::sync::Mutex<()>>,
     running_partition: Mutex<Option<String>>,
     /// Records the compaction runs for debugging, under the path `compactor/passes`.
     recorder: OnceLock<Arc<Recorder>>,
@@ -108,9 +108,9 @@ pub(crate) struct CompactorActor {
     env: ActorEnv<Self>,
     shared: Arc<SharedCompactorState>,
     recorder: Arc<Recorder>,
-    /// The queued runs. Each entry holds a permit, so [`PASSES_MAX`] limits the length.
+    /// The queued runs. Each entry holds a permit, so [`RUNS_MAX`] limits the length.
     queue: VecDeque<QueuePass>,
-    is_waiting_for_fence: bool,
+    is_waiting_for_run_lock: bool,
     /// The cancel flag of the run that this incarnation started last.
     last_cancel: Option<Arc<AtomicBool>>,
 }
@@ -123,26 +123,26 @@ impl CompactorActor {
             shared,
             recorder,
             queue: VecDeque::new(),
-            is_waiting_for_fence: false,
+            is_waiting_for_run_lock: false,
             last_cancel: None,
         }
     }
 
     /// Starts the next queued compaction run as soon as no other run is active.
     fn schedule_next(&mut self, context: &mut Context<Self>) {
-        if self.is_waiting_for_fence || self.queue.is_empty() {
+        if self.is_waiting_for_run_lock || self.queue.is_empty() {
             return;
         }
-        self.is_waiting_for_fence = true;
-        let locked = Arc::clone(&self.shared.fence).lock_owned().into_actor(self);
-        context.spawn(locked.map(|fence, actor, context| {
-            actor.is_waiting_for_fence = false;
-            actor.start_next(fence, context);
+        self.is_waiting_for_run_lock = true;
+        let locked = Arc::clone(&self.shared.run_lock).lock_owned().into_actor(self);
+        context.spawn(locked.map(|run_guard, actor, context| {
+            actor.is_waiting_for_run_lock = false;
+            actor.start_next(run_guard, context);
             actor.schedule_next(context);
         }));
     }
 
-    fn start_next(&mut self, fence: OwnedMutexGuard<()>, context: &Context<Self>) {
+    fn start_next(&mut self, run_guard: OwnedMutexGuard<()>, context: &Context<Self>) {
         // Spawn a thread even if the replica's log actor has stopped and there is nothing to compact. The task may hold
         // the last references to a deleted partition's files, and closing them must not block this actor.
         let Some(request) = self.queue.pop_front() else { return };
@@ -150,8 +150,8 @@ impl CompactorActor {
         // through the request's reply.
         let (sender, receiver) = sync_channel::<CompactionThread>(1);
         let started = std::thread::Builder::new().name("duramen-compact".into()).spawn(move || {
-            if let Ok(pass) = receiver.recv() {
-                pass.run();
+            if let Ok(run) = receiver.recv() {
+                run.run();
             }
         });
         if let Err(error) = started {
@@ -159,16 +159,16 @@ impl CompactorActor {
             return;
         }
         self.last_cancel = Some(Arc::clone(&request.task.cancel));
-        let pass = CompactionThread {
+        let run = CompactionThread {
             request,
-            fence,
+            run_guard,
             actor: self.env.addr(context),
             shared: Arc::clone(&self.shared),
             recorder: Arc::clone(&self.recorder),
         };
         // The send does not block, because the channel has room, and cannot fail, because the new thread is waiting to
         // receive.
-        let _ = sender.send(pass);
+        let _ = sender.send(run);
     }
 }
 
@@ -255,7 +255,7 @@ impl Handler<PassPanicked> for CompactorActor {
 /// The state that a compaction thread owns.
 struct CompactionThread {
     request: QueuePass,
-    fence: OwnedMutexGuard<()>,
+    run_guard: OwnedMutexGuard<()>,
     actor: InstanceAddr<CompactorActor>,
     shared: Arc<SharedCompactorState>,
     recorder: Arc<Recorder>,
@@ -264,7 +264,7 @@ struct CompactionThread {
 impl CompactionThread {
     /// Executes the compaction run on the calling thread, and replies with its outcome.
     fn run(self) {
-        let Self { request: QueuePass { task, reply }, fence, actor, shared, recorder } = self;
+        let Self { request: QueuePass { task, reply }, run_guard, actor, shared, recorder } = self;
         // `nice` is per thread only on Linux. A failure is ignored, because compaction works at any priority.
         if cfg!(target_os = "linux") {
             let _ = rustix::process::nice(NICENESS);
@@ -285,6 +285,6 @@ impl CompactionThread {
             }
         }
         drop(task);
-        drop(fence);
+        drop(run_guard);
     }
 }

@@ -45,28 +45,28 @@ pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
 
 /// An idle partition that has an age limit, or exceeds its size limit, applies retention once in this many housekeeping
 /// rounds. The partitions are staggered, so that they do not all use the same round.
-const AGE_ROUNDS: u64 = 12;
+const IDLE_REMINDER_ROUNDS: u64 = 12;
 /// A log that has grown by this many bytes is told to write a checkpoint in the next housekeeping round. This bounds
 /// the data that crash recovery must read.
-const GROWN_BYTES: u64 = 2 << 20;
+const CHECKPOINT_AFTER_BYTES: u64 = 2 << 20;
 /// Logs with only small changes take turns to write a checkpoint. At most this many do so in one housekeeping round.
-const TURNS_MAX: usize = 16;
+const SMALL_CHANGE_REMINDERS_MAX: usize = 16;
 /// The maximum pause between the requests to two consecutive logs in a housekeeping round.
-const APART_MAX: Duration = Duration::from_millis(250);
+const REMINDER_GAP_MAX: Duration = Duration::from_millis(250);
 /// The delay before the ballast file is first checked or created. It keeps that work from slowing down the disk syncs
 /// of node startup.
 const BALLAST_AFTER: Duration = Duration::from_millis(100);
 
 /// The state that a partition had when its log was last told to run housekeeping.
 #[derive(Debug, Clone, Copy, Default)]
-struct LastReminder {
+struct StateAtLastHousekeeping {
     round: u64,
     flushes: Option<(u64, Term)>,
     bytes: u64,
     /// The number of closed segments.
-    closed: usize,
+    closed_segments: usize,
     /// No record before this offset is needed.
-    unneeded: Offset,
+    needed_from: Offset,
 }
 
 pub struct HousekeepingActor {
@@ -75,13 +75,13 @@ pub struct HousekeepingActor {
     space: Arc<SpaceAccount>,
     /// Whether the last attempt to maintain the space account failed, and was logged.
     has_space_error: bool,
-    every: Duration,
+    interval: Duration,
     round: u64,
     /// The state of each partition when its log was last told to run housekeeping. This lets the actor skip idle
     /// partitions, whose flush count and term have not changed since.
-    reminded: BTreeMap<ActorPath, LastReminder>,
+    last_reminders: BTreeMap<ActorPath, StateAtLastHousekeeping>,
     /// The readers that were logged as stuck, by partition and reader id.
-    reported: BTreeSet<(ActorPath, u64)>,
+    stuck_readers: BTreeSet<(ActorPath, u64)>,
 }
 
 impl fmt::Debug for HousekeepingActor {
@@ -95,11 +95,20 @@ impl HousekeepingActor {
         env: ActorEnv<Self>,
         partitions: ListPartitions,
         space: Arc<SpaceAccount>,
-        every: Duration,
+        interval: Duration,
     ) -> Self {
         let reminded = BTreeMap::new();
         let reported = BTreeSet::new();
-        Self { env, partitions, space, has_space_error: false, every, round: 0, reminded, reported }
+        Self {
+            env,
+            partitions,
+            space,
+            has_space_error: false,
+            interval,
+            round: 0,
+            last_reminders: reminded,
+            stuck_readers: reported,
+        }
     }
 
     /// Measures the free disk space and restores the ballast file. Then schedules the next call, one interval later.
@@ -114,17 +123,20 @@ impl HousekeepingActor {
                     "error" => with_causes(error));
             }
             actor.has_space_error = outcome.is_err();
-            context.run_later(actor.every, Self::maintain_space);
+            context.run_later(actor.interval, Self::maintain_space);
         }));
     }
 
     /// Returns the logs that should apply retention and write a checkpoint in this round, with their current state.
-    fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, LastReminder)> {
+    fn due(
+        &mut self,
+        partitions: &[WatchedPartition],
+    ) -> Vec<(ActorRef<LogActor>, StateAtLastHousekeeping)> {
         self.round += 1;
         // When disk space is short, logs must not wait for their turn to free some. A full disk accepts no writes, so
         // they would never become due by growing.
         let is_short = self.space.is_short();
-        let known = std::mem::take(&mut self.reminded);
+        let known = std::mem::take(&mut self.last_reminders);
         let mut due = Vec::new();
         let mut changed = Vec::new();
         for (round, partition) in (self.round..).zip(partitions) {
@@ -133,19 +145,21 @@ impl HousekeepingActor {
             let view = published.view();
             let cold = published.history();
             let unneeded = published.needed_from().max(published.deleted_before());
-            let now = LastReminder {
-                unneeded,
+            let now = StateAtLastHousekeeping {
+                needed_from: unneeded,
                 round: self.round,
                 flushes: Some((published.flushes(), published.term())),
                 bytes: view.as_ref().map_or(0, |view| view.size_bytes()),
-                closed: view.as_ref().map_or(0, |view| view.segments().saturating_sub(1)),
+                closed_segments: view.as_ref().map_or(0, |view| view.segments().saturating_sub(1)),
             };
             let before = known.get(log.path()).copied().unwrap_or_default();
-            self.reminded.insert(log.path().clone(), before);
+            self.last_reminders.insert(log.path().clone(), before);
             let has_records =
                 view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
             let is_turn = (*has_age_limit || *has_excess)
-                && (is_short || round.is_multiple_of(AGE_ROUNDS) || cold.state().awaits_settings());
+                && (is_short
+                    || round.is_multiple_of(IDLE_REMINDER_ROUNDS)
+                    || cold.state().awaits_settings());
             let is_due = (is_turn || cold.state().needs_periodic_housekeeping()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
@@ -155,12 +169,12 @@ impl HousekeepingActor {
                 .flushes
                 .zip(now.flushes)
                 .is_none_or(|(before, now)| now.0 < before.0 || now.1 != before.1);
-            let has_work = now.closed != before.closed
-                || may_be_new && (now.closed > 0 || cold.view().is_some())
-                || now.bytes >= before.bytes + GROWN_BYTES
+            let has_work = now.closed_segments != before.closed_segments
+                || may_be_new && (now.closed_segments > 0 || cold.view().is_some())
+                || now.bytes >= before.bytes + CHECKPOINT_AFTER_BYTES
                 || has_unneeded;
             // A request to delete records changes only the catalogue, so the log's flush count does not reveal it.
-            let has_deleted = has_unneeded && (is_short || now.unneeded != before.unneeded);
+            let has_deleted = has_unneeded && (is_short || now.needed_from != before.needed_from);
             if is_due || has_deleted || is_changed && has_work {
                 due.push((log.clone(), now));
             } else if is_changed {
@@ -168,14 +182,19 @@ impl HousekeepingActor {
             }
         }
         changed.sort_by_key(|(last_round, ..)| *last_round);
-        due.extend(changed.into_iter().take(TURNS_MAX).map(|(_, log, now)| (log.clone(), now)));
+        due.extend(
+            changed
+                .into_iter()
+                .take(SMALL_CHANGE_REMINDERS_MAX)
+                .map(|(_, log, now)| (log.clone(), now)),
+        );
         due
     }
 
     /// Tells each log that is due to run housekeeping. The requests are spaced out, but fit into one interval.
     fn remind(&mut self, partitions: &[WatchedPartition], context: &mut Context<Self>) {
         let due = self.due(partitions);
-        let apart = (self.every / (due.len() as u32 + 1)).min(APART_MAX);
+        let apart = (self.interval / (due.len() as u32 + 1)).min(REMINDER_GAP_MAX);
         let turns = actix::fut::wrap_stream::<_, Self>(futures_util::stream::iter(due));
         let mut next = tokio::time::Instant::now();
         let reminding = turns.then(move |(log, now), actor, _| {
@@ -186,9 +205,9 @@ impl HousekeepingActor {
         context.spawn(reminding.finish());
     }
 
-    fn send_reminder(&mut self, log: &ActorRef<LogActor>, now: LastReminder) {
+    fn send_reminder(&mut self, log: &ActorRef<LogActor>, now: StateAtLastHousekeeping) {
         match log.tell(RunRetention) {
-            Ok(()) => _ = self.reminded.insert(log.path().clone(), now),
+            Ok(()) => _ = self.last_reminders.insert(log.path().clone(), now),
             Err(refused) => {
                 debug!(self.env.logger(), "housekeeping skipped a log"; "refused" => %refused);
             }
@@ -205,7 +224,7 @@ impl HousekeepingActor {
                     continue;
                 }
                 let key = (log.path().clone(), reader.number);
-                if !self.reported.contains(&key) {
+                if !self.stuck_readers.contains(&key) {
                     let peer = reader.peer.map_or("in this process".into(), |p| p.to_string());
                     warn!(self.env.logger(), "a consumer is not reading"; "peer" => peer,
                         "log" => %log.path(), "next_offset" => reader.next.0,
@@ -215,7 +234,7 @@ impl HousekeepingActor {
             }
         }
         // Forget the readers that have resumed, so that they are logged again if they get stuck again.
-        self.reported = stuck;
+        self.stuck_readers = stuck;
     }
 }
 
@@ -224,7 +243,7 @@ impl Actor for HousekeepingActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         context.run_later(BALLAST_AFTER, Self::maintain_space);
-        context.run_interval(self.every, |actor, context| {
+        context.run_interval(self.interval, |actor, context| {
             let partitions = (actor.partitions)();
             actor.remind(&partitions, context);
             actor.watch_readers(&partitions);

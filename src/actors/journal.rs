@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of checks for expired journal files within a file's maximum age. There are more checks if they would
-/// otherwise be more than [`LOOK_INTERVAL_MAX`] apart.
-const LOOKS_PER_AGE: u32 = 10;
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// otherwise be more than [`CHECK_INTERVAL_MAX`] apart.
+const CHECKS_PER_AGE: u32 = 10;
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the journal actor's restart policy, which is to always restart. If a restart loses a request for a log to
 /// sync its segment, that log still syncs at its next checkpoint.
@@ -45,9 +45,9 @@ pub struct JournalActor {
     env: ActorEnv<Self>,
     io_pool: Arc<IoPool>,
     host: Arc<JournalHost>,
-    find: FindLogs,
+    find_logs: FindLogs,
     /// The kind of journal problem that was logged last.
-    logged: Option<Discriminant<JournalTrouble>>,
+    last_logged_problem: Option<Discriminant<JournalTrouble>>,
     /// The maximum time that a journal file may hold copies of entries.
     age_max: Duration,
     is_erasing: bool,
@@ -65,7 +65,7 @@ impl JournalActor {
         context: &mut Context<Self>,
         env: ActorEnv<Self>,
         io_pool: Arc<IoPool>,
-        find: FindLogs,
+        find_logs: FindLogs,
         age_max: Duration,
     ) -> Self {
         let actor = env.addr(context);
@@ -76,8 +76,8 @@ impl JournalActor {
             env,
             io_pool,
             host,
-            find,
-            logged: None,
+            find_logs,
+            last_logged_problem: None,
             age_max,
             is_erasing: false,
             has_erasing_failed: false,
@@ -85,7 +85,7 @@ impl JournalActor {
     }
 
     fn check_interval(&self) -> Duration {
-        (self.age_max / LOOKS_PER_AGE).min(LOOK_INTERVAL_MAX)
+        (self.age_max / CHECKS_PER_AGE).min(CHECK_INTERVAL_MAX)
     }
 
     /// Erases expired journal files. Touches neither the disk nor any log until a file has expired.
@@ -122,7 +122,7 @@ impl JournalActor {
 
     fn request_syncs(&self, mut logs: Vec<LogKey>) {
         logs.sort_unstable();
-        for log in (self.find)(&logs) {
+        for log in (self.find_logs)(&logs) {
             if let Err(refused) = log.tell(SyncSegment) {
                 debug!(self.env.logger(), "failed to request a sync"; "refused" => %refused);
             }
@@ -130,12 +130,13 @@ impl JournalActor {
     }
 
     fn log_problem(&mut self) {
-        let Some(trouble) = self.io_pool.journal().and_then(|it| it.status().trouble) else {
+        let Some(problem) = self.io_pool.journal().and_then(|it| it.status().trouble) else {
             return;
         };
-        if self.logged.replace(discriminant(&trouble)) != Some(discriminant(&trouble)) {
+        if self.last_logged_problem.replace(discriminant(&problem)) != Some(discriminant(&problem))
+        {
             warn!(self.env.logger(), "logs sync their own segments, which is slower";
-                "reason" => %trouble);
+                "reason" => %problem);
         }
     }
 }

@@ -152,9 +152,9 @@ impl TaskStep {
 
     /// Completes the step. A failure is recorded as an unknown outcome, because the step may still have taken effect.
     pub fn end(self, has_succeeded: bool) {
-        let answer = if has_succeeded { Answer::Ok } else { Answer::Unknown };
+        let outcome = if has_succeeded { Answer::Ok } else { Answer::Unknown };
         if let Some((recorder, receipt)) = self.0 {
-            recorder.answer_after(receipt, [(receipt, answer)]);
+            recorder.answer_after(receipt, [(receipt, outcome)]);
         }
     }
 }

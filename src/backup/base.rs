@@ -26,7 +26,7 @@ impl IncrementalBase {
         complete: &[String],
         cluster_id: &str,
         is_full: bool,
-        meter: &ProgressReporter,
+        progress: &ProgressReporter,
     ) -> Result<Self, BackupError> {
         let mut base = Self { earlier: None, failed: None };
         for name in complete.iter().rev().take(if is_full { 0 } else { EARLIER_MAX }) {
@@ -37,7 +37,7 @@ impl IncrementalBase {
                 }
                 Ok(_) | Err(BackupError::Unknown { .. }) => {}
                 Err(error) if error.is_of_store() => return Err(error),
-                Err(error) => meter.add_warning(error.to_string()),
+                Err(error) => progress.add_warning(error.to_string()),
             }
         }
         let mut others = index::read(store).await?;
@@ -70,7 +70,7 @@ impl IncrementalBase {
         &mut self,
         store: &Store,
         notes: &ProgressNoteWriter,
-        meter: &ProgressReporter,
+        progress: &ProgressReporter,
     ) -> Result<StoredPartitions, BackupError> {
         // Guard against a concurrent deletion, which removes manifests and progress notes before it checks for leases.
         // If the base's manifest or notes still exist now, any deletion will see our lease and keep the files.
@@ -84,7 +84,7 @@ impl IncrementalBase {
         if let Some(failed) = &mut self.failed
             && store.has(&note_key(&failed.name, 0)).await?
         {
-            meter.add_warning(format!(
+            progress.add_warning(format!(
                 "the backup reuses the files that the unfinished backup {} stored",
                 failed.name
             ));
@@ -93,9 +93,10 @@ impl IncrementalBase {
         let mut faults = check_file_sizes(store, &partitions).await?.into_iter().peekable();
         let mut stored = StoredPartitions::new();
         for (number, partition) in partitions.into_iter().enumerate() {
-            if let Some((_, fault)) = faults.next_if(|(of, _)| *of == number) {
+            if let Some((_, error)) = faults.next_if(|(of, _)| *of == number) {
                 while faults.next_if(|(of, _)| *of == number).is_some() {}
-                meter.add_warning(format!("a partition is copied again in full, because {fault}"));
+                progress
+                    .add_warning(format!("a partition is copied again in full, because {error}"));
                 continue;
             }
             if number >= of_earlier {

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 /// The maximum number of files that are read concurrently.
 const READS_MAX: usize = 4;
 /// The maximum number of concurrent requests for a file's length.
-const QUESTIONS_MAX: usize = 16;
+const SIZE_REQUESTS_MAX: usize = 16;
 /// The number of a backup's oldest files that are probed individually to see whether they are readable. A listing does
 /// not reveal that a file has moved to an archive storage class.
-const OLDEST_ASKED_MAX: usize = 64;
+const OLDEST_PROBED_MAX: usize = 64;
 
 /// The thoroughness of a backup check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,8 +60,11 @@ pub(super) async fn check_file_sizes(
     partitions: &[Partition],
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
     let numbered = partitions.iter().enumerate();
-    let mut files: Vec<_> =
-        numbered.flat_map(|(at, of)| of.files.iter().map(move |it| (of.key(it), at, it))).collect();
+    let mut files: Vec<_> = numbered
+        .flat_map(|(at, partition)| {
+            partition.files.iter().map(move |it| (partition.key(it), at, it))
+        })
+        .collect();
     if files.is_empty() {
         return Ok(Vec::new());
     }
@@ -74,20 +77,20 @@ pub(super) async fn check_file_sizes(
         *bytes = file.bytes.max(*bytes);
     }
     let listing = StoredObjects::of(store).await?;
-    let mut asked = Vec::new();
+    let mut to_probe = Vec::new();
     let mut others = Vec::new();
     for (age, (key, at, file)) in files.into_iter().enumerate() {
         let is_largest = largest.get(file.backup.as_str()) == Some(&file.bytes);
         if is_largest {
             largest.remove(file.backup.as_str());
         }
-        if is_largest || age < OLDEST_ASKED_MAX || listing.bytes(&key) != Some(file.bytes) {
-            asked.push((key, at, file))
+        if is_largest || age < OLDEST_PROBED_MAX || listing.bytes(&key) != Some(file.bytes) {
+            to_probe.push((key, at, file))
         } else {
             others.push((key, at, file))
         }
     }
-    let mut faults = request_file_sizes(store, &listing, asked).await?;
+    let mut faults = request_file_sizes(store, &listing, to_probe).await?;
     if faults.iter().any(|(_, fault)| matches!(fault, BackupError::Store(_))) {
         faults.extend(request_file_sizes(store, &listing, others).await?);
     }
@@ -101,10 +104,10 @@ async fn request_file_sizes(
     listing: &StoredObjects,
     files: Vec<(String, usize, &StoredFile)>,
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
-    let sizes = stream::iter(&files).map(|(key, ..)| store.size(key)).buffered(QUESTIONS_MAX);
-    let mut answers = sizes.zip(stream::iter(&files));
+    let sizes = stream::iter(&files).map(|(key, ..)| store.size(key)).buffered(SIZE_REQUESTS_MAX);
+    let mut responses = sizes.zip(stream::iter(&files));
     let mut faults = Vec::new();
-    while let Some((size, (key, at, file))) = answers.next().await {
+    while let Some((size, (key, at, file))) = responses.next().await {
         let checked = match size {
             Ok(bytes) => check_length(store.name(key), file, Some(bytes)),
             Err(error)
@@ -127,8 +130,12 @@ async fn request_file_sizes(
 ///
 /// # Errors
 /// [`BackupError::Missing`], [`BackupError::Damaged`], or the store failed.
-pub async fn load(store: &Store, of: &Partition, file: &StoredFile) -> Result<Bytes, BackupError> {
-    let key = of.key(file);
+pub async fn load(
+    store: &Store,
+    partition: &Partition,
+    file: &StoredFile,
+) -> Result<Bytes, BackupError> {
+    let key = partition.key(file);
     let object = store.name(&key);
     let bytes = match store.get(&key).await {
         Err(error) if error.is_not_found() => return Err(BackupError::Missing { object }),
@@ -156,7 +163,8 @@ pub async fn check(
         let faults = check_file_sizes(store, &manifest.partitions).await?;
         return Ok(faults.into_iter().map(|(_, fault)| fault).collect());
     }
-    let read = |(of, file)| async move { (file, load(store, of, file).await.map(drop)) };
+    let read =
+        |(partition, file)| async move { (file, load(store, partition, file).await.map(drop)) };
     let mut reads = stream::iter(manifest.files()).map(read).buffered(READS_MAX);
     let mut faults = Vec::new();
     let mut done_bytes = 0u64;

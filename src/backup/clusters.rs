@@ -11,7 +11,7 @@ const READS_MAX: usize = 8;
 /// The newest backup of a cluster.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "each is what the manifest has under the same name")]
-pub struct OtherCluster {
+pub struct LatestClusterBackup {
     pub cluster_id: String,
     pub name: String,
     pub taken_ms: i64,
@@ -23,8 +23,8 @@ pub struct OtherCluster {
 pub async fn other_clusters(
     store: &Store,
     chosen: &Manifest,
-) -> (Vec<OtherCluster>, Option<BackupError>) {
-    let mut others = Vec::<OtherCluster>::new();
+) -> (Vec<LatestClusterBackup>, Option<BackupError>) {
+    let mut others = Vec::<LatestClusterBackup>::new();
     let mut fault = None;
     let names = match names(store).await {
         Ok(names) => names,
@@ -40,7 +40,7 @@ pub async fn other_clusters(
                 if cluster_id != chosen.cluster_id
                     && others.iter().all(|it| it.cluster_id != cluster_id)
                 {
-                    others.push(OtherCluster { cluster_id, name, taken_ms, records });
+                    others.push(LatestClusterBackup { cluster_id, name, taken_ms, records });
                 }
             }
             // The backup was deleted after it was listed.

@@ -6,7 +6,7 @@ use super::error::{failed, interrupted};
 use super::history::matching_files;
 use super::nodes::classify_client_error;
 use super::run::BackupDestination;
-use super::writer::Writer;
+use super::writer::PartitionFileWriter;
 use super::{BackupError, Partition};
 use crate::log::batch;
 use bytes::Bytes;
@@ -19,9 +19,9 @@ use tonic::Code;
 
 /// The maximum number of attempts at one read. Reads fail while the replica restarts or cannot reach its object store.
 const TRIES_MAX: u32 = 60;
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The timeout for receiving the next batches from a node.
-const READ_MAX: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn copy(
     to: BackupDestination<'_>,
@@ -35,27 +35,27 @@ pub(super) async fn copy(
     let files = matching_files(to, &admin, at, earlier).await?;
     let from = files.last().map_or(Offset(cut.start), |last| last.end);
     let mut counted: u64 = files.iter().map(|file| file.bytes).sum::<u64>().min(cut.size_bytes);
-    to.meter.advance(counted);
+    to.progress.advance(counted);
     let topic = TopicId(cut.topic_id);
     let partition = cut.partition;
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
     let done = Partition { topic, partition, start, end, stable, cut_id: at.cut_id, files };
-    let mut writer = Writer::new(to, done);
-    let mut reader = Reader::new(admin, at, from, end);
+    let mut writer = PartitionFileWriter::new(to, done);
+    let mut reader = ReplicaBatchReader::new(admin, at, from, end);
     while let Some(batches) = reader.next().await? {
         let bytes = (batches.len() as u64).min(cut.size_bytes - counted);
         for one in batch::batches(&batches) {
             writer.push(one.map_err(failed)?.1).await?;
         }
-        to.meter.advance(bytes);
+        to.progress.advance(bytes);
         counted += bytes;
     }
     let done = writer.finish().await?;
-    to.meter.advance(cut.size_bytes - counted);
+    to.progress.advance(cut.size_bytes - counted);
     Ok(done)
 }
 
-pub(super) struct Reader {
+pub(super) struct ReplicaBatchReader {
     admin: Admin,
     /// The read request. Its `from` field advances with each read.
     request: pb::ReadCutRequest,
@@ -63,7 +63,7 @@ pub(super) struct Reader {
     chunks: Option<Chunks>,
 }
 
-impl Reader {
+impl ReplicaBatchReader {
     pub fn new(admin: Admin, at: &PartitionAtCut, from: Offset, end: Offset) -> Self {
         let cut = Some(pb::PartitionCut { end: end.0, ..at.cut.clone() });
         let request = pb::ReadCutRequest { topic: at.topic.clone(), cut, from: from.0 };
@@ -75,7 +75,7 @@ impl Reader {
         let mut tries = 0;
         while self.request.from < self.end.0 {
             tries += 1;
-            let Ok(read) = timeout(READ_MAX, self.read()).await else {
+            let Ok(read) = timeout(READ_TIMEOUT, self.read()).await else {
                 return Err(interrupted(format!(
                     "timed out waiting for records of {}",
                     self.request.topic
@@ -85,7 +85,7 @@ impl Reader {
                 Ok(batches) => return Ok(Some(batches)),
                 Err(error) if error.code() == Some(Code::Unavailable) && tries < TRIES_MAX => {
                     self.chunks = None;
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 Err(error) => return Err(classify_client_error(self.admin.address(), error)),
             }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// The maximum number of attempts at one backup.
 const ATTEMPTS_MAX: usize = 5;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest that a backup may wait for the object store before it must ask the nodes again to suspend retention. A
 /// node resumes retention after one minute without a request from the backup.
 const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
@@ -30,9 +30,10 @@ const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 pub async fn create(
     store: &Store,
     source: &BackupSource,
-    meter: &ProgressReporter,
+    progress: &ProgressReporter,
 ) -> Result<Manifest, BackupError> {
-    let mut attempts = BackupAttempts { source: source.clone(), meter, left: ATTEMPTS_MAX };
+    let mut attempts =
+        BackupAttempts { source: source.clone(), progress, attempts_left: ATTEMPTS_MAX };
     let cluster = attempts.hold().await?;
     let held_at = Instant::now();
     let cluster_id = cluster.cluster_id.clone();
@@ -49,28 +50,28 @@ pub async fn create(
         let taken_ms = manifest.taken_ms;
         let finish = pb::HoldRequest { backup, taken_ms, ..hold_request(pb::HoldStep::Finish) };
         if let Err(error) = cluster.step(&finish).await {
-            meter.add_warning(format!("a node was not notified of the backup: {error}"));
+            progress.add_warning(format!("a node was not notified of the backup: {error}"));
         }
     };
-    Box::pin(run_with_lease(store, &cluster_id, source.is_full, meter, copy, published)).await
+    Box::pin(run_with_lease(store, &cluster_id, source.is_full, progress, copy, published)).await
 }
 
 struct BackupAttempts<'m> {
     source: BackupSource,
-    meter: &'m ProgressReporter,
-    left: usize,
+    progress: &'m ProgressReporter,
+    attempts_left: usize,
 }
 
 impl BackupAttempts<'_> {
     /// Prepares the next attempt after `error`, or returns the error if it is not retriable or no attempts are left.
     async fn prepare_retry(&mut self, error: BackupError) -> Result<(), BackupError> {
-        self.left -= 1;
-        if self.left == 0 || !matches!(error, BackupError::Interrupted { .. }) {
+        self.attempts_left -= 1;
+        if self.attempts_left == 0 || !matches!(error, BackupError::Interrupted { .. }) {
             return Err(error);
         }
-        self.meter.add_warning(format!("the backup starts over: {error}"));
+        self.progress.add_warning(format!("the backup starts over: {error}"));
         self.source.addresses.rotate_left(1);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         Ok(())
     }
 
@@ -81,8 +82,8 @@ impl BackupAttempts<'_> {
                 Err(error) => self.prepare_retry(error).await?,
             }
         };
-        for reason in &cluster.absent {
-            self.meter.add_warning(format!("the backup continues without a node: {reason}"));
+        for reason in &cluster.skipped_node_reasons {
+            self.progress.add_warning(format!("the backup continues without a node: {reason}"));
         }
         // Remember all members' addresses, because the nodes that the user named may be the ones that fail.
         for address in cluster.nodes.iter().map(|node| node.admin.address().to_owned()) {
@@ -126,7 +127,7 @@ async fn attempt(
     stored: &mut StoredPartitions,
 ) -> Result<ConsistentCut, BackupError> {
     let cut = Box::pin(cut::take(cluster)).await?;
-    to.meter.set(0, cut.partitions.iter().map(|at| at.cut.size_bytes).sum());
+    to.progress.set(0, cut.partitions.iter().map(|at| at.cut.size_bytes).sum());
     let admins: Vec<_> = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
     let is_read = |node: usize| cut.partitions.iter().any(|at| at.node == node);
     let earlier = &*stored;
@@ -142,7 +143,7 @@ async fn attempt(
         }
         Ok(())
     };
-    let keeping = cluster.nodes.iter_mut().enumerate().map(|(number, node)| {
+    let keep_alives = cluster.nodes.iter_mut().enumerate().map(|(number, node)| {
         let is_needed = is_read(number);
         Box::pin(async move {
             let ended = node.keep_alive().await;
@@ -151,7 +152,7 @@ async fn attempt(
     });
     let outcome = tokio::select! {
         outcome = copying => outcome,
-        (ended, ..) = select_all(keeping) => Err(ended),
+        (ended, ..) = select_all(keep_alives) => Err(ended),
     };
     stored.extend(copied.into_iter().map(|it: Partition| ((it.topic, it.partition), it)));
     outcome?;

@@ -26,12 +26,12 @@ use tokio::time::Instant;
 /// The maximum number of attempts to choose consistent end offsets before the whole backup starts over. Transaction
 /// commits are paused during each attempt, and resume between attempts.
 const TRIES_MAX: usize = 10;
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The time within which leaders must report their end offsets. Nodes pause transaction commits for at most this long,
 /// so with slower leaders the pause would always expire before all offsets were collected.
-const REPORTS_MAX: Duration = Duration::from_secs(2);
+const COMMIT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of leaderless partitions that an error message names.
-const NAMED_MAX: usize = 5;
+const LISTED_PARTITIONS_MAX: usize = 5;
 /// The name of the transaction coordinator's service, whose internal topic is not restored.
 const TRANSACTIONS: &str = "transactions";
 
@@ -45,7 +45,7 @@ pub(super) struct PartitionAtCut {
     /// that a node's disk has not been rolled back.
     pub cut_id: u64,
     /// The cut ids of the backups that the leader has taken part in, or `None` if its version does not record them.
-    pub noted: Option<Arc<pb::NotedCuts>>,
+    pub recorded_cuts: Option<Arc<pb::NotedCuts>>,
 }
 
 pub(super) struct ConsistentCut {
@@ -59,13 +59,13 @@ type CutEndOffsets = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
 
 enum CutAttemptError {
     /// The attempt failed for this reason, and can be retried without taking new retention holds.
-    Again(String),
-    Ended(BackupError),
+    Retry(String),
+    Fatal(BackupError),
 }
 
 impl From<BackupError> for CutAttemptError {
     fn from(error: BackupError) -> Self {
-        Self::Ended(error)
+        Self::Fatal(error)
     }
 }
 
@@ -74,12 +74,13 @@ pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<Consisten
     for _ in 0..TRIES_MAX {
         match try_once(cluster).await {
             Ok(cut) => return record_cut_id(cluster, cut).await,
-            Err(CutAttemptError::Again(reason)) => why = reason,
-            Err(CutAttemptError::Ended(error)) => return Err(error),
+            Err(CutAttemptError::Retry(reason)) => why = reason,
+            Err(CutAttemptError::Fatal(error)) => return Err(error),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    let reasons: Vec<_> = std::iter::once(why).chain(cluster.absent.iter().cloned()).collect();
+    let reasons: Vec<_> =
+        std::iter::once(why).chain(cluster.skipped_node_reasons.iter().cloned()).collect();
     Err(interrupted(format!("no consistent cut was possible: {}", reasons.join("; "))))
 }
 
@@ -90,19 +91,20 @@ async fn record_cut_id(
     mut cut: ConsistentCut,
 ) -> Result<ConsistentCut, BackupError> {
     let cut_id = uuid::Uuid::new_v4().as_u64_pair().1;
-    let answers =
+    let responses =
         cluster.step(&pb::HoldRequest { cut_id, ..hold_request(pb::HoldStep::Check) }).await?;
-    let any_has = |setting| answers.iter().any(|answer| answer.access_setting() == setting);
+    let any_has = |setting| responses.iter().any(|response| response.access_setting() == setting);
     cut.settings_access = match () {
         () if any_has(pb::AccessSetting::Enabled) => Some(SettingsAccess::Enabled),
         () if any_has(pb::AccessSetting::Files) => Some(SettingsAccess::Files),
         () if any_has(pb::AccessSetting::Unknown) => None,
         () => Some(SettingsAccess::Off),
     };
-    let noted: Vec<_> = answers.into_iter().map(|it| it.noted_cuts.map(Arc::new)).collect();
+    let recorded_cuts: Vec<_> =
+        responses.into_iter().map(|it| it.noted_cuts.map(Arc::new)).collect();
     for at in &mut cut.partitions {
         at.cut_id = cut_id;
-        at.noted = noted[at.node].clone();
+        at.recorded_cuts = recorded_cuts[at.node].clone();
     }
     Ok(cut)
 }
@@ -115,16 +117,16 @@ async fn check_obstacles(
 ) -> Result<(), CutAttemptError> {
     let topics = catalogue.topics.values().map(|topic| topic.id.0).collect();
     let step = pb::HoldRequest { topics, stuck_commits: true, ..hold_request(pb::HoldStep::Ends) };
-    let began = Instant::now();
-    let answers = run_on_all_nodes(cluster, &step).await?;
-    let took = began.elapsed();
-    let cuts = answers.iter().flat_map(|answer| &answer.cuts);
+    let started_at = Instant::now();
+    let responses = run_on_all_nodes(cluster, &step).await?;
+    let took = started_at.elapsed();
+    let cuts = responses.iter().flat_map(|response| &response.cuts);
     let led: BTreeSet<_> = cuts.map(|cut| (TopicId(cut.topic_id), cut.partition)).collect();
     let mut missing = catalogue.partitions().filter_map(|(group, name, ..)| {
         let (_, number) = group.partition().filter(|partition| !led.contains(partition))?;
         Some(format!("{name}/{number}"))
     });
-    let named = Vec::from_iter(missing.by_ref().take(NAMED_MAX));
+    let named = Vec::from_iter(missing.by_ref().take(LISTED_PARTITIONS_MAX));
     let mut obstacles = Vec::new();
     match missing.count() {
         _ if named.is_empty() => {}
@@ -134,14 +136,14 @@ async fn check_obstacles(
             named.join(", ")
         )),
     }
-    obstacles.extend(answers.into_iter().flat_map(|answer| answer.stuck_commits));
-    if obstacles.is_empty() && took > REPORTS_MAX {
+    obstacles.extend(responses.into_iter().flat_map(|response| response.stuck_commits));
+    if obstacles.is_empty() && took > COMMIT_PAUSE_MAX {
         obstacles.push(format!(
             "the leaders need {took:.1?} to report their offsets, which is longer than commits \
              can be paused"
         ));
     }
-    if obstacles.is_empty() { Ok(()) } else { Err(CutAttemptError::Again(obstacles.join("; "))) }
+    if obstacles.is_empty() { Ok(()) } else { Err(CutAttemptError::Retry(obstacles.join("; "))) }
 }
 
 async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, CutAttemptError> {
@@ -156,12 +158,12 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
         let paused = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
         if paused.len() < transactions.partitions.len() {
-            return Err(CutAttemptError::Again("a transaction coordinator has no leader".into()));
+            return Err(CutAttemptError::Retry("a transaction coordinator has no leader".into()));
         }
         while_paused(cluster, &before).await
     };
     let cut = match cut.await {
-        Err(CutAttemptError::Ended(error)) => return Err(error.into()),
+        Err(CutAttemptError::Fatal(error)) => return Err(error.into()),
         cut => cut,
     };
     let resumed = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Resume)).await;
@@ -185,7 +187,7 @@ async fn while_paused(
     // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
     let (mut catalogue, users) = fetch_catalogue(cluster).await?;
     if !internal_topic_shapes(before).eq(internal_topic_shapes(&catalogue)) {
-        return Err(CutAttemptError::Again(
+        return Err(CutAttemptError::Retry(
             "an internal topic was created, resized or deleted".into(),
         ));
     }
@@ -196,7 +198,7 @@ async fn while_paused(
     for (name, topic) in &catalogue.topics {
         for (number, placement) in (0..).zip(&topic.partitions) {
             let missing = || {
-                CutAttemptError::Again(format!("no leader of {name}/{number} reports its offsets"))
+                CutAttemptError::Retry(format!("no leader of {name}/{number} reports its offsets"))
             };
             let (node, mut cut) = ends.remove(&(topic.id.0, number)).ok_or_else(missing)?;
             // Transactional ids are not restored.
@@ -208,7 +210,7 @@ async fn while_paused(
                 cut,
                 node,
                 cut_id: 0,
-                noted: None,
+                recorded_cuts: None,
             });
         }
     }
@@ -226,7 +228,7 @@ async fn add_schemas(
         return add_ends(cluster, known, of_schemas, ends).await;
     }
     if fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
-        Err(CutAttemptError::Again("the first schema was registered".into()))
+        Err(CutAttemptError::Retry("the first schema was registered".into()))
     } else {
         Ok(())
     }
@@ -261,8 +263,8 @@ async fn add_ends(
     let topics = catalogue.topics.values().filter(|topic| is_wanted(topic));
     let topics = topics.map(|topic| topic.id.0).collect();
     let step = pb::HoldRequest { topics, ..hold_request(pb::HoldStep::Ends) };
-    for (node, answer) in run_on_all_nodes(cluster, &step).await?.into_iter().enumerate() {
-        for cut in answer.cuts {
+    for (node, response) in run_on_all_nodes(cluster, &step).await?.into_iter().enumerate() {
+        for cut in response.cuts {
             ends.entry((cut.topic_id, cut.partition)).or_insert((node, cut));
         }
     }
@@ -274,20 +276,20 @@ async fn run_on_all_nodes(
     cluster: &mut ClusterRetentionHold,
     step: &pb::HoldRequest,
 ) -> Result<Vec<pb::HoldResponse>, CutAttemptError> {
-    let answers = cluster.step(step).await?;
-    match answers.iter().find(|answer| !answer.again.is_empty()) {
-        Some(answer) => Err(CutAttemptError::Again(answer.again.clone())),
-        None => Ok(answers),
+    let responses = cluster.step(step).await?;
+    match responses.iter().find(|response| !response.again.is_empty()) {
+        Some(response) => Err(CutAttemptError::Retry(response.again.clone())),
+        None => Ok(responses),
     }
 }
 
 async fn fetch_catalogue(
     cluster: &mut ClusterRetentionHold,
 ) -> Result<(Catalogue, Users), CutAttemptError> {
-    let answer = cluster.nodes[0].step(hold_request(pb::HoldStep::Catalogue)).await?;
-    if !answer.again.is_empty() {
+    let response = cluster.nodes[0].step(hold_request(pb::HoldStep::Catalogue)).await?;
+    if !response.again.is_empty() {
         // This node may be partitioned from the others. The next attempt starts with another node.
-        return Err(interrupted(answer.again).into());
+        return Err(interrupted(response.again).into());
     }
-    Ok(snapshot_in(&answer.catalogue).map_err(failed)?)
+    Ok(snapshot_in(&response.catalogue).map_err(failed)?)
 }

@@ -108,9 +108,11 @@ pub async fn collect(
     let UnusedFileScan { unused, running, present, gone } = loop {
         let doubt = match search(store, &listing, lease).await {
             Ok(found) => break found,
-            Err(UnusedScanError::Ended(error)) => return Err(error),
-            Err(UnusedScanError::Unlisted(key)) => StoreError::unlisted(store.name(&key)).into(),
-            Err(UnusedScanError::Changed) => interrupted(
+            Err(UnusedScanError::Fatal(error)) => return Err(error),
+            Err(UnusedScanError::MissingFromListing(key)) => {
+                StoreError::unlisted(store.name(&key)).into()
+            }
+            Err(UnusedScanError::BackupsChanged) => interrupted(
                 "no unused file was removed: the store's listings are incomplete, or backups are \
                  being created or deleted continuously",
             ),
@@ -140,15 +142,15 @@ struct UnusedFileScan<'l> {
 /// The reason why a search for unused files has no result.
 enum UnusedScanError {
     /// Backups were created or deleted during the search.
-    Changed,
+    BackupsChanged,
     /// A listing lacked the object with this key.
-    Unlisted(String),
-    Ended(BackupError),
+    MissingFromListing(String),
+    Fatal(BackupError),
 }
 
 impl<E: Into<BackupError>> From<E> for UnusedScanError {
     fn from(error: E) -> Self {
-        Self::Ended(error.into())
+        Self::Fatal(error.into())
     }
 }
 
@@ -158,30 +160,32 @@ async fn search<'l>(
     lease: Duration,
 ) -> Result<UnusedFileScan<'l>, UnusedScanError> {
     let backups = listed_names(store).await?;
-    let noted = unfinished::list_notes(store).await?;
+    let progress_notes = unfinished::list_notes(store).await?;
     let Leases { running, leased } = leases(store, &backups, lease).await?;
     // List again to detect backups that ended during the search, which leave a manifest or progress notes. A backup
     // that starts later is safe, because it can only build on the backups that were listed.
     if listed_names(store).await? != backups
-        || !unfinished::list_notes(store).await?.keys().eq(noted.keys())
+        || !unfinished::list_notes(store).await?.keys().eq(progress_notes.keys())
     {
-        return Err(UnusedScanError::Changed);
+        return Err(UnusedScanError::BackupsChanged);
     }
-    let failed: Vec<_> = noted.into_iter().filter(|(name, _)| !running.contains(name)).collect();
+    let failed: Vec<_> =
+        progress_notes.into_iter().filter(|(name, _)| !running.contains(name)).collect();
     if !failed.is_empty() {
         for (name, numbers) in failed {
             // Expired leases have been removed by now, so a lease that exists was omitted from the listing.
             let lease_key = format!("{LEASES}/{name}");
             if store.has(&lease_key).await? {
-                return Err(UnusedScanError::Unlisted(lease_key));
+                return Err(UnusedScanError::MissingFromListing(lease_key));
             }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
         }
         // A new backup may have started to build on the failed backups, so search again.
-        return Err(UnusedScanError::Changed);
+        return Err(UnusedScanError::BackupsChanged);
     }
-    let is_needed =
-        mark_needed_files(store, &backups, listing).await?.ok_or(UnusedScanError::Changed)?;
+    let is_needed = mark_needed_files(store, &backups, listing)
+        .await?
+        .ok_or(UnusedScanError::BackupsChanged)?;
     let mut unused = Vec::new();
     let mut gone = index::read(store).await?;
     for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
@@ -195,7 +199,7 @@ async fn search<'l>(
         // Check the lease first, because a running backup removes its lease last.
         for key in [format!("{LEASES}/{name}"), manifest_key(name), note_key(name, 0)] {
             if store.has(&key).await? {
-                return Err(UnusedScanError::Unlisted(key));
+                return Err(UnusedScanError::MissingFromListing(key));
             }
         }
     }
@@ -207,7 +211,7 @@ async fn search<'l>(
             .filter_map(|it| name_in(&it.key, MANIFESTS))
             .eq(backups.iter().map(String::as_str))
         {
-            return Err(UnusedScanError::Changed);
+            return Err(UnusedScanError::BackupsChanged);
         }
     }
     let count = running.len() as u64;
@@ -228,7 +232,7 @@ async fn list_with_probe(
     store.delete(&key).await?;
     match listed.iter().find(|object| object.key == key).map(|object| object.modified_ms) {
         Some(now_ms) => Ok((listed, now_ms)),
-        None => Err(UnusedScanError::Unlisted(key)),
+        None => Err(UnusedScanError::MissingFromListing(key)),
     }
 }
 

@@ -16,14 +16,14 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub struct BackupFollower {
     local: Store,
-    held: Option<Manifest>,
+    local_manifest: Option<Manifest>,
     /// The cluster to follow, once it has been chosen.
     cluster_id: Option<String>,
     /// Backups that were skipped because they belong to other clusters or cannot be read.
-    passed: BTreeSet<String>,
+    skipped_backups: BTreeSet<String>,
     other_clusters: BTreeSet<String>,
     /// The index of the next file to verify.
-    verified: usize,
+    next_file_to_verify: usize,
 }
 
 impl BackupFollower {
@@ -32,18 +32,26 @@ impl BackupFollower {
     /// # Errors
     /// The local manifest cannot be read.
     pub async fn open(local: Store) -> Result<Self, BackupError> {
-        let held = match listed_names(&local).await?.last() {
+        let local_manifest = match listed_names(&local).await?.last() {
             Some(name) => Some(open(&local, Some(name)).await?),
             None => None,
         };
-        let cluster_id = held.as_ref().map(|held| held.cluster_id.clone());
+        let cluster_id =
+            local_manifest.as_ref().map(|local_manifest| local_manifest.cluster_id.clone());
         let (passed, other_clusters) = Default::default();
-        Ok(Self { local, held, cluster_id, passed, other_clusters, verified: 0 })
+        Ok(Self {
+            local,
+            local_manifest,
+            cluster_id,
+            skipped_backups: passed,
+            other_clusters,
+            next_file_to_verify: 0,
+        })
     }
 
     /// Returns the manifest of the complete backup in the local store, if there is one.
     pub fn local_manifest(&self) -> Option<&Manifest> {
-        self.held.as_ref()
+        self.local_manifest.as_ref()
     }
 
     /// Follows the cluster that this backup belongs to. Without this call, the first backup that is copied determines
@@ -72,9 +80,9 @@ impl BackupFollower {
         &mut self,
         remote: &Store,
         free_bytes: &dyn Fn() -> u64,
-        meter: &ProgressReporter,
+        progress: &ProgressReporter,
     ) -> Result<bool, BackupError> {
-        let Some(next) = self.newest(remote, meter).await? else { return Ok(false) };
+        let Some(next) = self.newest(remote, progress).await? else { return Ok(false) };
         if next.snapshot().map_err(failed)?.0.protocol > PROTOCOL {
             return Err(BackupError::Newer { object: remote.name(&manifest_key(&next.name)) });
         }
@@ -86,20 +94,20 @@ impl BackupFollower {
         if free_bytes < needed_bytes {
             return Err(BackupError::NoRoom { needed_bytes, free_bytes });
         }
-        meter.set(0, needed_bytes);
+        progress.set(0, needed_bytes);
         let local = &self.local;
         let copies = stream::iter(missing).map(|(of, file)| async move {
             local.put(&of.key(file), load(remote, of, file).await?).await?;
-            meter.advance(file.bytes);
+            progress.advance(file.bytes);
             Ok::<_, BackupError>(())
         });
         copies.buffer_unordered(COPIES_MAX).try_collect::<()>().await?;
         self.local.put(&manifest_key(&next.name), next.encode()).await?;
         self.cluster_id = Some(next.cluster_id.clone());
-        self.held = Some(next);
+        self.local_manifest = Some(next);
         // If removing the previous backup's files fails, the next call retries the removal.
         if let Err(error) = self.keep_only(None).await {
-            meter.add_warning(format!(
+            progress.add_warning(format!(
                 "files of the earlier backup could not be removed yet: {error}"
             ));
         }
@@ -115,14 +123,14 @@ impl BackupFollower {
         &mut self,
         remote: &Store,
     ) -> Result<Option<BackupError>, BackupError> {
-        let Some(held) = &self.held else { return Ok(None) };
-        let place = self.verified % held.files().count().max(1);
-        let Some((of, file)) = held.files().nth(place) else { return Ok(None) };
+        let Some(local_manifest) = &self.local_manifest else { return Ok(None) };
+        let place = self.next_file_to_verify % local_manifest.files().count().max(1);
+        let Some((of, file)) = local_manifest.files().nth(place) else { return Ok(None) };
         let fault = load(&self.local, of, file).await.err();
         if fault.is_some() {
             self.local.put(&of.key(file), load(remote, of, file).await?).await?;
         }
-        self.verified = place + 1;
+        self.next_file_to_verify = place + 1;
         Ok(fault)
     }
 
@@ -130,15 +138,16 @@ impl BackupFollower {
     async fn newest(
         &mut self,
         remote: &Store,
-        meter: &ProgressReporter,
+        progress: &ProgressReporter,
     ) -> Result<Option<Manifest>, BackupError> {
         let mut names = names(remote).await?;
         if names.is_empty() {
             return Err(BackupError::NoBackup { place: remote.name("") });
         }
-        self.passed.retain(|name| names.binary_search(name).is_ok());
-        let held = self.held.as_ref().map(|held| &held.name);
-        names.retain(|name| Some(name) > held && !self.passed.contains(name));
+        self.skipped_backups.retain(|name| names.binary_search(name).is_ok());
+        let local_manifest =
+            self.local_manifest.as_ref().map(|local_manifest| &local_manifest.name);
+        names.retain(|name| Some(name) > local_manifest && !self.skipped_backups.contains(name));
         for name in names.into_iter().rev() {
             match open(remote, Some(&name)).await {
                 Ok(it) if self.cluster_id.as_ref().is_none_or(|own| *own == it.cluster_id) => {
@@ -146,15 +155,15 @@ impl BackupFollower {
                 }
                 Ok(other) if self.other_clusters.insert(other.cluster_id.clone()) => {
                     let cluster = one_line(&other.cluster_id);
-                    meter.add_warning(format!(
+                    progress.add_warning(format!(
                         "the backups of the other cluster {cluster} are not followed"
                     ));
                 }
                 Ok(_) | Err(BackupError::Unknown { .. }) => {}
-                Err(error @ BackupError::Damaged { .. }) => meter.add_warning(error.to_string()),
+                Err(error @ BackupError::Damaged { .. }) => progress.add_warning(error.to_string()),
                 Err(error) => return Err(error),
             }
-            self.passed.insert(name);
+            self.skipped_backups.insert(name);
         }
         Ok(None)
     }
@@ -165,11 +174,12 @@ impl BackupFollower {
         // Remove all manifests except the current one. This includes a newer manifest that was stored although its
         // write reported an error, since its files are about to be deleted.
         for name in listed_names(&self.local).await? {
-            if self.held.as_ref().is_none_or(|held| held.name != name) {
+            if self.local_manifest.as_ref().is_none_or(|local_manifest| local_manifest.name != name)
+            {
                 self.local.delete(&manifest_key(&name)).await?;
             }
         }
-        let files = self.held.iter().chain(next).flat_map(Manifest::files);
+        let files = self.local_manifest.iter().chain(next).flat_map(Manifest::files);
         let needed: BTreeSet<_> = files.map(|(of, file)| of.key(file)).collect();
         let keys = self.local.list(DATA).await?.into_iter().map(|object| object.key);
         let (present, unused): (BTreeSet<_>, _) = keys.partition(|key| needed.contains(key));

@@ -1,7 +1,7 @@
 //! Checks that a partition still has the records of an earlier backup. A cluster that was restored from copies of its
 //! disks has the same id, but may have different records at the same offsets.
 
-use super::copy::Reader;
+use super::copy::ReplicaBatchReader;
 use super::cut::PartitionAtCut;
 use super::reuse::{files_to_compare, reusable};
 use super::run::BackupDestination;
@@ -28,10 +28,12 @@ pub(super) async fn matching_files(
     let Some(earlier) = earlier else { return Ok(Vec::new()) };
     let files = reusable(&earlier, &at.cut);
     let Some(last) = files.last() else { return Ok(files) };
-    let batches = Reader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
+    let batches =
+        ReplicaBatchReader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
     // Compare the newest files first. If the partition has diverged from the backup, their last records differ.
-    for number in (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.noted.as_deref()))
+    for number in
+        (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.recorded_cuts.as_deref()))
     {
         // Also compare the offset gap before the file. The backup has no records there, so the partition must not.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
@@ -39,7 +41,7 @@ pub(super) async fn matching_files(
             is_same && has_same_records(to, admin, at, &earlier, &files[number], from).await?;
     }
     if !is_same {
-        to.meter.add_warning(format!(
+        to.progress.add_warning(format!(
             "{}/{} does not have the records of the earlier backup, and is copied again in full",
             at.topic, at.cut.partition
         ));
@@ -74,8 +76,8 @@ async fn has_same_records(
     let Some(stored) = stored.and_then(|bytes| digest_of_file(file, bytes, from)) else {
         return Ok(false);
     };
-    let mut reader = Reader::new(admin.clone(), at, from, file.end);
-    let mut digest = RecordRangeDigest { left: from..file.end, hasher: DefaultHasher::new() };
+    let mut reader = ReplicaBatchReader::new(admin.clone(), at, from, file.end);
+    let mut digest = RecordRangeDigest { remaining: from..file.end, hasher: DefaultHasher::new() };
     while let Some(batches) = reader.next().await? {
         digest.add(batches);
     }
@@ -83,7 +85,7 @@ async fn has_same_records(
 }
 
 fn digest_of_file(file: &StoredFile, bytes: Bytes, from: Offset) -> Option<u64> {
-    let mut digest = RecordRangeDigest { left: from..file.end, hasher: DefaultHasher::new() };
+    let mut digest = RecordRangeDigest { remaining: from..file.end, hasher: DefaultHasher::new() };
     read_file(file, bytes, from, &mut |batches| digest.add(batches))?;
     Some(digest.hasher.finish())
 }
@@ -111,7 +113,7 @@ pub(super) fn read_file(
 
 /// A hash of the records in a range of offsets. It does not depend on how they are divided into batches.
 struct RecordRangeDigest {
-    left: Range<Offset>,
+    remaining: Range<Offset>,
     hasher: DefaultHasher,
 }
 
@@ -121,8 +123,8 @@ impl RecordRangeDigest {
             payload.map(|payload| &payload.0[..])
         }
         for (offset, record) in batch::records(batches, BatchLimits::STORED).map_while(Result::ok) {
-            if self.left.contains(&offset) {
-                self.left.start = offset.next();
+            if self.remaining.contains(&offset) {
+                self.remaining.start = offset.next();
                 let key = bytes(record.key.as_ref());
                 let value = bytes(record.value.as_ref());
                 (offset.0, record.timestamp.0, key, value, record.headers.len())

@@ -16,8 +16,8 @@ pub(super) const UNFINISHED: &str = "unfinished";
 pub(super) const DELETIONS_MAX: usize = 16;
 
 /// The pattern of a backup's name, where `9` stands for a decimal digit and `f` for a hexadecimal one.
-const NAME: &str = "99999999T999999.999Z-ffffffff";
-const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
+const NAME_PATTERN: &str = "99999999T999999.999Z-ffffffff";
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
 fn matches_pattern(text: &str, pattern: &str) -> bool {
     let fits = |(byte, wanted): (u8, u8)| match wanted {
@@ -29,7 +29,7 @@ fn matches_pattern(text: &str, pattern: &str) -> bool {
 }
 
 pub(super) fn is_name(name: &str) -> bool {
-    matches_pattern(name, NAME)
+    matches_pattern(name, NAME_PATTERN)
 }
 
 /// Returns whether `name` is the name of a cold file with these offsets.
@@ -46,12 +46,12 @@ pub(super) fn is_file_name(name: &str, base: u64, end: u64) -> bool {
 /// Returns a new backup name that sorts after `newest`, even if the clock has gone backwards.
 pub(super) fn new_name(now_ms: i64, newest: Option<&str>) -> String {
     let time_of = |name: &str| {
-        let civil = jiff::civil::DateTime::strptime(TIME, name.split('-').next()?).ok()?;
+        let civil = jiff::civil::DateTime::strptime(TIME_FORMAT, name.split('-').next()?).ok()?;
         Some(jiff::tz::Offset::UTC.to_timestamp(civil).ok()?.as_millisecond())
     };
     let at = newest.and_then(time_of).map_or(now_ms, |newest| now_ms.max(newest + 1));
     let at = jiff::Timestamp::from_millisecond(at).unwrap_or_default();
-    format!("{}-{:08x}", at.strftime(TIME), uuid::Uuid::new_v4().as_fields().0)
+    format!("{}-{:08x}", at.strftime(TIME_FORMAT), uuid::Uuid::new_v4().as_fields().0)
 }
 
 pub(super) fn manifest_key(name: &str) -> String {

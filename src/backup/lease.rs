@@ -16,19 +16,19 @@ use tokio::time::timeout;
 /// The time after which a lease that was not renewed expires, and its backup counts as killed.
 pub const LEASE: Duration = Duration::from_secs(15 * 60);
 /// The interval between renewals of a lease.
-const RENEWAL: Duration = Duration::from_secs(60);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// The time without a successful lease renewal after which a backup aborts. It is well below `LEASE`, so the backup
 /// stops before another process may delete its files.
-const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
+const RENEWAL_GAP_MAX_MS: i64 = 10 * 60 * 1_000;
 /// The timeout for cleanup requests to the store, which do not affect the outcome of a backup.
-pub(super) const TIDYING_MAX: Duration = Duration::from_secs(10);
+pub(super) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct BackupLease<'s> {
     store: &'s Store,
     key: String,
     content: Bytes,
     /// The time of the last renewal. This uses the wall clock, which keeps running while the machine is suspended.
-    written_ms: Cell<i64>,
+    renewed_at_ms: Cell<i64>,
 }
 
 pub(super) fn now_ms() -> i64 {
@@ -45,7 +45,7 @@ impl<'s> BackupLease<'s> {
         let lines = std::iter::once(name).chain(needed).flat_map(|name| [name, "\n"]);
         let key = format!("{LEASES}/{name}");
         let content = lines.collect::<String>().into();
-        let lease = Self { store, key, content, written_ms: Cell::new(now_ms()) };
+        let lease = Self { store, key, content, renewed_at_ms: Cell::new(now_ms()) };
         lease.renew().await?;
         Ok(lease)
     }
@@ -54,13 +54,13 @@ impl<'s> BackupLease<'s> {
         let begun = now_ms();
         self.store.put(&self.key, self.content.clone()).await?;
         self.check()?;
-        self.written_ms.set(begun);
+        self.renewed_at_ms.set(begun);
         Ok(())
     }
 
     /// Fails if the lease has gone unrenewed for so long that it may have expired.
     fn check(&self) -> Result<(), BackupError> {
-        if now_ms().saturating_sub(self.written_ms.get()) <= GAP_MAX_MS {
+        if now_ms().saturating_sub(self.renewed_at_ms.get()) <= RENEWAL_GAP_MAX_MS {
             return Ok(());
         }
         Err(failed("the backup was stalled for ten minutes, so its files may have been deleted"))
@@ -81,9 +81,9 @@ impl<'s> BackupLease<'s> {
     /// Renews the lease until it is lost.
     async fn renew_until_lost(&self) -> BackupError {
         loop {
-            tokio::time::sleep(RENEWAL).await;
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
             // Ignore a failure, because a later renewal may still be in time.
-            let _ = timeout(2 * RENEWAL, self.renew()).await;
+            let _ = timeout(2 * RENEWAL_INTERVAL, self.renew()).await;
             if let Err(lost) = self.check() {
                 return lost;
             }
@@ -92,6 +92,6 @@ impl<'s> BackupLease<'s> {
 
     pub async fn release(self) {
         // If the deletion fails, the lease expires, and a later garbage collection removes it.
-        let _ = timeout(TIDYING_MAX, self.store.delete(&self.key)).await;
+        let _ = timeout(CLEANUP_TIMEOUT, self.store.delete(&self.key)).await;
     }
 }

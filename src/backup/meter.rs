@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub struct ProgressReporter {
     done_bytes: AtomicU64,
     total_bytes: AtomicU64,
-    notes: Mutex<Vec<String>>,
+    warnings: Mutex<Vec<String>>,
 }
 
 impl ProgressReporter {
@@ -20,7 +20,7 @@ impl ProgressReporter {
 
     /// Returns the non-fatal problems that have occurred since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut self.notes.lock())
+        std::mem::take(&mut self.warnings.lock())
     }
 
     pub(super) fn set(&self, done_bytes: u64, total_bytes: u64) {
@@ -32,7 +32,7 @@ impl ProgressReporter {
         self.done_bytes.fetch_add(bytes, Relaxed);
     }
 
-    pub(super) fn add_warning(&self, note: String) {
-        self.notes.lock().push(note);
+    pub(super) fn add_warning(&self, warning: String) {
+        self.warnings.lock().push(warning);
     }
 }

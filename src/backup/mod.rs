@@ -38,7 +38,7 @@ pub(crate) mod unfinished;
 mod writer;
 
 pub use check::{VerifyDepth, check, load};
-pub use clusters::{OtherCluster, other_clusters};
+pub use clusters::{LatestClusterBackup, other_clusters};
 pub use create::create;
 pub use delete::{GarbageCollectionStats, collect, delete, surplus_backups};
 pub use duramen_frontends::http::serve_metrics;

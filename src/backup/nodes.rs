@@ -5,7 +5,7 @@ use super::BackupError;
 use super::error::{failed, interrupted};
 use super::manifest::snapshot_in;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Admin, Client, ClientError, ClientOptions, Hold};
+use duramen_client::{Admin, BackupHoldCall, Client, ClientError, ClientOptions};
 use duramen_metadata::cluster::NodeState;
 use duramen_model::with_causes;
 use futures_util::future::join_all;
@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 /// The time that a backup waits for a node to suspend retention. If it expires, the backup continues without that node.
-const BEGIN_MAX: Duration = Duration::from_secs(8);
+const HOLD_START_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout for one backup step (a `HoldRequest`) on a node.
-const STEP_MAX: Duration = Duration::from_secs(15);
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between keep-alive checks of a retention hold. A node releases a hold after one minute without a
 /// request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub struct BackupSource {
 /// A guard that stops one node from removing records. Dropping it lets the node resume retention.
 pub(super) struct NodeRetentionHold {
     pub admin: Admin,
-    hold: Hold,
+    hold: BackupHoldCall,
 }
 
 /// The retention holds on all reachable nodes of a cluster.
@@ -43,7 +43,7 @@ pub(super) struct ClusterRetentionHold {
     pub cluster_id: String,
     pub nodes: Vec<NodeRetentionHold>,
     /// One error message for each node on which retention could not be suspended.
-    pub absent: Vec<String>,
+    pub skipped_node_reasons: Vec<String>,
 }
 
 pub(super) fn hold_request(step: pb::HoldStep) -> pb::HoldRequest {
@@ -86,7 +86,8 @@ impl NodeRetentionHold {
     async fn of(client: Client) -> Result<(Self, String), BackupError> {
         let mut admin = client.admin();
         let address = client.address();
-        let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| timeout_error(address))?;
+        let hold =
+            timeout(HOLD_START_TIMEOUT, admin.hold()).await.map_err(|_| timeout_error(address))?;
         let mut node =
             Self { admin, hold: hold.map_err(|error| classify_client_error(address, error))? };
         let cluster_id = node.step(hold_request(pb::HoldStep::Check)).await?.cluster_id;
@@ -95,9 +96,9 @@ impl NodeRetentionHold {
 
     /// Sends one request of the backup protocol to the node. After an error, the retention hold is lost.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
-        let answer = timeout(STEP_MAX, self.hold.step(step)).await;
+        let response = timeout(STEP_TIMEOUT, self.hold.step(step)).await;
         let address = self.admin.address();
-        answer
+        response
             .map_err(|_| timeout_error(address))?
             .map_err(|error| classify_client_error(address, error))
     }
@@ -139,14 +140,14 @@ impl ClusterRetentionHold {
         source: &BackupSource,
     ) -> Result<Self, BackupError> {
         let (mut first, cluster_id) = NodeRetentionHold::of(client).await?;
-        let answer = first.step(hold_request(pb::HoldStep::Catalogue)).await?;
-        if !answer.again.is_empty() {
-            return Err(interrupted(answer.again));
+        let response = first.step(hold_request(pb::HoldStep::Catalogue)).await?;
+        if !response.again.is_empty() {
+            return Err(interrupted(response.again));
         }
-        let (catalogue, _) = snapshot_in(&answer.catalogue).map_err(failed)?;
+        let (catalogue, _) = snapshot_in(&response.catalogue).map_err(failed)?;
         let others = catalogue.nodes.iter();
         let others =
-            others.filter(|(id, it)| id.0 != answer.node && it.state != NodeState::Removed);
+            others.filter(|(id, it)| id.0 != response.node && it.state != NodeState::Removed);
         let holding = others.map(|(_, node)| async {
             let client = Client::connect(&node.rpc_addr, source.options.clone()).await;
             NodeRetentionHold::of(
@@ -154,17 +155,19 @@ impl ClusterRetentionHold {
             )
             .await
         });
-        let mut cluster = Self { cluster_id, nodes: vec![first], absent: Vec::new() };
+        let mut cluster = Self { cluster_id, nodes: vec![first], skipped_node_reasons: Vec::new() };
         for held in join_all(holding).await {
             match held {
                 Ok((node, of)) if of == cluster.cluster_id => cluster.nodes.push(node),
                 Ok((node, _)) => {
                     let address = node.admin.address();
                     cluster
-                        .absent
+                        .skipped_node_reasons
                         .push(format!("the node at {address} belongs to another cluster"));
                 }
-                Err(BackupError::Interrupted { reason }) => cluster.absent.push(reason),
+                Err(BackupError::Interrupted { reason }) => {
+                    cluster.skipped_node_reasons.push(reason)
+                }
                 Err(error) => return Err(error),
             }
         }

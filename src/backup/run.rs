@@ -4,7 +4,7 @@
 use super::base::IncrementalBase;
 use super::error::failed;
 use super::layout::{manifest_key, names, new_name};
-use super::lease::{BackupLease, TIDYING_MAX, now_ms};
+use super::lease::{BackupLease, CLEANUP_TIMEOUT, now_ms};
 use super::unfinished::{self, ProgressNoteWriter, StoredPartitions};
 use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub(super) const COPIES_MAX: usize = 4;
 pub(super) struct BackupDestination<'a> {
     pub store: &'a Store,
     pub name: &'a str,
-    pub meter: &'a ProgressReporter,
+    pub progress: &'a ProgressReporter,
     pub notes: &'a Arc<ProgressNoteWriter>,
     pub is_full: bool,
 }
@@ -49,30 +49,31 @@ impl BackupDestination<'_> {
 }
 
 /// Runs a backup while holding a lease that protects its files from deletion. `copy` copies the records, and is given
-/// the partitions that the store already has. `published` is called as soon as the manifest is stored.
+/// the partitions that the store already has. `on_published` is called as soon as the manifest is stored.
 pub(super) async fn run_with_lease<T>(
     store: &Store,
     cluster_id: &str,
     is_full: bool,
-    meter: &ProgressReporter,
+    progress: &ProgressReporter,
     copy: impl AsyncFnOnce(
         BackupDestination<'_>,
         StoredPartitions,
     ) -> Result<(Manifest, T), BackupError>,
-    published: impl AsyncFnOnce(&Manifest, T),
+    on_published: impl AsyncFnOnce(&Manifest, T),
 ) -> Result<Manifest, BackupError> {
     store.create().await?;
     let mut known = names(store).await?;
     let name = new_name(now_ms(), known.last().map(String::as_str));
     let mut base =
-        Box::pin(IncrementalBase::find(store, &known, cluster_id, is_full, meter)).await?;
+        Box::pin(IncrementalBase::find(store, &known, cluster_id, is_full, progress)).await?;
     let lease = BackupLease::acquire(store, &name, base.writers()).await?;
     let notes = Arc::new(ProgressNoteWriter::new(store, &name, cluster_id, is_full));
-    let to = BackupDestination { store, name: &name, meter, notes: &notes, is_full };
+    let to = BackupDestination { store, name: &name, progress, notes: &notes, is_full };
     known.push(name.clone());
     let copying = async {
         index::update(store, &known, &[]).await?;
-        let copied = copy(to, base.take_complete_partitions(store, &notes, meter).await?).await?;
+        let copied =
+            copy(to, base.take_complete_partitions(store, &notes, progress).await?).await?;
         // Add this backup to the index again, in case a concurrent update has overwritten its entry.
         index::update(store, std::slice::from_ref(&name), &[]).await?;
         Ok(copied)
@@ -81,21 +82,21 @@ pub(super) async fn run_with_lease<T>(
     let (manifest, source) = match copied {
         Ok(copied) => copied,
         Err(error) => {
-            let _ = timeout(TIDYING_MAX, notes.write(true)).await;
+            let _ = timeout(CLEANUP_TIMEOUT, notes.write(true)).await;
             lease.release().await;
             return Err(error);
         }
     };
     if let Err(error) = lease.renew_during(Box::pin(publish(store, &manifest))).await {
         // Keep the lease, because the write of the manifest may still take effect despite the error.
-        let _ = timeout(TIDYING_MAX, notes.write(true)).await;
+        let _ = timeout(CLEANUP_TIMEOUT, notes.write(true)).await;
         return Err(error);
     }
-    published(&manifest, source).await;
+    on_published(&manifest, source).await;
     // Errors are ignored, because the next garbage collection removes leftover progress notes.
-    let _ = timeout(TIDYING_MAX, notes.remove()).await;
+    let _ = timeout(CLEANUP_TIMEOUT, notes.remove()).await;
     if let Some(it) = base.failed {
-        let _ = timeout(TIDYING_MAX, unfinished::remove(store, &it.name, 0..it.notes)).await;
+        let _ = timeout(CLEANUP_TIMEOUT, unfinished::remove(store, &it.name, 0..it.notes)).await;
     }
     lease.release().await;
     Ok(manifest)
@@ -103,7 +104,8 @@ pub(super) async fn run_with_lease<T>(
 
 async fn publish(store: &Store, manifest: &Manifest) -> Result<(), BackupError> {
     let bytes = manifest.encode();
-    Manifest::decode(&bytes).map_err(|why| failed(format!("the manifest is wrong: {why:?}")))?;
+    Manifest::decode(&bytes)
+        .map_err(|reason| failed(format!("the manifest is wrong: {reason:?}")))?;
     if bytes.len() as u64 > READ_BYTES_MAX {
         return Err(failed("the backup has too many files: its manifest could not be read again"));
     }

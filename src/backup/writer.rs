@@ -20,41 +20,48 @@ use tokio::task::JoinSet;
 const SLACK_BYTES: u64 = 2 << 20;
 
 /// Writes a partition's cold files, filling one while the previous one is uploaded.
-pub(super) struct Writer<'a> {
-    to: BackupDestination<'a>,
-    done: Partition,
+pub(super) struct PartitionFileWriter<'a> {
+    destination: BackupDestination<'a>,
+    partition: Partition,
     /// The file that is being filled, with its first offset and its last batch.
     open: Option<(ColdEncoder, Offset, Bytes)>,
     upload: JoinSet<Result<Bytes, StoreError>>,
     /// The buffer of a file that has been uploaded, kept for reuse.
-    spare: Option<Vec<u8>>,
+    spare_buffer: Option<Vec<u8>>,
     /// The number of files that are recorded in progress notes, or will be once the current upload completes.
-    noted: usize,
+    files_in_notes: usize,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> PartitionFileWriter<'a> {
     /// Creates a writer that continues after the files that `done` already has.
     pub fn new(to: BackupDestination<'a>, done: Partition) -> Self {
-        Self { to, done, open: None, upload: JoinSet::new(), spare: None, noted: 0 }
+        Self {
+            destination: to,
+            partition: done,
+            open: None,
+            upload: JoinSet::new(),
+            spare_buffer: None,
+            files_in_notes: 0,
+        }
     }
 
     /// Sets the end offset of a partition that has no open transactions.
     pub fn extend_to(&mut self, end: Offset) {
-        self.done.end = end;
-        self.done.stable = end;
+        self.partition.end = end;
+        self.partition.stable = end;
     }
 
     /// Waits until all files are stored, and returns the partition.
     pub async fn finish(mut self) -> Result<Partition, BackupError> {
         self.close().await?;
         self.until_uploaded().await?;
-        Ok(self.done)
+        Ok(self.partition)
     }
 
     /// Appends the next batch.
-    pub async fn push(&mut self, one: Bytes) -> Result<(), BackupError> {
-        let base = batch::verify_crc(&one).map_err(failed)?.base_offset;
-        let stable = self.done.stable;
+    pub async fn push(&mut self, batch_bytes: Bytes) -> Result<(), BackupError> {
+        let base = batch::verify_crc(&batch_bytes).map_err(failed)?.base_offset;
+        let stable = self.partition.stable;
         // Start a new file at the last stable offset, because the next backup can reuse only files below that offset.
         let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
             file.bytes() >= FILE_BYTES || *first < stable && stable <= base
@@ -64,11 +71,11 @@ impl<'a> Writer<'a> {
         }
         let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
         let (file, _, last) = self.open.get_or_insert_with(|| {
-            let buffer = self.spare.take().unwrap_or_else(|| Vec::with_capacity(capacity));
+            let buffer = self.spare_buffer.take().unwrap_or_else(|| Vec::with_capacity(capacity));
             (ColdEncoder::in_buffer(base, buffer), base, Bytes::new())
         });
-        file.push(&one).map_err(failed)?;
-        *last = one;
+        file.push(&batch_bytes).map_err(failed)?;
+        *last = batch_bytes;
         Ok(())
     }
 
@@ -78,7 +85,7 @@ impl<'a> Writer<'a> {
             return Ok(());
         };
         let file = StoredFile {
-            backup: self.to.name.into(),
+            backup: self.destination.name.into(),
             name: file.name(),
             base: file.base,
             end: file.end,
@@ -88,15 +95,16 @@ impl<'a> Writer<'a> {
             last_crc: checksum_at(last, file.end).unwrap_or(0),
         };
         self.until_uploaded().await?;
-        let store = self.to.store.clone();
-        let key = self.done.key(&file);
+        let store = self.destination.store.clone();
+        let key = self.partition.key(&file);
         let bytes = Bytes::from(bytes);
         // Cap the stable offset in the progress note at this file's end, because later records are not uploaded yet.
-        let stable = self.done.stable.min(file.end);
-        self.done.files.push(file);
-        let kept = std::mem::replace(&mut self.noted, self.done.files.len());
-        let partition = Partition { stable, files: self.done.files[kept..].to_vec(), ..self.done };
-        let notes = Arc::clone(self.to.notes);
+        let stable = self.partition.stable.min(file.end);
+        self.partition.files.push(file);
+        let kept = std::mem::replace(&mut self.files_in_notes, self.partition.files.len());
+        let partition =
+            Partition { stable, files: self.partition.files[kept..].to_vec(), ..self.partition };
+        let notes = Arc::clone(self.destination.notes);
         self.upload.spawn(async move {
             store.put(&key, bytes.clone()).await?;
             notes.add(PartitionUploadDelta { kept, partition });
@@ -108,7 +116,7 @@ impl<'a> Writer<'a> {
     async fn until_uploaded(&mut self) -> Result<(), BackupError> {
         if let Some(uploaded) = self.upload.join_next().await {
             let bytes = uploaded.map_err(failed)??;
-            self.spare = bytes.try_into_mut().ok().map(Vec::from);
+            self.spare_buffer = bytes.try_into_mut().ok().map(Vec::from);
         }
         Ok(())
     }

@@ -10,20 +10,20 @@ mod here {
 
     /// The value for glibc's mmap and trim thresholds. Allocations of at least this size return to the system when they
     /// are freed, and at most this much free memory is kept at the end of the heap. Typical batches are smaller.
-    const KEPT_BYTES_MAX: libc::c_int = 4 << 20;
+    const RETAINED_BYTES_MAX: libc::c_int = 4 << 20;
     /// The number of CPUs per malloc arena. glibc's default of eight arenas per CPU wastes memory, because a thread
     /// cannot use what is free in another arena. This value gives one arena per shard thread by default, which is
     /// enough.
-    const PROCESSORS_PER_ARENA: usize = 2;
+    const CPUS_PER_ARENA: usize = 2;
     /// The maximum number of arenas on any machine.
     const ARENAS_MAX: usize = 64;
     /// The interval between checks of the process's resident size.
-    const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+    const CHECK_INTERVAL: Duration = Duration::from_millis(100);
     /// The number of bytes that `malloc_trim` must release to be worthwhile. If it releases fewer, the interval until
     /// the next attempt doubles.
-    const GIVEN_BYTES_MIN: u64 = 1 << 20;
+    const RELEASED_BYTES_MIN: u64 = 1 << 20;
     /// The maximum interval between checks of the process's resident size.
-    const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(3);
+    const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3);
     /// The minimum growth of the resident size since startup that triggers `malloc_trim`. Under steady load the process
     /// grows less than this.
     const GROWN_BYTES_MIN: u64 = 8 << 20;
@@ -35,10 +35,10 @@ mod here {
     /// `M_MMAP_THRESHOLD` in mallopt(3).
     pub fn keep_little() {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let arenas = processors.div_ceil(PROCESSORS_PER_ARENA).min(ARENAS_MAX) as libc::c_int;
+        let arenas = processors.div_ceil(CPUS_PER_ARENA).min(ARENAS_MAX) as libc::c_int;
         for (parameter, value) in [
-            (libc::M_MMAP_THRESHOLD, KEPT_BYTES_MAX),
-            (libc::M_TRIM_THRESHOLD, KEPT_BYTES_MAX),
+            (libc::M_MMAP_THRESHOLD, RETAINED_BYTES_MAX),
+            (libc::M_TRIM_THRESHOLD, RETAINED_BYTES_MAX),
             (libc::M_ARENA_MAX, arenas),
         ] {
             // SAFETY: `mallopt` takes two numbers and sets a parameter of the allocator, under the allocator's
@@ -58,12 +58,12 @@ mod here {
     /// partitions. Trims become less frequent while they release little.
     pub async fn give_back() -> Infallible {
         let Some(least) = resident_bytes() else { return std::future::pending().await };
-        let mut interval = LOOK_INTERVAL;
+        let mut interval = CHECK_INTERVAL;
         loop {
             tokio::time::sleep(interval).await;
             let before = resident_bytes().unwrap_or(0);
             if before <= least + GROWN_BYTES_MIN {
-                interval = LOOK_INTERVAL;
+                interval = CHECK_INTERVAL;
                 continue;
             }
             // SAFETY: `malloc_trim` takes a number, and returns free pages under
@@ -72,11 +72,11 @@ mod here {
             unsafe {
                 libc::malloc_trim(0);
             }
-            let given = before.saturating_sub(resident_bytes().unwrap_or(before));
-            interval = if given < GIVEN_BYTES_MIN {
-                (interval * 2).min(LOOK_INTERVAL_MAX)
+            let released_bytes = before.saturating_sub(resident_bytes().unwrap_or(before));
+            interval = if released_bytes < RELEASED_BYTES_MIN {
+                (interval * 2).min(CHECK_INTERVAL_MAX)
             } else {
-                LOOK_INTERVAL
+                CHECK_INTERVAL
             };
         }
     }

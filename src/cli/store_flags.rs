@@ -41,7 +41,7 @@ impl StoreFlags {
     /// clap, whose error messages would reveal any password in the URL.
     pub fn open(&self, url: &str) -> Result<Store, Failure> {
         let url = path::expand_home(url.as_ref())
-            .map_err(|why| Failure::new(FailureClass::BadInput, why))?;
+            .map_err(|reason| Failure::new(FailureClass::BadInput, reason))?;
         let location = Location::parse(&url.to_string_lossy())
             .map_err(|error| Failure::new(FailureClass::BadInput, error.to_string()))?;
         let given = self.to_options().map_err(misconfigured)?;

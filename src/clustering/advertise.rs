@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The machine's addresses, routes and name resolution.
-trait Routes {
+trait HostNetwork {
     /// Returns the local address that the machine would use to reach `other`.
-    fn towards(&self, other: SocketAddr) -> Option<IpAddr>;
+    fn local_address_for(&self, other: SocketAddr) -> Option<IpAddr>;
 
     /// Returns all local addresses, starting with those of the default route.
-    fn own(&self) -> Vec<IpAddr>;
+    fn local_addresses(&self) -> Vec<IpAddr>;
 
     /// Resolves the host names in the settings.
     fn resolve(&self, settings: &Settings) -> HostAddresses;
@@ -34,9 +34,9 @@ pub(crate) fn with_advertised_addresses(
     ports: &BTreeMap<&str, SocketAddr>,
     logger: &Logger,
 ) -> Settings {
-    let machine = SystemRoutes::default();
-    let settled = fill_advertised(settings, rpc_addr, &machine);
-    if let Cow::Owned(new) = &settled {
+    let machine = SystemNetwork::default();
+    let completed = fill_advertised(settings, rpc_addr, &machine);
+    if let Cow::Owned(new) = &completed {
         let rpc = new.cluster.advertise_rpc.as_ref().map(HostPort::to_string);
         let gossip = new.gossip.advertise.map(|addr| addr.to_string());
         let is_lonely = rpc.iter().chain(&gossip).any(|addr| is_loopback(addr));
@@ -49,30 +49,30 @@ pub(crate) fn with_advertised_addresses(
                 "advice" => advice);
         }
     }
-    let mut settled = settled.into_owned();
+    let mut completed = completed.into_owned();
     for listener in &settings.kafka.listeners {
         let label = listener_label(&listener.name);
         let Some(&listens) = ports.get(label.as_str()) else { continue };
         let advertised = listener.advertised.as_ref().map(HostPort::to_string);
         let address =
             advertised.unwrap_or_else(|| default_advertised_address(settings, listens, &machine));
-        settled.node.labels.0.insert(label, address);
+        completed.node.labels.0.insert(label, address);
     }
     if let Some(&listens) = ports.get("kafka") {
-        let kafka = kafka_address(&settled, listens, &machine);
-        if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
-            settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
-        } else if is_loopback(&kafka) && !is_loopback(&advertised_rpc(&settled, rpc_addr)) {
+        let kafka = kafka_address(&completed, listens, &machine);
+        if completed.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
+            completed.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
+        } else if is_loopback(&kafka) && !is_loopback(&advertised_rpc(&completed, rpc_addr)) {
             info!(logger, "Kafka clients on other machines cannot reach this node";
                 "kafka" => &kafka, "advice" => "set kafka.addr to an address that they reach");
         }
-        settled.node.labels.0.entry(KAFKA_LABEL.into()).or_insert(kafka);
+        completed.node.labels.0.entry(KAFKA_LABEL.into()).or_insert(kafka);
     }
-    settled
+    completed
 }
 
 /// Returns the address to which other nodes direct Kafka clients of this node.
-fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
+fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn HostNetwork) -> String {
     let advertised = settings.kafka.advertised_addr.as_ref().map(HostPort::to_string);
     advertised.unwrap_or_else(|| default_advertised_address(settings, listens, routes))
 }
@@ -81,7 +81,7 @@ fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) 
 fn default_advertised_address(
     settings: &Settings,
     listens: SocketAddr,
-    routes: &dyn Routes,
+    routes: &dyn HostNetwork,
 ) -> String {
     let ip = match listens.ip() {
         any if any.is_unspecified() => most_reachable_ip(any, settings, routes),
@@ -114,7 +114,7 @@ pub(crate) fn is_loopback(addr: &str) -> bool {
 fn fill_advertised<'s>(
     settings: &'s Settings,
     rpc_addr: SocketAddr,
-    routes: &dyn Routes,
+    routes: &dyn HostNetwork,
 ) -> Cow<'s, Settings> {
     let gossip = &settings.gossip;
     let fills_rpc = rpc_addr.ip().is_unspecified() && settings.cluster.advertise_rpc.is_none();
@@ -127,14 +127,14 @@ fn fill_advertised<'s>(
     let at = |listens: SocketAddr| {
         SocketAddr::new(most_reachable_ip(listens.ip(), settings, routes), listens.port())
     };
-    let mut settled = settings.clone();
+    let mut completed = settings.clone();
     if fills_rpc {
-        settled.cluster.advertise_rpc = Some(at(rpc_addr).into());
+        completed.cluster.advertise_rpc = Some(at(rpc_addr).into());
     }
     if fills_gossip {
-        settled.gossip.advertise = Some(at(gossip.addr));
+        completed.gossip.advertise = Some(at(gossip.addr));
     }
-    Cow::Owned(settled)
+    Cow::Owned(completed)
 }
 
 /// Returns the local address that other machines are most likely to reach, in this order of preference:
@@ -144,44 +144,44 @@ fn fill_advertised<'s>(
 /// - The address on the route to a seed that is given by name.
 /// - The address on the default route, and then any other address.
 /// - The loopback address, if the machine has no other address.
-fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAddr {
+fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn HostNetwork) -> IpAddr {
     let suits = |own: &IpAddr| {
         let is_link_local = match own {
             IpAddr::V4(own) => own.is_link_local(),
             IpAddr::V6(own) => own.is_unicast_link_local(), // of no use without its interface
         };
-        let is_heard = own.is_ipv4() || listens.is_ipv6();
-        is_heard && !own.is_loopback() && !own.is_unspecified() && !is_link_local
+        let is_listened_on = own.is_ipv4() || listens.is_ipv6();
+        is_listened_on && !own.is_loopback() && !own.is_unspecified() && !is_link_local
     };
     let towards_seed = |names: &HostAddresses| {
         let seeds = settings.gossip.join.iter().flat_map(|seed| addresses_of(seed, names, listens));
         // Skip loopback seeds, because the route to them says nothing about how other machines reach this one.
         let seeds = seeds.filter(|seed| !seed.ip().is_loopback());
-        seeds.filter_map(|seed| routes.towards(seed)).find(suits)
+        seeds.filter_map(|seed| routes.local_address_for(seed)).find(suits)
     };
     let by_name = || {
         let names = routes.resolve(settings);
         let advertised = settings.cluster.advertise_rpc.iter();
         let advertised = advertised.flat_map(|addr| addresses_of(addr, &names, listens));
-        let local = advertised.filter(|addr| routes.towards(*addr) == Some(addr.ip()));
+        let local = advertised.filter(|addr| routes.local_address_for(*addr) == Some(addr.ip()));
         local.map(|addr| addr.ip()).find(suits).or_else(|| towards_seed(&names))
     };
     let found = towards_seed(&HostAddresses::new()).or_else(by_name);
-    found.or_else(|| routes.own().into_iter().find(suits)).unwrap_or(match listens {
+    found.or_else(|| routes.local_addresses().into_iter().find(suits)).unwrap_or(match listens {
         IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     })
 }
 
-/// The `Routes` of the real machine.
+/// The `HostNetwork` of the real machine.
 #[derive(Default)]
-struct SystemRoutes {
+struct SystemNetwork {
     /// The addresses of the hosts in the settings, which are resolved once, on first use.
     names: OnceCell<HostAddresses>,
 }
 
-impl Routes for SystemRoutes {
-    fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
+impl HostNetwork for SystemNetwork {
+    fn local_address_for(&self, other: SocketAddr) -> Option<IpAddr> {
         let any: IpAddr = match other {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -192,7 +192,7 @@ impl Routes for SystemRoutes {
         Some(socket.local_addr().ok()?.ip())
     }
 
-    fn own(&self) -> Vec<IpAddr> {
+    fn local_addresses(&self) -> Vec<IpAddr> {
         // Ignore a failed lookup, because one of the other lookups may still provide an address.
         let four = getifs::best_local_ipv4_addrs().into_iter().flatten();
         let six = getifs::best_local_ipv6_addrs().into_iter().flatten();
@@ -213,17 +213,17 @@ mod tests {
     use duramen_ops::settings::Value;
 
     /// A fake machine with the given local addresses. It reaches 10.1.0.0/16 from the last of them.
-    struct FakeRoutes(&'static [&'static str]);
+    struct FakeNetwork(&'static [&'static str]);
 
-    impl Routes for FakeRoutes {
-        fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
-            if self.own().contains(&other.ip()) {
+    impl HostNetwork for FakeNetwork {
+        fn local_address_for(&self, other: SocketAddr) -> Option<IpAddr> {
+            if self.local_addresses().contains(&other.ip()) {
                 return Some(other.ip());
             }
-            other.to_string().starts_with("10.1.").then(|| self.own().pop()).flatten()
+            other.to_string().starts_with("10.1.").then(|| self.local_addresses().pop()).flatten()
         }
 
-        fn own(&self) -> Vec<IpAddr> {
+        fn local_addresses(&self) -> Vec<IpAddr> {
             self.0.iter().map(|ip| ip.parse().unwrap()).collect()
         }
 
@@ -233,21 +233,21 @@ mod tests {
         }
     }
 
-    fn advertised(listens: &str, joins: &str, machine: &FakeRoutes) -> (String, String) {
+    fn advertised(listens: &str, joins: &str, machine: &FakeNetwork) -> (String, String) {
         let mut settings = Settings::default();
         settings.gossip.addr = format!("{listens}:8401").parse().unwrap();
         let join = joins.split_terminator(',').map(|seed| seed.parse::<SocketAddr>().unwrap());
         settings.gossip.join = join.map(HostPort::from).collect();
         let rpc_addr = format!("{listens}:8400").parse().unwrap();
-        let settled = fill_advertised(&settings, rpc_addr, machine);
-        let rpc = &settled.cluster.advertise_rpc;
-        let gossip = settled.gossip.advertise;
+        let completed = fill_advertised(&settings, rpc_addr, machine);
+        let rpc = &completed.cluster.advertise_rpc;
+        let gossip = completed.gossip.advertise;
         (rpc.as_ref().unwrap().to_string(), gossip.unwrap().to_string())
     }
 
     #[test]
     fn a_node_that_listens_on_all_addresses_advertises_a_reachable_one() {
-        let machine = FakeRoutes(&[
+        let machine = FakeNetwork(&[
             "127.0.0.1",
             "169.254.1.1",
             "192.168.0.2",
@@ -264,11 +264,11 @@ mod tests {
             let addresses = (format!("{expected}:8400"), format!("{expected}:8401"));
             assert_eq!(advertised(listens, joins, &machine), addresses, "{listens}, {joins}");
         }
-        let six = FakeRoutes(&["::1", "fe80::1", "2001:db8::2"]);
+        let six = FakeNetwork(&["::1", "fe80::1", "2001:db8::2"]);
         assert_eq!(advertised("[::]", "", &six).0, "[2001:db8::2]:8400");
         assert_eq!(advertised("0.0.0.0", "", &six).0, "127.0.0.1:8400", "it does not hear IPv6");
         assert_eq!(
-            advertised("[::]", "", &FakeRoutes(&[])).1,
+            advertised("[::]", "", &FakeNetwork(&[])).1,
             "[::1]:8401",
             "nobody else can reach it"
         );
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn host_names_lead_to_the_network_that_the_nodes_share() {
-        let machine = FakeRoutes(&["192.168.0.2", "172.16.0.2", "10.1.0.2"]);
+        let machine = FakeNetwork(&["192.168.0.2", "172.16.0.2", "10.1.0.2"]);
         for (own, join, expected) in [
             ("me", "peer", "172.16.0.2:8401"),
             ("debian", "peer", "10.1.0.2:8401"),
@@ -287,14 +287,14 @@ mod tests {
             settings.gossip.addr = "0.0.0.0:8401".parse().unwrap();
             settings.gossip.join = vec![HostPort::read(&format!("{join}:8401")).unwrap()];
             settings.cluster.advertise_rpc = HostPort::read(&format!("{own}:8400"));
-            let settled = fill_advertised(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
-            assert_eq!(settled.gossip.advertise.unwrap().to_string(), expected, "{own}, {join}");
+            let completed = fill_advertised(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
+            assert_eq!(completed.gossip.advertise.unwrap().to_string(), expected, "{own}, {join}");
         }
     }
 
     #[test]
     fn kafkas_clients_are_sent_to_an_address_that_leads_to_the_node() {
-        let machine = FakeRoutes(&["127.0.0.1", "192.168.0.2"]);
+        let machine = FakeNetwork(&["127.0.0.1", "192.168.0.2"]);
         let mut settings = Settings::default();
         let advertised = |settings: &Settings, listens: &str| {
             kafka_address(settings, listens.parse().unwrap(), &machine)
@@ -307,23 +307,23 @@ mod tests {
 
     #[test]
     fn configured_and_specific_addresses_are_advertised_unchanged() {
-        let machine = FakeRoutes(&["192.168.0.2"]);
+        let machine = FakeNetwork(&["192.168.0.2"]);
         let mut settings = Settings::default();
         let own = "10.0.0.7:8400".parse().unwrap();
         assert!(matches!(fill_advertised(&settings, own, &machine), Cow::Borrowed(_)));
         settings.cluster.advertise_rpc = Some(own.into());
         settings.gossip.addr = "0.0.0.0:8401".parse().unwrap();
-        let settled = fill_advertised(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
-        assert_eq!(settled.cluster.advertise_rpc, settings.cluster.advertise_rpc);
-        assert_eq!(settled.gossip.advertise, Some("192.168.0.2:8401".parse().unwrap()));
+        let completed = fill_advertised(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
+        assert_eq!(completed.cluster.advertise_rpc, settings.cluster.advertise_rpc);
+        assert_eq!(completed.gossip.advertise, Some("192.168.0.2:8401".parse().unwrap()));
     }
 
     #[test]
     fn the_machine_has_a_route_to_itself() {
         let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let towards = SystemRoutes::default().towards(other.local_addr().unwrap());
+        let towards = SystemNetwork::default().local_address_for(other.local_addr().unwrap());
         assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));
-        assert!(SystemRoutes::default().own().contains(&Ipv4Addr::LOCALHOST.into()));
+        assert!(SystemNetwork::default().local_addresses().contains(&Ipv4Addr::LOCALHOST.into()));
     }
 
     /// Returns the longest list of generated items that the setting accepts.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::wire::peer::{Denial, PeerClient, PeerProof};
+use duramen_client::wire::peer::{PeerClient, PeerProof, PeerRequestRejection};
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{NodeId, with_causes};
@@ -15,14 +15,14 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// The timeout for connecting to another node. Each call then has the same timeout again.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before retrying an unreachable node.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent calls on one connection. It stays below the peer's default `rpc.streams_max`.
 const CALLS_PER_CONNECTION_MAX: usize = 50;
 
 /// The outcome of connecting, for all calls that share the connection.
-type Connection = OnceCell<Result<PeerClient, ControlError>>;
+type SharedConnection = OnceCell<Result<PeerClient, ControlError>>;
 
 /// Makes the controller's calls to other nodes.
 ///
@@ -33,7 +33,7 @@ type Connection = OnceCell<Result<PeerClient, ControlError>>;
 pub(super) struct ControllerPeerClient {
     tls: Option<ClientTls>,
     proof: PeerProof,
-    newest: Arc<Mutex<(String, Weak<Connection>)>>,
+    newest: Arc<Mutex<(String, Weak<SharedConnection>)>>,
 }
 
 impl ControllerPeerClient {
@@ -42,17 +42,20 @@ impl ControllerPeerClient {
     }
 
     /// Connects to `addr`. Other calls can share the connection as long as the returned `Arc` is held.
-    async fn connect(&self, addr: &str) -> Result<(Arc<Connection>, PeerClient), ControlError> {
+    async fn connect(
+        &self,
+        addr: &str,
+    ) -> Result<(Arc<SharedConnection>, PeerClient), ControlError> {
         let connection = self.connection_with_room(addr);
         let connected = connection.get_or_init(|| async {
-            let client = PeerClient::connect(addr, CALL_MAX, self.tls.as_ref()).await;
+            let client = PeerClient::connect(addr, CALL_TIMEOUT, self.tls.as_ref()).await;
             Ok(client.map_err(not_sent)?.proving(&self.proof))
         });
         let client = connected.await.clone()?;
         Ok((connection, client))
     }
 
-    fn connection_with_room(&self, addr: &str) -> Arc<Connection> {
+    fn connection_with_room(&self, addr: &str) -> Arc<SharedConnection> {
         let mut newest = self.newest.lock();
         let has_room = newest.0 == addr && newest.1.strong_count() < CALLS_PER_CONNECTION_MAX;
         if has_room && let Some(connection) = newest.1.upgrade() {
@@ -75,23 +78,23 @@ impl PeerCalls for ControllerPeerClient {
         let calls = self.clone();
         Box::pin(async move {
             let (_shared, mut client) = calls.connect(&addr).await?;
-            let asked = pb::ChangeRequest { cluster_id, from: from.0, command };
-            let answer = client.change(asked).await.map_err(denied)?;
-            Ok(if answer.ask_addr.is_empty() {
-                Answered::Here(answer.outcome)
+            let request = pb::ChangeRequest { cluster_id, from: from.0, command };
+            let response = client.change(request).await.map_err(denied)?;
+            Ok(if response.ask_addr.is_empty() {
+                Answered::Here(response.outcome)
             } else {
-                Answered::AskAt(answer.ask_addr)
+                Answered::AskAt(response.ask_addr)
             })
         })
     }
 
-    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
+    fn join(&self, addr: String, request: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let calls = self.clone();
         Box::pin(async move {
             let (_shared, mut client) = calls.connect(&addr).await?;
-            let NodeJoinRequest { node, cluster_id } = asked;
+            let NodeJoinRequest { node, cluster_id } = request;
             let NodeReport { uuid, name, rpc_addr, gossip_addr, version, .. } = node;
-            let answer = client.join(pb::JoinRequest {
+            let response = client.join(pb::JoinRequest {
                 uuid,
                 name,
                 rpc_addr,
@@ -102,18 +105,18 @@ impl PeerCalls for ControllerPeerClient {
                 labels: node.labels.into_iter().collect(),
                 cluster_id,
             });
-            let answer = answer.await.map_err(denied)?;
-            if !answer.ask_addr.is_empty() {
-                return Ok(Answered::AskAt(answer.ask_addr));
+            let response = response.await.map_err(denied)?;
+            if !response.ask_addr.is_empty() {
+                return Ok(Answered::AskAt(response.ask_addr));
             }
-            if answer.node == 0 || answer.cluster_id.is_empty() {
+            if response.node == 0 || response.cluster_id.is_empty() {
                 let message = format!("{addr} accepted this node without assigning it an id");
                 return Err(ControlError::Unknown { message });
             }
-            let members = answer.members.into_iter();
+            let members = response.members.into_iter();
             Ok(Answered::Here(Joined {
-                cluster_id: answer.cluster_id,
-                node: NodeId(answer.node),
+                cluster_id: response.cluster_id,
+                node: NodeId(response.node),
                 members: members.map(|m| (NodeId(m.node), m.uuid, m.rpc_addr)).collect(),
             }))
         })
@@ -131,14 +134,16 @@ fn denied(error: ClientError) -> ControlError {
     };
     let message = refusal.message.clone();
     let rejected = |kind| ControlError::Rejected(Rejection { kind, message: message.clone() });
-    match Denial::of(refusal) {
-        Denial::Exists => rejected(RejectionKind::Exists),
-        Denial::NotFound => rejected(RejectionKind::NotFound),
-        Denial::NotNow => rejected(RejectionKind::NotNow),
-        Denial::Foreign => rejected(RejectionKind::Foreign),
-        Denial::Invalid => ControlError::Invalid { message },
-        Denial::Unavailable => ControlError::Unavailable { message, retry_after: RETRY_AFTER },
-        Denial::Unknown => ControlError::Unknown { message },
+    match PeerRequestRejection::of(refusal) {
+        PeerRequestRejection::Exists => rejected(RejectionKind::Exists),
+        PeerRequestRejection::NotFound => rejected(RejectionKind::NotFound),
+        PeerRequestRejection::NotNow => rejected(RejectionKind::NotNow),
+        PeerRequestRejection::Foreign => rejected(RejectionKind::Foreign),
+        PeerRequestRejection::Invalid => ControlError::Invalid { message },
+        PeerRequestRejection::Unavailable => {
+            ControlError::Unavailable { message, retry_after: RETRY_AFTER }
+        }
+        PeerRequestRejection::Unknown => ControlError::Unknown { message },
     }
 }
 

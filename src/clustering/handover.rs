@@ -10,22 +10,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum time to wait for other nodes to take over leadership. After this time, the node stops anyway.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay before a leadership transfer is retried, in case the chosen successor did not respond.
-const AGAIN_AFTER: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The time for which a stopping node keeps serving Kafka clients after it has transferred leadership. Its responses
 /// redirect the clients to the new leaders, which they would otherwise find only at their next `Metadata` request.
-const REDIRECT_FOR: Duration = Duration::from_millis(500);
+const REDIRECT_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(crate) struct ShutdownHandOver {
+pub(crate) struct ShutdownLeadershipTransfer {
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub kafka_connections: Option<Arc<ConnectionCounters>>,
     pub logger: Logger,
 }
 
-impl ShutdownHandOver {
+impl ShutdownLeadershipTransfer {
     /// Returns the Raft groups that this node leads and in which another voter could take over.
     fn transferable_groups(&self) -> Vec<GroupId> {
         let has_others = |known: &duramen_api::leadership::KnownLeader| {
@@ -35,7 +35,7 @@ impl ShutdownHandOver {
         led.filter(|(_, known)| has_others(known)).map(|(group, _)| group).collect()
     }
 
-    /// Transfers every leadership that another node can take, giving up after `HAND_OVER_MAX`. Then gives clients time
+    /// Transfers every leadership that another node can take, giving up after `HAND_OVER_TIMEOUT`. Then gives clients time
     /// to learn the new leaders.
     pub async fn run(&self) {
         let led = self.transferable_groups();
@@ -52,7 +52,7 @@ impl ShutdownHandOver {
                 self.leadership.until_elected(group).await;
             }
         };
-        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err()
+        if tokio::time::timeout(HAND_OVER_TIMEOUT, handed_over).await.is_err()
             && !self.transferable_groups().is_empty()
         {
             warn!(self.logger, "the leadership transfer has not finished: the other nodes will \
@@ -61,7 +61,7 @@ impl ShutdownHandOver {
         let has_clients = self.kafka_connections.as_ref().is_some_and(|them| them.open() > 0);
         if has_clients && self.transferable_groups().len() < count {
             // `keep_transferring` never returns, so this always times out.
-            let _ = tokio::time::timeout(REDIRECT_FOR, self.keep_transferring()).await;
+            let _ = tokio::time::timeout(REDIRECT_PERIOD, self.keep_transferring()).await;
         }
     }
 
@@ -86,7 +86,7 @@ impl ShutdownHandOver {
                 let _ = here.raft.tell(Transfer { to: None });
             }
             let gone = changes.wait_for(|_| self.transferable_groups().is_empty());
-            if let Ok(seen) = tokio::time::timeout(AGAIN_AFTER, gone).await {
+            if let Ok(seen) = tokio::time::timeout(RETRY_DELAY, gone).await {
                 drop(seen);
                 return;
             }
@@ -114,7 +114,7 @@ mod tests {
     async fn waits_for_what_others_can_lead() {
         let leadership = Arc::<Leadership>::default();
         let logger = Logger::root(slog::Discard, o!());
-        let hand_over = ShutdownHandOver {
+        let hand_over = ShutdownLeadershipTransfer {
             groups: Arc::default(),
             leadership: Arc::clone(&leadership),
             kafka_connections: None,

@@ -34,7 +34,7 @@ pub(crate) fn spawn_membership(
         key: gossip.key.as_ref().map(|key| key.bytes()),
         multicast: gossip.multicast,
         multicast_rounds: gossip.multicast_rounds,
-        pace: GossipIntervals::of(gossip.addr),
+        intervals: GossipIntervals::of(gossip.addr),
         connections_max: gossip.connections_max as usize,
         message_bytes_max: usize::try_from(gossip.message_bytes_max.bytes()).unwrap_or(usize::MAX),
         message_timeout: gossip.message_timeout,

@@ -43,7 +43,7 @@ use slog::{o, warn};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use usage::UsageMeter;
+use usage::PartitionUsageMeter;
 
 /// The components of a node that deal with its cluster.
 #[derive(Clone)]
@@ -53,11 +53,11 @@ pub(crate) struct ClusterComponents {
     pub addresses: Arc<Addresses>,
     /// This node's identity, set once it is a member.
     pub identity: Arc<OnceLock<LocalIdentity>>,
-    pub acts: Arc<dyn ReplicaControl>,
+    pub replica_control: Arc<dyn ReplicaControl>,
     /// Measures partition sizes and activity for [`ReplicaControl::usage`]. It is set later during startup.
-    pub meter: Arc<OnceLock<UsageMeter>>,
+    pub usage_meter: Arc<OnceLock<PartitionUsageMeter>>,
     /// The node's side of bootstrapping or joining a cluster, or `None` on a mirror.
-    pub home: Option<Arc<NodeFormationHost>>,
+    pub formation_host: Option<Arc<NodeFormationHost>>,
     /// This node's replica of the controller's Raft group. It is set once the replica has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
@@ -73,14 +73,14 @@ impl ClusterComponents {
     ) -> Self {
         let SharedReplicaContext { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
-        let meter = Arc::<OnceLock<UsageMeter>>::default();
-        let acts: Arc<dyn ReplicaControl> =
+        let meter = Arc::<OnceLock<PartitionUsageMeter>>::default();
+        let replica_control: Arc<dyn ReplicaControl> =
             Arc::new(LocalReplicaControl(Arc::clone(groups), Arc::clone(&meter)));
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
             calls: Arc::new(ControllerPeerClient::new(context.tls.clone(), peer_proof(settings))),
-            acts: Arc::clone(&acts),
+            acts: Arc::clone(&replica_control),
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
         });
@@ -95,15 +95,15 @@ impl ClusterComponents {
             Exhausted::Quarantine,
             settings,
         ));
-        let replicators = Replicators {
+        let replicators = ReplicatorSpawnContext {
             peers,
             root: root.clone(),
             parent: spawn_replicators(root),
             addresses: Arc::clone(&addresses),
-            known: KnownMembers::of(data_dir.path()),
+            known_members: KnownMembers::of(data_dir.path()),
         };
         let controller = Arc::<OnceLock<PartitionHandle>>::default();
-        let home = Arc::new(NodeFormationHost {
+        let formation_host = Arc::new(NodeFormationHost {
             controller: Arc::clone(&controller),
             context: context.clone(),
             data_dir: Arc::clone(data_dir),
@@ -118,7 +118,7 @@ impl ClusterComponents {
             ..MaintenanceOptions::default()
         };
         let formation = formation_options(settings, &me);
-        let shared_home: Arc<dyn FormationHost> = Arc::clone(&home) as _;
+        let shared_home: Arc<dyn FormationHost> = Arc::clone(&formation_host) as _;
         controller::spawn_controller(&own, &control, shared_home, formation, maintenance);
         let metrics = Arc::clone(&context.instruments.metrics);
         membership::spawn_membership(
@@ -130,7 +130,16 @@ impl ClusterComponents {
             control.watch(),
         );
         let control = Arc::new(control);
-        Self { control, presence, addresses, identity, acts, meter, home: Some(home), controller }
+        Self {
+            control,
+            presence,
+            addresses,
+            identity,
+            replica_control,
+            usage_meter: meter,
+            formation_host: Some(formation_host),
+            controller,
+        }
     }
 
     /// Creates the components for a node outside any cluster, whose catalogue comes from `control`.
@@ -138,10 +147,19 @@ impl ClusterComponents {
         context.leadership.names().follow(control.watch());
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
-        let acts: Arc<dyn ReplicaControl> =
+        let replica_control: Arc<dyn ReplicaControl> =
             Arc::new(LocalReplicaControl(Arc::clone(&context.groups), Arc::default()));
         let (identity, meter, controller) = Default::default();
-        Self { control, presence, addresses, identity, acts, meter, home: None, controller }
+        Self {
+            control,
+            presence,
+            addresses,
+            identity,
+            replica_control,
+            usage_meter: meter,
+            formation_host: None,
+            controller,
+        }
     }
 }
 
@@ -184,15 +202,15 @@ pub(crate) struct NodeFormationHost {
     /// The partition handle of the controller's replica in `group`, for code that only needs to read from it.
     pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
-    replicators: Replicators,
+    replicators: ReplicatorSpawnContext,
 }
 
-struct Replicators {
+struct ReplicatorSpawnContext {
     pub(crate) peers: Arc<Peers>,
     root: Supervisor,
     parent: Supervisor,
     addresses: Arc<Addresses>,
-    known: KnownMembers,
+    known_members: KnownMembers,
 }
 
 impl std::fmt::Debug for NodeFormationHost {
@@ -219,7 +237,7 @@ impl NodeFormationHost {
             return Ok(());
         }
         // Save the member list. Without it, the restarted node would reject the peers that must send it the catalogue.
-        self.replicators.known.save(&self.replicators.addresses.members())
+        self.replicators.known_members.save(&self.replicators.addresses.members())
     }
 
     /// Sets the node's identity and starts its replicators. Does nothing if the node is not a cluster member yet, or if
@@ -235,7 +253,8 @@ impl NodeFormationHost {
         }
         let SharedReplicaContext { settings, logger, leadership, groups, shard, seed, tls, .. } =
             &self.context;
-        let Replicators { peers, root, parent, addresses, known } = &self.replicators;
+        let ReplicatorSpawnContext { peers, root, parent, addresses, known_members: known } =
+            &self.replicators;
         let logger = logger.new(o!("actor" => parent.path().to_string()));
         match known.load() {
             // The list is empty on a restored node, which has no `members.json`.
@@ -300,16 +319,16 @@ impl FormationHost for NodeFormationHost {
         self.replicators.addresses.set_listed(listed);
     }
 
-    fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {
+    fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle {
         let mut group = self.group.lock();
         if let Some(started) = &*group {
             return started.handle.clone();
         }
         let plan = PartitionPlan {
             group: GroupId::CONTROLLER,
-            place: None,
-            me,
-            founders: match birth {
+            topic_partition: None,
+            replica_id: me,
+            initial_voters: match formation {
                 Formation::Found => vec![me],
                 Formation::Join | Formation::Known => Vec::new(), // they are in the group's log
             },
@@ -328,7 +347,7 @@ impl FormationHost for NodeFormationHost {
 
 /// Changes the membership and leadership of Raft groups through their Raft actors on this node.
 #[derive(Debug)]
-struct LocalReplicaControl(Arc<Groups>, Arc<OnceLock<UsageMeter>>);
+struct LocalReplicaControl(Arc<Groups>, Arc<OnceLock<PartitionUsageMeter>>);
 
 impl LocalReplicaControl {
     pub(crate) fn local_replica(

@@ -19,19 +19,19 @@ const RECORD_BYTES: u64 = 1024;
 /// Measures the size and activity of partitions. The controller owns the meter, so the meter uses weak references to
 /// avoid a reference cycle.
 #[derive(Debug, Clone)]
-pub(crate) struct UsageMeter {
+pub(crate) struct PartitionUsageMeter {
     pub control: Weak<dyn ControlApi>,
-    pub ends: Weak<dyn EndOffsetsApi>,
+    pub end_offsets: Weak<dyn EndOffsetsApi>,
     pub partitions: LocalReplicaRegistry,
     pub clock: Arc<dyn Clock>,
 }
 
-impl UsageMeter {
+impl PartitionUsageMeter {
     /// Measures each partition, by asking its leader for the end offset and the timestamp of the newest record. Returns
     /// `None` while the node is stopping.
     pub async fn measure(&self) -> Option<BTreeMap<GroupId, Usage>> {
         let catalogue = self.control.upgrade()?.catalogue();
-        let ends = self.ends.upgrade()?;
+        let ends = self.end_offsets.upgrade()?;
         let places = catalogue.partitions().filter_map(|(group, topic, ..)| {
             Some((group, TopicPartition { topic: topic.clone(), partition: group.partition()?.1 }))
         });

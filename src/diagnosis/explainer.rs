@@ -20,13 +20,13 @@ use crate::ports::{PortState, Ports};
 use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::group_health::{RaftGroupHealth, name_of};
 use crate::replicas::shards::ShardThreadsView;
-use crate::security::certificates::Certificates;
+use crate::security::certificates::NodeCertificates;
 use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
 use duramen_api::partition::PartitionState;
 use duramen_frontends::cluster::describe_handover;
 use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
-use duramen_frontends::net::quota::{QuotaClient, Quotas, SlowedClient};
+use duramen_frontends::net::quota::{QuotaClient, Quotas, ThrottledClient};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
 use duramen_observe::alerts::Symptom;
@@ -69,7 +69,7 @@ pub(crate) struct NodeExplainer {
     pub history: Arc<HistoryContext>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<StoreAccess>>,
-    pub results: Arc<ResultAppendFailures>,
+    pub result_failures: Arc<ResultAppendFailures>,
     pub transactions: Arc<TransactionMetrics>,
     pub invalid_requests: Arc<InvalidRequestLog>,
     pub settings: Arc<Settings>,
@@ -80,7 +80,7 @@ pub(crate) struct NodeExplainer {
     pub space: Arc<DiskSpaceMonitor>,
     pub throughput: AppendThroughputCounter,
     pub backup: Arc<LastBackup>,
-    pub certificates: Option<Arc<Certificates>>,
+    pub certificates: Option<Arc<NodeCertificates>>,
 }
 
 impl NodeExplainer {
@@ -103,7 +103,7 @@ impl NodeExplainer {
         facts.collect()
     }
 
-    fn excess(&self) -> BTreeMap<String, SizeLimitExcess> {
+    fn oversized_replicas(&self) -> BTreeMap<String, SizeLimitExcess> {
         let all = self.partitions.all().into_iter();
         all.filter_map(|(_, _, local)| Some((local.plan.name(), local.started()?.plan.excess()?)))
             .collect()
@@ -113,7 +113,7 @@ impl NodeExplainer {
         let holders = self.io_pool.journal().map(|it| it.holders_of_expired()).unwrap_or_default();
         let all = self.partitions.all().into_iter().map(|(_, _, local)| local);
         let down = all.filter(|local| {
-            holders.contains(&LogKey::new(local.plan.group, local.plan.me))
+            holders.contains(&LogKey::new(local.plan.group, local.plan.replica_id))
                 && !matches!(local.state().0, PartitionState::Serving | PartitionState::Recovering)
         });
         down.map(|local| local.plan.name()).collect()
@@ -147,31 +147,40 @@ impl NodeExplainer {
             is_removed: state == Some(NodeState::Removed),
             is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),
             leaving: leaves.map(|me| describe_handover(&catalogue, me)),
-            policy: view.gate.rejects_all(),
+            policy_problem: view.gate.rejects_all(),
             waits_for_policy: view.gate.waits_for().is_some(),
-            hidden_kafka: kafka,
+            loopback_kafka_addr: kafka,
             missing_listeners: missing_listeners(&catalogue),
-            slowed: self.quotas.slowed().into_iter().map(slowed_client_facts).collect(),
+            throttled_clients: self
+                .quotas
+                .throttled_clients()
+                .into_iter()
+                .map(throttled_client_info)
+                .collect(),
             duplicates: view.presence.duplicates(),
-            elsewhere: elsewhere.collect(),
-            results: self.results.list(),
+            remote_partitions: elsewhere.collect(),
+            result_failures: self.result_failures.list(),
             damage: self.checker.facts(),
-            excess: self.excess(),
+            oversized_replicas: self.oversized_replicas(),
             journal_holders: self.journal_holders(),
-            markers: self.transactions.failures.lock().values().cloned().collect(),
+            stuck_markers: self.transactions.failures.lock().values().cloned().collect(),
             transactions: self.transactions.names.lock().clone(),
         }
     }
 }
 
-fn slowed_client_facts(
-    SlowedClient { client, quota, per_second, lasts }: SlowedClient,
+fn throttled_client_info(
+    ThrottledClient { client, quota, per_second, throttled_for: lasts }: ThrottledClient,
 ) -> ThrottledClientInfo {
     let client = match client {
         QuotaClient::Subject(name) => format!("the user {name}"),
         QuotaClient::Address(address) => format!("the client at {address}"),
     };
-    ThrottledClientInfo { client, quota: format!("{per_second} {}", quota.unit()), lasts }
+    ThrottledClientInfo {
+        client,
+        quota: format!("{per_second} {}", quota.unit()),
+        throttled_for: lasts,
+    }
 }
 
 /// Returns the Kafka listeners that only some members have, each with the names of the members that lack it.
@@ -198,7 +207,7 @@ impl NodeExplainer {
         [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()
     }
 
-    fn outlook(&self) -> EarlyWarningInputs {
+    fn early_warning_inputs(&self) -> EarlyWarningInputs {
         let (free_bytes, trend) = self.space.last_measurement();
         let now = self.groups.clock.monotonic();
         let certificate = self.certificates.as_ref().and_then(|all| all.served_certificate());
@@ -231,7 +240,7 @@ impl NodeExplainer {
             now: clock.monotonic(),
             wall: clock.wall(),
             tree: self.tree.status(),
-            readings: readings.collect(),
+            actor_activity: readings.collect(),
             partitions: self.local_partition_facts(),
             joining: self.groups.view.control.joining(),
             cluster: self.cluster(),
@@ -239,7 +248,7 @@ impl NodeExplainer {
             shards: self.shards(),
             journal: self.io_pool.journal().map(|journal| journal.status()).unwrap_or_default(),
             slowest_flush: self.io_pool.background().slowest(),
-            outlook: self.outlook(),
+            early_warning_inputs: self.early_warning_inputs(),
             invalid_requests: self.invalid_requests.list(),
             hang_after: self.settings.supervision.hang_after,
         }
@@ -267,7 +276,7 @@ impl Explainer for NodeExplainer {
         }
     }
 
-    fn content(&self, path: &str) -> Option<String> {
+    fn describe_resources(&self, path: &str) -> Option<String> {
         let (_root, below_root) = path.split_once('/')?;
         match below_root {
             "coordinator" => self.consumer_groups.summary_text(),

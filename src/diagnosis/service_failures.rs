@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The number of consecutive failures from which a service is reported as failing. Isolated failures are normal, for
 /// example during a leader change.
-const REPORTED_FROM: u64 = 3;
+const REPORT_THRESHOLD: u64 = 3;
 /// The time without a new failure after which a service is no longer reported as failing. The service may have moved to
 /// another node, in which case this node would never see it succeed.
 const SERIES_GAP: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ impl ServiceFailures {
         let before = series.take().filter(|series| series.is_ongoing(now));
         let (count, since) = before.map_or((1, now), |series| (series.count + 1, series.since));
         *series = Some(FailureSeries { count, since, last: now, reason: reason.into() });
-        if count >= REPORTED_FROM && last_logged.take(now, LOG_INTERVAL) {
+        if count >= REPORT_THRESHOLD && last_logged.take(now, LOG_INTERVAL) {
             warn!(logger, "a service keeps failing to read or store its state";
                 "failures" => count, "last" => reason);
         }
@@ -54,7 +54,7 @@ impl ServiceFailures {
         self.lock()
             .0
             .clone()
-            .filter(|series| series.count >= REPORTED_FROM && series.is_ongoing(now))
+            .filter(|series| series.count >= REPORT_THRESHOLD && series.is_ongoing(now))
     }
 }
 

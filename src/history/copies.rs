@@ -1,7 +1,7 @@
 //! Decides when a follower copies the cold files that its leader's snapshot lists. The raft actor ignores the snapshot
 //! until all these files have been copied, and the leader keeps resending it.
 
-use super::{Command, CompactionFailure, HistoryInputs, HistoryStateMachine};
+use super::{CompactionFailure, HistoryCommand, HistoryInputs, HistoryStateMachine};
 use crate::log::cold::ColdList;
 use duramen_api::compaction::CompactionState;
 use duramen_model::{GroupId, NodeId};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time after which cold files copied for a snapshot are removed if the leader has stopped sending that snapshot.
-const OFFER_PATIENCE: Duration = Duration::from_secs(60);
+const STALE_COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Identifies the cold files to copy, and the replica on another node that has them.
 #[derive(PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(super) struct PendingColdCopy {
 impl HistoryStateMachine {
     /// Whether all files of a snapshot have been copied to this replica.
     pub fn has_copied(&self, list: &ColdList) -> bool {
-        self.wanted.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
+        self.pending_copy.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
     }
 
     pub fn is_copying(&self) -> bool {
@@ -62,29 +62,32 @@ impl HistoryStateMachine {
     pub(super) fn on_snapshot_offered(
         &mut self,
         source: Arc<ColdCopySource>,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let is_copied = self.has_copied(&source.list);
-        let is_known = self.wanted.as_ref().is_some_and(|wanted| wanted.source == source);
-        let wanted =
-            Some(PendingColdCopy { source: Arc::clone(&source), is_copied, offered_at: facts.now });
+        let is_known = self.pending_copy.as_ref().is_some_and(|wanted| wanted.source == source);
+        let wanted = Some(PendingColdCopy {
+            source: Arc::clone(&source),
+            is_copied,
+            offered_at: inputs.now,
+        });
         if is_known {
-            self.wanted = wanted;
+            self.pending_copy = wanted;
         } else {
             self.set_pending_copy(wanted, out)
         }
         self.wants_reminder = true;
         // Do not start copying while a cancelled compaction run or copy of cold files is still finishing. The leader
         // resends its snapshot, which triggers another attempt.
-        if is_copied || self.is_copying || self.pass.is_some() || facts.now < self.retry_at {
+        if is_copied || self.is_copying || self.compaction.is_some() || inputs.now < self.retry_at {
             return;
         }
         self.is_copying = true;
         let reason =
-            format!("the replica copies the cold files of {}", facts.names.of(source.node));
+            format!("the replica copies the cold files of {}", inputs.names.of(source.node));
         self.enter_state(CompactionState::Copying, reason);
-        out.push(Command::Copy(source));
+        out.push(HistoryCommand::Copy(source));
     }
 
     /// Sets the cold files that are to be copied. Cancels all work on the current cold files, because their list is
@@ -92,24 +95,24 @@ impl HistoryStateMachine {
     pub(super) fn set_pending_copy(
         &mut self,
         wanted: Option<PendingColdCopy>,
-        out: &mut Vec<Command>,
+        out: &mut Vec<HistoryCommand>,
     ) {
-        self.wanted = wanted;
+        self.pending_copy = wanted;
         self.cancel_compaction(out);
-        out.extend(self.is_copying.then_some(Command::Cancel));
+        out.extend(self.is_copying.then_some(HistoryCommand::Cancel));
     }
 
-    pub(super) fn on_copy_ended(&mut self, outcome: CopyOutcome, facts: &HistoryInputs<'_>) {
+    pub(super) fn on_copy_ended(&mut self, outcome: CopyOutcome, inputs: &HistoryInputs<'_>) {
         self.is_copying = false;
-        match (outcome, &mut self.wanted) {
-            (CopyOutcome::Failed(trouble), _) => self.record_failure(trouble, facts.now),
+        match (outcome, &mut self.pending_copy) {
+            (CopyOutcome::Failed(trouble), _) => self.record_failure(trouble, inputs.now),
             (CopyOutcome::Copied(source), Some(wanted)) => {
                 wanted.is_copied = wanted.source.list == source.list;
             }
             (CopyOutcome::Unsent(why), Some(PendingColdCopy { source, .. })) => {
                 let reason = format!(
                     "the copy of cold files waits for {}: {why}",
-                    facts.names.of(source.node)
+                    inputs.names.of(source.node)
                 );
                 self.enter_state(CompactionState::Copying, reason);
             }
@@ -120,9 +123,9 @@ impl HistoryStateMachine {
     /// Abandons the cold files copied for a snapshot that is no longer being sent, for example because a new leader can
     /// send log entries instead. Returns whether the caller should remove those files.
     pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
-        let is_quiet = !self.is_copying && self.pass.is_none();
+        let is_quiet = !self.is_copying && self.compaction.is_none();
         let is_stale =
-            |it: &mut PendingColdCopy| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;
-        self.wanted.take_if(|wanted| is_quiet && is_stale(wanted)).is_some()
+            |it: &mut PendingColdCopy| now.saturating_sub(it.offered_at) >= STALE_COPY_TIMEOUT;
+        self.pending_copy.take_if(|wanted| is_quiet && is_stale(wanted)).is_some()
     }
 }

@@ -8,7 +8,7 @@ use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
 use crate::tiering::{ObjectStoreResponse, StoreRequest, TierSettings, TieringLogEvent};
 use duramen_api::compaction::CompactionState;
-use duramen_api::names::Names;
+use duramen_api::names::NodeNameLookup;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,16 +45,16 @@ pub enum Event {
     ColdFileDamaged(String),
     /// The partition now has these replicas, according to the catalogue.
     ReplicasAre(Vec<ReplicaId>),
-    /// The response to [`Command::AskReplicas`], which says which tombstones may expire. It also lists the queried
+    /// The response to [`HistoryCommand::RequestExpiryLimit`], which says which tombstones may expire. It also lists the queried
     /// replicas, in case an [`Event::ReplicasAre`] was lost.
     ExpiryAllowed(TombstoneExpiryLimit, Vec<ReplicaId>),
-    /// The timer set by [`Command::LookIn`] has expired.
+    /// The timer set by [`HistoryCommand::ScheduleCheck`] has expired.
     Look,
-    /// The replica has been granted the permit for object store requests that [`Command::AwaitTurn`] asked for.
+    /// The replica has been granted the permit for object store requests that [`HistoryCommand::AcquireStorePermit`] asked for.
     StoreTurn {
         may_upload: bool,
     },
-    /// The response to [`Command::Store`].
+    /// The response to [`HistoryCommand::Store`].
     Store(ObjectStoreResponse),
     /// A reader needs a tiered offset that no known object in the object store covers.
     ObjectUnlisted,
@@ -92,34 +92,34 @@ impl Event {
 }
 
 #[derive(Debug)]
-pub enum Command {
+pub enum HistoryCommand {
     /// Start a housekeeping run.
-    Housekeep,
+    RunHousekeeping,
     /// Ask the other replicas which tombstones may expire.
-    AskReplicas,
+    RequestExpiryLimit,
     /// Queue a compaction run up to offset `until`, below which no transaction is open. The run keeps all tombstones at
-    /// or above `kept_from`.
-    Pass {
+    /// or above `keep_tombstones_from`.
+    Compact {
         until: Offset,
-        kept_from: Offset,
+        keep_tombstones_from: Offset,
     },
     Copy(Arc<ColdCopySource>),
     /// Cancel the current compaction run or copy of cold files. The cancelled work still reports its end with
     /// [`Event::PassEnded`] or [`Event::CopyEnded`].
     Cancel,
     /// Send [`Event::Look`] after this time at the latest.
-    LookIn(Duration),
+    ScheduleCheck(Duration),
     /// Wait for a permit for this replica's requests to the store.
-    AwaitTurn {
+    AcquireStorePermit {
         may_upload: bool,
     },
     Store(StoreRequest),
     /// Release the replica's permit for requests to the object store.
-    EndTurn,
+    ReleaseStorePermit,
     /// Wake the readers that are waiting for the object store, and those waiting at the partition's start offset.
     WakeReaders,
     /// Write a line to the node's log.
-    Note(TieringLogEvent),
+    Log(TieringLogEvent),
 }
 
 /// The external state at the time of an event.
@@ -132,9 +132,9 @@ pub struct HistoryInputs<'f> {
     pub instant: Instant,
     /// Whether a backup is running, which suspends retention and compaction. Compaction could otherwise remove a key's
     /// value in favour of a newer one beyond the backup's end offset, and the backup would lack that key.
-    pub is_held: bool,
+    pub is_held_by_backup: bool,
     /// The names of the other nodes, for status messages.
-    pub names: &'f Names,
+    pub names: &'f NodeNameLookup,
     /// Whether the node may write cold files and has caught up with the catalogue. Until then, a replica may be running
     /// with outdated settings.
     pub is_current: bool,
@@ -143,7 +143,7 @@ pub struct HistoryInputs<'f> {
     /// knowledge.
     pub has_current_settings: bool,
     /// The number of times that clients have requested compaction.
-    pub requests: u64,
+    pub compaction_requests: u64,
     /// Whether the log has so many aborted transactions that a compaction run should purge their records.
     pub wants_purge: bool,
     pub cold: &'f ColdList,
@@ -154,9 +154,9 @@ pub struct HistoryInputs<'f> {
     /// The offset up to which a table topic's key index has read the log, or the maximum offset if there is no index.
     pub compactable: Offset,
     /// The offset before which a client has deleted all records.
-    pub deleted: Offset,
+    pub deleted_before: Offset,
     /// The current term if this replica is the leader, and otherwise `None`.
-    pub led: Option<Term>,
+    pub leader_term: Option<Term>,
 }
 
 /// The records on the replica's own disk, as [`Local`] describes them.

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// The time that a replica waits to learn from its peers which tombstones may expire. After this timeout, compaction
 /// proceeds but keeps all tombstones.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum age at which a received tombstone expiry limit is still used.
-const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The limit that the other replicas place on tombstone expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,18 +33,18 @@ impl TombstoneExpiryLimit {
 /// Tracks a replica's request to learn which tombstones may expire, and the response. Times are monotonic.
 #[derive(Debug, Clone, Default)]
 pub struct TombstoneExpiryState {
-    asked_at: Option<Duration>,
-    answer: Option<(TombstoneExpiryLimit, Duration)>,
+    requested_at: Option<Duration>,
+    response: Option<(TombstoneExpiryLimit, Duration)>,
     replicas: Vec<ReplicaId>,
     /// The last time that a replica was seen to leave the partition. Tombstones are kept for a full retention period
     /// from then, because that replica may have been serving the deleted keys until it left.
-    left_at: Option<Duration>,
+    replica_left_at: Option<Duration>,
 }
 
 impl TombstoneExpiryState {
     /// Returns whether the replica is waiting to learn which tombstones may expire.
     pub fn is_awaiting_response(&self) -> bool {
-        self.asked_at.is_some()
+        self.requested_at.is_some()
     }
 
     /// Returns the partition's replicas, as the catalogue last listed them.
@@ -53,21 +53,21 @@ impl TombstoneExpiryState {
     }
 
     pub(super) fn record_response(&mut self, limit: TombstoneExpiryLimit, now: Duration) {
-        self.asked_at = None;
-        self.answer = Some((limit, now));
+        self.requested_at = None;
+        self.response = Some((limit, now));
     }
 
     /// Notes the replicas that the catalogue lists.
     pub(super) fn set_replicas(&mut self, replicas: Vec<ReplicaId>, now: Duration) {
         if self.replicas.iter().any(|known| !replicas.contains(known)) {
-            self.left_at = Some(now);
+            self.replica_left_at = Some(now);
         }
         self.replicas = replicas;
     }
 
     /// Discards the response, so that the next [`TombstoneExpiryState::take`] makes a new request.
     pub(super) fn discard_response(&mut self) {
-        self.answer = None;
+        self.response = None;
     }
 
     /// Takes the tombstone expiry limit, which is valid for one compaction decision. If no recent limit is available,
@@ -78,15 +78,16 @@ impl TombstoneExpiryState {
         now: Duration,
     ) -> Option<TombstoneExpiryLimit> {
         let age = |since: Duration| now.saturating_sub(since);
-        if self.left_at.is_some_and(|at| age(at) < retention) {
+        if self.replica_left_at.is_some_and(|at| age(at) < retention) {
             return Some(TombstoneExpiryLimit::not_yet(
                 "a replica left the partition less than delete.retention.ms ago",
             ));
         }
-        if let Some((limit, _)) = self.answer.take().filter(|(_, at)| age(*at) < ANSWER_AGE_MAX) {
+        if let Some((limit, _)) = self.response.take().filter(|(_, at)| age(*at) < RESPONSE_AGE_MAX)
+        {
             return Some(limit);
         }
-        (age(*self.asked_at.get_or_insert(now)) >= ANSWER_WAIT)
+        (age(*self.requested_at.get_or_insert(now)) >= RESPONSE_TIMEOUT)
             .then(|| TombstoneExpiryLimit::not_yet("the other replicas have not reported yet"))
     }
 }

@@ -6,7 +6,7 @@ use duramen_model::{NodeId, RaftIndex, ReplicaId};
 use std::time::Duration;
 
 /// The time after which compaction stops waiting for a follower that does not respond.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The followers that have responded to this leader.
 #[derive(Debug, Clone, Default)]
@@ -16,7 +16,7 @@ pub struct FollowerTracker(Vec<TrackedFollower>);
 struct TrackedFollower {
     replica: ReplicaId,
     matched: RaftIndex,
-    answered_at: Duration,
+    responded_at: Duration,
     is_connected: bool,
 }
 
@@ -33,10 +33,11 @@ impl FollowerTracker {
             // Keep the earlier response time while `is_active` is false. Raft clears that flag at every election
             // timeout, even for a follower that responds.
             let earlier = before.iter().find(|known| known.replica == replica);
-            let answered_at = if is_active { Some(now) } else { earlier.map(|it| it.answered_at) };
+            let responded_at =
+                if is_active { Some(now) } else { earlier.map(|it| it.responded_at) };
             let follower =
-                |answered_at| TrackedFollower { replica, matched, answered_at, is_connected };
-            self.0.extend(answered_at.map(follower));
+                |responded_at| TrackedFollower { replica, matched, responded_at, is_connected };
+            self.0.extend(responded_at.map(follower));
         }
     }
 
@@ -48,7 +49,7 @@ impl FollowerTracker {
         now: Duration,
     ) -> Option<(NodeId, RaftIndex)> {
         let counts = |follower: &&TrackedFollower| {
-            now.saturating_sub(follower.answered_at) < PATIENCE
+            now.saturating_sub(follower.responded_at) < FOLLOWER_TIMEOUT
                 && (follower.is_connected || !is_requested)
         };
         let last = self.0.iter().filter(counts).min_by_key(|follower| follower.matched)?;

@@ -16,7 +16,7 @@ pub(crate) mod runner;
 mod tests;
 
 pub use copies::{ColdCopySource, CopyOutcome};
-pub use events::{Command, CompactionFailure, Event, HistoryInputs, LocalRecords};
+pub use events::{CompactionFailure, Event, HistoryCommand, HistoryInputs, LocalRecords};
 pub use expiry::{TombstoneExpiryLimit, TombstoneExpiryState};
 pub use followers::FollowerTracker;
 pub use passes::{
@@ -40,11 +40,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 pub struct HistoryPolicy {
     /// Whether compaction regularly rewrites closed segments as cold files. If `false`, compaction runs only when the
     /// log has too many aborted transactions.
-    pub has_passes: bool,
+    pub is_compaction_enabled: bool,
     /// The retention time of tombstones, or `None` unless the topic is compacted by key.
     pub tombstone_retention: Option<Duration>,
     /// Whether the topic's time limits are so short that compaction may soon become due even without new writes.
-    pub has_short_times: bool,
+    pub has_short_deadlines: bool,
 }
 
 /// The state machine that manages one replica's old records. Its times come from the monotonic clock.
@@ -56,13 +56,13 @@ pub struct HistoryStateMachine {
     /// The measurement of the compaction backlog that housekeeping is taking. It is cleared if an event makes the
     /// result obsolete.
     measuring: Option<PendingBacklogMeasurement>,
-    pass: Option<CompactionRunState>,
+    compaction: Option<CompactionRunState>,
     request: CompactionRequestState,
     /// The number of client requests for compaction that have been accepted.
-    requests_taken: u64,
+    accepted_requests: u64,
     /// The leader's cold files that this replica must copy to install a snapshot. While this is set, the replica must
     /// not change its own cold files, because the snapshot may include some of them.
-    wanted: Option<PendingColdCopy>,
+    pending_copy: Option<PendingColdCopy>,
     is_copying: bool,
     /// The earliest time to retry after a failure.
     retry_at: Duration,
@@ -89,7 +89,7 @@ impl HistoryStateMachine {
         Self {
             status: self.status.clone(),
             request: self.request,
-            requests_taken: self.requests_taken,
+            accepted_requests: self.accepted_requests,
             damage: self.damage.clone(),
             expiry: self.expiry.clone(),
             ..Self::new(self.policy, self.tier.as_ref().map(TierState::restarted))
@@ -108,65 +108,67 @@ impl HistoryStateMachine {
     }
 
     /// Cancels any compaction planned under the old rules, so that the next housekeeping run plans it afresh.
-    fn on_rules_changed(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
+    fn on_rules_changed(&mut self, inputs: &HistoryInputs<'_>, out: &mut Vec<HistoryCommand>) {
         self.cancel_compaction(out);
         self.retry_at = Duration::ZERO;
         self.pause_until = Duration::ZERO;
         if !self.is_busy() {
-            self.start_clean(facts);
+            self.start_clean(inputs);
         }
     }
 
-    pub fn step(&mut self, event: Event, facts: &HistoryInputs<'_>) -> Vec<Command> {
+    pub fn step(&mut self, event: Event, inputs: &HistoryInputs<'_>) -> Vec<HistoryCommand> {
         let mut commands = Vec::new();
         let out = &mut commands;
         match event {
             Event::Opened { floor } => {
-                self.start_clean(facts);
-                self.with_tier(|tier| tier.on_log_opened(floor, facts, out));
+                self.start_clean(inputs);
+                self.with_tier(|tier| tier.on_log_opened(floor, inputs, out));
             }
             Event::SettingsChanged { policy, tier, has_new_rules } => {
                 self.set_settings(policy, tier);
                 if has_new_rules {
-                    self.on_rules_changed(facts, out);
+                    self.on_rules_changed(inputs, out);
                 }
-                self.with_tier(|tier| tier.check_for_work(facts, out));
+                self.with_tier(|tier| tier.check_for_work(inputs, out));
             }
             Event::TieringBegan { floor } => {
-                self.with_tier(|tier| tier.on_log_opened(floor, facts, out))
+                self.with_tier(|tier| tier.on_log_opened(floor, inputs, out))
             }
             Event::Housekept(done) => {
-                self.with_tier(|tier| tier.on_housekeeping_done(done.wanted, facts, out));
-                self.on_housekeeping_done(done, facts, out);
+                self.with_tier(|tier| {
+                    tier.on_housekeeping_done(done.retention_target, inputs, out)
+                });
+                self.on_housekeeping_done(done, inputs, out);
             }
             Event::PassBegan => self.on_compaction_started(),
-            Event::PassEnded(outcome) => self.on_compaction_ended(outcome, facts, out),
-            Event::Offered(source) => self.on_snapshot_offered(source, facts, out),
-            Event::CopyEnded(outcome) => self.on_copy_ended(outcome, facts),
+            Event::PassEnded(outcome) => self.on_compaction_ended(outcome, inputs, out),
+            Event::Offered(source) => self.on_snapshot_offered(source, inputs, out),
+            Event::CopyEnded(outcome) => self.on_copy_ended(outcome, inputs),
             Event::Resetting => self.set_pending_copy(None, out),
             Event::Reset => {
                 self.damage = None;
-                if self.wanted.is_none() {
-                    self.start_clean(facts);
+                if self.pending_copy.is_none() {
+                    self.start_clean(inputs);
                 }
             }
             Event::ColdFileDamaged(reason) => self.damage = Some(reason),
-            Event::ReplicasAre(replicas) => self.expiry.set_replicas(replicas, facts.now),
+            Event::ReplicasAre(replicas) => self.expiry.set_replicas(replicas, inputs.now),
             Event::ExpiryAllowed(limit, replicas) => {
-                self.expiry.set_replicas(replicas, facts.now);
-                self.expiry.record_response(limit, facts.now);
-                out.push(Command::Housekeep);
+                self.expiry.set_replicas(replicas, inputs.now);
+                self.expiry.record_response(limit, inputs.now);
+                out.push(HistoryCommand::RunHousekeeping);
             }
-            Event::Look => self.with_tier(|tier| tier.check_for_work(facts, out)),
+            Event::Look => self.with_tier(|tier| tier.check_for_work(inputs, out)),
             Event::StoreTurn { may_upload } => {
-                self.with_tier(|tier| tier.begin_cycle(may_upload, facts, out));
+                self.with_tier(|tier| tier.begin_cycle(may_upload, inputs, out));
             }
             Event::Store(answer) => {
-                self.with_tier(|tier| tier.on_store_response(answer, facts, out))
+                self.with_tier(|tier| tier.on_store_response(answer, inputs, out))
             }
-            Event::ObjectUnlisted => self.with_tier(|tier| tier.mark_listing_suspect(facts, out)),
+            Event::ObjectUnlisted => self.with_tier(|tier| tier.mark_listing_suspect(inputs, out)),
             Event::ObjectLoaded(failure) => {
-                self.with_tier(|tier| tier.on_load_finished(failure, facts, out))
+                self.with_tier(|tier| tier.on_load_finished(failure, inputs, out))
             }
             Event::ObjectRead(at, damage) => {
                 self.with_tier(|tier| tier.on_object_checked(at, damage, out))
@@ -177,10 +179,13 @@ impl HistoryStateMachine {
     }
 
     fn invariants(&self) -> [(bool, &'static str); 4] {
-        let is_copied = self.wanted.as_ref().is_some_and(|wanted| wanted.is_copied);
+        let is_copied = self.pending_copy.as_ref().is_some_and(|wanted| wanted.is_copied);
         [
-            (self.pass.is_none() || !self.is_copying, "compaction and copying never overlap"),
-            (self.wanted.is_none() || !self.may_list(), "a pending copy freezes the file list"),
+            (self.compaction.is_none() || !self.is_copying, "compaction and copying never overlap"),
+            (
+                self.pending_copy.is_none() || !self.may_list(),
+                "a pending copy freezes the file list",
+            ),
             (self.measuring.is_none() || !self.is_busy(), "only an idle replica measures"),
             (!is_copied || !self.is_copying, "no copy runs for files that are all here"),
         ]
@@ -192,8 +197,8 @@ impl HistoryStateMachine {
         }
     }
 
-    fn start_clean(&mut self, facts: &HistoryInputs<'_>) {
-        self.wants_reminder = self.policy.has_passes || !facts.cold.is_empty();
+    fn start_clean(&mut self, inputs: &HistoryInputs<'_>) {
+        self.wants_reminder = self.policy.is_compaction_enabled || !inputs.cold.is_empty();
         self.enter_state(CompactionState::Clean, String::new());
     }
 
@@ -242,9 +247,10 @@ impl HistoryStateMachine {
     }
 
     /// Returns the compaction status, or `None` if the replica does not use cold files. `requests` is the number of
-    /// client requests for compaction, as in [`HistoryInputs::requests`].
+    /// client requests for compaction, as in [`HistoryInputs::compaction_requests`].
     pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
-        let is_in_use = self.policy.has_passes || list.is_some_and(|list| !list.is_empty());
+        let is_in_use =
+            self.policy.is_compaction_enabled || list.is_some_and(|list| !list.is_empty());
         if !is_in_use && matches!(self.status.state, CompactionState::Clean | CompactionState::Off)
         {
             return None;

@@ -1,7 +1,7 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
 use super::{
-    Command, CompactionFailure, FollowerTracker, HistoryInputs, HistoryStateMachine,
+    CompactionFailure, FollowerTracker, HistoryCommand, HistoryInputs, HistoryStateMachine,
     TombstoneExpiryLimit,
 };
 use crate::log::compact::{Backlog, Verdict, Wait};
@@ -11,7 +11,7 @@ use duramen_model::{NodeId, Offset, RaftIndex};
 use std::time::Duration;
 
 /// The pause after a compaction run that changed nothing.
-const PAUSE: Duration = Duration::from_secs(10);
+const NO_CHANGE_BACKOFF: Duration = Duration::from_secs(10);
 /// The delay before retrying a compaction run that the compactor rejected. It is short because a retry is cheap, and
 /// because the replica cannot start copying cold files from its leader during the delay.
 const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
@@ -37,19 +37,19 @@ pub struct RemovalConstraints {
     ///
     /// If so, retention must not remove segments, which would leave a gap between the run's new cold files and the log.
     /// It must not remove cold files either, because the run of a busy topic might then never finish.
-    pub is_passing: bool,
+    pub is_compacting: bool,
     /// Whether to enforce the retention limits on age and size. Records that a client has deleted, or that an internal
     /// service no longer needs, are removed regardless.
     pub applies_limits: bool,
     /// For a tiered replica, the offset below which records are known to be in the object store.
-    pub granted: Option<Offset>,
+    pub uploaded_before: Option<Offset>,
 }
 
 /// The parameters for measuring the compaction backlog.
 #[derive(Debug, Clone, Copy)]
 pub struct BacklogMeasurementPlan {
     /// The offset from which all tombstones are kept.
-    pub kept_from: Offset,
+    pub keep_tombstones_from: Offset,
     /// The follower that is furthest behind, and its last entry.
     pub follower: Option<(NodeId, RaftIndex)>,
 }
@@ -58,14 +58,14 @@ pub struct BacklogMeasurementPlan {
 #[derive(Debug, Default)]
 pub struct HousekeepingOutcome {
     /// Whether retention was skipped because a backup is running.
-    pub is_held: bool,
+    pub is_held_by_backup: bool,
     /// For a tiered replica, the offset below which local retention would remove records once they are uploaded.
-    pub wanted: Option<Offset>,
+    pub retention_target: Option<Offset>,
     /// The offset at which the active segment was closed, if a client's request for compaction required that.
     pub closed_at: Option<Offset>,
     /// The measured backlog, or `None` if the replica needs no compaction at all.
-    pub measured: Option<Box<BacklogMeasurement>>,
-    pub trouble: Option<CompactionFailure>,
+    pub measurement: Option<Box<BacklogMeasurement>>,
+    pub failure: Option<CompactionFailure>,
 }
 
 #[derive(Debug)]
@@ -99,9 +99,9 @@ pub enum CompactionRunOutcome {
 
 #[derive(Debug, Clone)]
 pub(super) struct PendingBacklogMeasurement {
-    kept_from: Offset,
+    keep_tombstones_from: Offset,
     /// The reason why tombstones must be kept although they are old enough to expire on this replica.
-    held: Option<String>,
+    hold_reason: Option<String>,
 }
 
 /// A compaction run that is queued or active.
@@ -120,9 +120,9 @@ pub(super) enum CompactionRequestState {
     /// The request has been accepted, and the active segment still has to be closed.
     New,
     /// The active segment has been closed at this offset, up to which the log is to be compacted.
-    Upto(Offset),
+    SegmentClosedAt(Offset),
     /// The compaction run has finished. The next housekeeping run removes the segments that the cold files now cover.
-    Passed,
+    Compacted,
 }
 
 impl HistoryStateMachine {
@@ -131,42 +131,42 @@ impl HistoryStateMachine {
     pub fn plan_housekeeping(
         &mut self,
         followers: &FollowerTracker,
-        facts: &HistoryInputs<'_>,
-    ) -> (HousekeepingPlan, Vec<Command>) {
+        inputs: &HistoryInputs<'_>,
+    ) -> (HousekeepingPlan, Vec<HistoryCommand>) {
         let mut plan = HousekeepingPlan::default();
         let mut commands = Vec::new();
-        if facts.is_held {
+        if inputs.is_held_by_backup {
             return (plan, commands);
         }
-        plan.discards_copies = self.forget_stale_copies(facts.now);
+        plan.discards_copies = self.forget_stale_copies(inputs.now);
         // A tiered replica need not wait for current settings, because it removes only local copies of records that are
         // in the object store.
-        self.awaits_settings = !facts.has_current_settings && self.tier.is_none();
+        self.awaits_settings = !inputs.has_current_settings && self.tier.is_none();
         plan.removal = Some(RemovalConstraints {
             applies_limits: !self.awaits_settings,
-            keeps_list: self.wanted.is_some() || self.is_copying,
-            is_passing: self.pass.is_some(),
-            granted: self.tier.as_ref().map(TierState::granted),
+            keeps_list: self.pending_copy.is_some() || self.is_copying,
+            is_compacting: self.compaction.is_some(),
+            uploaded_before: self.tier.as_ref().map(TierState::removable_before),
         });
         if !self.is_busy() {
-            self.take_request(facts.requests);
+            self.take_request(inputs.compaction_requests);
             plan.closes_segment = self.request == CompactionRequestState::New;
-            plan.measure = self.plan_measure(followers, facts, &mut commands);
+            plan.measure = self.plan_measure(followers, inputs, &mut commands);
         }
         (plan, commands)
     }
 
     /// Whether the file that a compaction run has written may be added to the list of cold files.
     pub fn may_list(&self) -> bool {
-        self.pass.is_some_and(|pass| !pass.is_cancelled)
+        self.compaction.is_some_and(|pass| !pass.is_cancelled)
     }
 
     /// Cancels the compaction run, and discards any pending backlog measurement so that it cannot start another run.
-    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<Command>) {
+    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<HistoryCommand>) {
         self.measuring = None;
-        if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
+        if let Some(pass) = self.compaction.as_mut().filter(|pass| !pass.is_cancelled) {
             pass.is_cancelled = true;
-            out.push(Command::Cancel);
+            out.push(HistoryCommand::Cancel);
         }
     }
 
@@ -176,20 +176,22 @@ impl HistoryStateMachine {
     }
 
     pub(super) fn is_requested(&self, requests: u64) -> bool {
-        self.request != CompactionRequestState::None || requests > self.requests_taken
+        self.request != CompactionRequestState::None || requests > self.accepted_requests
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.pass.is_some() || self.wanted.is_some() || self.is_copying
+        self.compaction.is_some() || self.pending_copy.is_some() || self.is_copying
     }
 
     /// Accepts new client requests. A request that arrives during a compaction run gets a run of its own.
     fn take_request(&mut self, requests: u64) {
-        if requests > self.requests_taken {
+        if requests > self.accepted_requests {
             self.request = CompactionRequestState::New;
-            self.requests_taken = requests;
+            self.accepted_requests = requests;
             self.expiry.discard_response();
-        } else if self.request == CompactionRequestState::Passed && self.status.state.is_trouble() {
+        } else if self.request == CompactionRequestState::Compacted
+            && self.status.state.is_trouble()
+        {
             // The requested compaction run has failed, so the request is over. The status keeps showing the failure.
             self.request = CompactionRequestState::None;
         }
@@ -198,36 +200,38 @@ impl HistoryStateMachine {
     fn plan_measure(
         &mut self,
         followers: &FollowerTracker,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Option<BacklogMeasurementPlan> {
-        if !matches!(self.request, CompactionRequestState::New | CompactionRequestState::Upto(_))
-            && facts.now < self.retry_at
+        if !matches!(
+            self.request,
+            CompactionRequestState::New | CompactionRequestState::SegmentClosedAt(_)
+        ) && inputs.now < self.retry_at
         {
             return None;
         }
-        let Some(measuring) = self.resolve_tombstone_limit(facts, out) else {
+        let Some(measuring) = self.resolve_tombstone_limit(inputs, out) else {
             // The other replicas have not yet reported which tombstones may expire. Their response triggers another
             // housekeeping run.
             self.wants_reminder = true;
             return None;
         };
-        if !(self.policy.has_passes || facts.wants_purge) {
+        if !(self.policy.is_compaction_enabled || inputs.wants_purge) {
             // Compaction may have been turned off after a client requested it.
             self.request = CompactionRequestState::None;
             let (state, reason) = not_compacted();
-            self.record_wait_reason(state, reason, measuring.held);
+            self.record_wait_reason(state, reason, measuring.hold_reason);
             return None;
         }
-        if !facts.is_current || !facts.has_current_settings {
+        if !inputs.is_current || !inputs.has_current_settings {
             let reason = "compaction waits until the node has caught up with the catalogue";
-            self.record_wait_reason(State::Queued, reason.into(), measuring.held);
+            self.record_wait_reason(State::Queued, reason.into(), measuring.hold_reason);
             return None;
         }
         let follower =
-            followers.furthest_behind(self.request != CompactionRequestState::None, facts.now);
+            followers.furthest_behind(self.request != CompactionRequestState::None, inputs.now);
         Some(BacklogMeasurementPlan {
-            kept_from: self.measuring.insert(measuring).kept_from,
+            keep_tombstones_from: self.measuring.insert(measuring).keep_tombstones_from,
             follower,
         })
     }
@@ -235,51 +239,62 @@ impl HistoryStateMachine {
     /// Determines which tombstones must be kept. Returns `None` while waiting for the other replicas.
     fn resolve_tombstone_limit(
         &mut self,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Option<PendingBacklogMeasurement> {
-        let due = |retention| Some((retention, facts.cold.oldest_due(retention, facts.wall)?));
+        let due = |retention| Some((retention, inputs.cold.oldest_due(retention, inputs.wall)?));
         let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
-            return Some(PendingBacklogMeasurement { kept_from: Offset(0), held: None });
+            return Some(PendingBacklogMeasurement {
+                keep_tombstones_from: Offset(0),
+                hold_reason: None,
+            });
         };
-        let limit = self.expiry.take(retention, facts.now);
-        out.extend(self.expiry.is_awaiting_response().then_some(Command::AskReplicas));
-        let TombstoneExpiryLimit { kept_from, reason } = limit?;
-        Some(PendingBacklogMeasurement { kept_from, held: (kept_from < due).then_some(reason) })
+        let limit = self.expiry.take(retention, inputs.now);
+        out.extend(
+            self.expiry.is_awaiting_response().then_some(HistoryCommand::RequestExpiryLimit),
+        );
+        let TombstoneExpiryLimit { kept_from: keep_tombstones_from, reason } = limit?;
+        Some(PendingBacklogMeasurement {
+            keep_tombstones_from,
+            hold_reason: (keep_tombstones_from < due).then_some(reason),
+        })
     }
 
     pub(super) fn on_housekeeping_done(
         &mut self,
         done: HousekeepingOutcome,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let measuring = self.measuring.take();
         if let Some(end) = done.closed_at {
-            self.request = CompactionRequestState::Upto(end);
+            self.request = CompactionRequestState::SegmentClosedAt(end);
         }
-        if let Some(trouble) = done.trouble {
+        if let Some(trouble) = done.failure {
             self.request = CompactionRequestState::None;
-            return self.record_failure(trouble, facts.now);
+            return self.record_failure(trouble, inputs.now);
         }
-        if done.is_held || facts.is_held {
+        if done.is_held_by_backup || inputs.is_held_by_backup {
             return self.defer_for_backup();
         }
-        let Some(PendingBacklogMeasurement { kept_from, held }) = measuring else { return };
-        let decided = done.measured.ok_or_else(not_compacted);
-        match decided.and_then(|measured| self.decide(&measured, facts)) {
-            Ok((until, _)) if until > facts.compactable => {
+        let Some(PendingBacklogMeasurement { keep_tombstones_from, hold_reason }) = measuring
+        else {
+            return;
+        };
+        let decided = done.measurement.ok_or_else(not_compacted);
+        match decided.and_then(|measured| self.decide(&measured, inputs)) {
+            Ok((until, _)) if until > inputs.compactable => {
                 let reason = "compaction waits until the key index has read the closed segments";
-                self.record_wait_reason(State::Queued, reason.into(), held);
+                self.record_wait_reason(State::Queued, reason.into(), hold_reason);
             }
             Ok((until, is_requested)) => {
-                self.pass = Some(CompactionRunState { is_requested, is_cancelled: false });
+                self.compaction = Some(CompactionRunState { is_requested, is_cancelled: false });
                 self.retry_at = Duration::ZERO;
                 self.enter_state(State::Queued, "compaction is queued behind other partitions");
                 self.end_request();
-                out.push(Command::Pass { until, kept_from });
+                out.push(HistoryCommand::Compact { until, keep_tombstones_from });
             }
-            Err((state, reason)) => self.record_wait_reason(state, reason, held),
+            Err((state, reason)) => self.record_wait_reason(state, reason, hold_reason),
         }
     }
 
@@ -288,17 +303,17 @@ impl HistoryStateMachine {
     fn decide(
         &mut self,
         it: &BacklogMeasurement,
-        facts: &HistoryInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> Result<(Offset, bool), (State, String)> {
         let backlog = &it.backlog;
-        let now = facts.now;
+        let now = inputs.now;
         self.status.dirty_bytes =
             backlog.dirty_bytes + backlog.young_bytes + backlog.unstable_bytes;
         self.status.open_bytes = backlog.open_bytes;
         let needed = match it.follower {
             Some((node, None)) => {
                 return Err(waits_for(
-                    &facts.names.of(node),
+                    &inputs.names.of(node),
                     "copies the cold files, or is about to",
                 ));
             }
@@ -307,7 +322,7 @@ impl HistoryStateMachine {
         };
         let held_by = if needed < it.stable { it.follower.map(|(node, _)| node) } else { None };
         // Clamp the requested offset to the log's end, because the log may have been truncated since the request.
-        if matches!(self.request, CompactionRequestState::Upto(end) if end.min(it.log_end) <= it.committed.min(needed))
+        if matches!(self.request, CompactionRequestState::SegmentClosedAt(end) if end.min(it.log_end) <= it.committed.min(needed))
         {
             return Ok((backlog.until, true));
         }
@@ -317,7 +332,7 @@ impl HistoryStateMachine {
                 (State::Queued, "compaction changed nothing; it runs again soon".into())
             }
             (_, Some(node)) if backlog.unstable_bytes > 0 => {
-                waits_for(&facts.names.of(node), "still needs records of closed segments")
+                waits_for(&inputs.names.of(node), "still needs records of closed segments")
             }
             (Verdict::Wait(wait), _) => (state_of(&wait), wait.to_string()),
             (Verdict::CloseSegment, _) => {
@@ -326,17 +341,20 @@ impl HistoryStateMachine {
         })
     }
 
-    /// Records in the status why compaction is waiting. `held` says why other replicas keep tombstones from expiring.
-    fn record_wait_reason(&mut self, state: State, reason: String, held: Option<String>) {
+    /// Records in the status why compaction is waiting. `hold_reason` says why other replicas keep tombstones from expiring.
+    fn record_wait_reason(&mut self, state: State, reason: String, hold_reason: Option<String>) {
         let is_soon = matches!(state, State::Follower | State::Transaction | State::Queued);
-        self.wants_reminder = is_soon || self.policy.has_short_times;
-        match (state, held) {
+        self.wants_reminder = is_soon || self.policy.has_short_deadlines;
+        match (state, hold_reason) {
             (_, None) => self.enter_state(state, reason),
-            (State::Clean, Some(held)) => {
-                self.enter_state(State::Tombstones, format!("tombstones stay because {held}"));
+            (State::Clean, Some(hold_reason)) => {
+                self.enter_state(
+                    State::Tombstones,
+                    format!("tombstones stay because {hold_reason}"),
+                );
             }
-            (_, Some(held)) => {
-                self.enter_state(state, format!("{reason}; tombstones stay because {held}"));
+            (_, Some(hold_reason)) => {
+                self.enter_state(state, format!("{reason}; tombstones stay because {hold_reason}"));
             }
         }
         self.end_request();
@@ -345,13 +363,13 @@ impl HistoryStateMachine {
     /// Records that housekeeping was deferred for a backup, so that it is retried even without new writes.
     fn defer_for_backup(&mut self) {
         self.wants_reminder = true;
-        if self.policy.has_passes && !self.status.state.is_trouble() {
+        if self.policy.is_compaction_enabled && !self.status.state.is_trouble() {
             self.enter_state(State::Queued, "compaction waits until a backup has finished");
         }
     }
 
     fn end_request(&mut self) {
-        if self.request == CompactionRequestState::Passed {
+        if self.request == CompactionRequestState::Compacted {
             self.request = CompactionRequestState::None;
         }
     }
@@ -365,36 +383,36 @@ impl HistoryStateMachine {
     pub(super) fn on_compaction_ended(
         &mut self,
         outcome: CompactionRunOutcome,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
-        let Some(pass) = self.pass.take() else { return };
+        let Some(pass) = self.compaction.take() else { return };
         let (has_ended, needs_pause) = match outcome {
             CompactionRunOutcome::Finished { took, has_changed } => {
                 self.status.passes += 1;
-                self.status.last_pass = Some(facts.wall);
+                self.status.last_pass = Some(inputs.wall);
                 self.status.last_pass_took = took;
                 (true, !has_changed)
             }
             CompactionRunOutcome::Abandoned { has_changed } => (false, !has_changed),
             CompactionRunOutcome::Failed(trouble) => {
-                self.record_failure(trouble, facts.now);
+                self.record_failure(trouble, inputs.now);
                 (true, false)
             }
             CompactionRunOutcome::Dropped => (false, false),
             CompactionRunOutcome::Rejected(trouble) => {
-                self.record_failure(trouble, facts.now);
-                self.retry_at = facts.now + RETRY_AFTER_REJECTION;
+                self.record_failure(trouble, inputs.now);
+                self.retry_at = inputs.now + RETRY_AFTER_REJECTION;
                 (true, false)
             }
         };
         if needs_pause {
-            self.pause_until = facts.now + PAUSE;
+            self.pause_until = inputs.now + NO_CHANGE_BACKOFF;
         }
         if pass.is_requested && has_ended {
-            self.request = CompactionRequestState::Passed;
+            self.request = CompactionRequestState::Compacted;
         }
-        out.push(Command::Housekeep);
+        out.push(HistoryCommand::RunHousekeeping);
     }
 }
 
@@ -402,8 +420,8 @@ fn not_compacted() -> (State, String) {
     (State::Off, "the topic is not compacted".into())
 }
 
-fn waits_for(node: &str, why: &str) -> (State, String) {
-    (State::Follower, format!("compaction waits for the follower on {node}, which {why}"))
+fn waits_for(node: &str, reason: &str) -> (State, String) {
+    (State::Follower, format!("compaction waits for the follower on {node}, which {reason}"))
 }
 
 const fn state_of(wait: &Wait) -> State {

@@ -36,7 +36,7 @@ impl LocalRecords for FakeLocalRecords {
 
 /// The work that commands have started.
 #[derive(Default)]
-struct WorkInProgress {
+struct PendingHistoryTasks {
     housekeeping: Option<HousekeepingPlan>,
     pass: bool,
     copy: Option<Arc<ColdCopySource>>,
@@ -46,7 +46,7 @@ struct WorkInProgress {
 
 struct HistorySimulation {
     history: HistoryStateMachine,
-    running: WorkInProgress,
+    running: PendingHistoryTasks,
     disk: FakeLocalRecords,
     store: PartitionObjectListing,
     is_held: bool,
@@ -63,13 +63,14 @@ struct HistorySimulation {
 impl HistorySimulation {
     fn new(seed: u64, is_tiered: bool) -> Self {
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
-        let policy = HistoryPolicy { has_passes: !is_tiered, ..HistoryPolicy::default() };
+        let policy =
+            HistoryPolicy { is_compaction_enabled: !is_tiered, ..HistoryPolicy::default() };
         let mut world = Self {
             history: HistoryStateMachine::new(
                 policy,
                 is_tiered.then(|| TierState::new(retention, true)),
             ),
-            running: WorkInProgress::default(),
+            running: PendingHistoryTasks::default(),
             disk: FakeLocalRecords { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
             is_held: false,
@@ -94,18 +95,18 @@ impl HistorySimulation {
             now: self.now,
             wall: Timestamp(0),
             instant: self.began + self.now,
-            is_held: self.is_held,
-            names: &duramen_api::names::Names::default(),
+            is_held_by_backup: self.is_held,
+            names: &duramen_api::names::NodeNameLookup::default(),
             is_current: true,
             has_current_settings: self.has_current_settings,
-            requests: self.requests,
+            compaction_requests: self.requests,
             wants_purge: false,
             cold: &ColdList::default(),
             local: Some(&self.disk),
             stable: self.disk.closed_end,
             compactable: Offset(u64::MAX),
-            deleted: Offset(0),
-            led: self.leads.then_some(Term(1)),
+            deleted_before: Offset(0),
+            leader_term: self.leads.then_some(Term(1)),
         };
         decide(&mut self.history, &facts)
     }
@@ -115,18 +116,18 @@ impl HistorySimulation {
         for command in self.decide(|history, facts| history.step(event, facts)) {
             let running = &mut self.running;
             match command {
-                Command::Pass { .. } => {
+                HistoryCommand::Compact { .. } => {
                     assert!(!running.pass && running.copy.is_none() && !self.is_held);
                     running.pass = true;
                 }
-                Command::Copy(source) => {
+                HistoryCommand::Copy(source) => {
                     assert!(running.copy.replace(source).is_none() && !running.pass);
                 }
-                Command::AwaitTurn { may_upload } => {
+                HistoryCommand::AcquireStorePermit { may_upload } => {
                     assert!(!running.turns.contains(&may_upload));
                     running.turns.push(may_upload);
                 }
-                Command::Store(request) => {
+                HistoryCommand::Store(request) => {
                     let removes =
                         matches!(request, StoreRequest::StartAt(_) | StoreRequest::Delete(_));
                     assert!(!(removes && self.is_held), "{request:?} during a backup");
@@ -148,7 +149,8 @@ impl HistorySimulation {
     }
 
     fn change_settings(&mut self, has_passes: bool) {
-        let policy = HistoryPolicy { has_passes, ..HistoryPolicy::default() };
+        let policy =
+            HistoryPolicy { is_compaction_enabled: has_passes, ..HistoryPolicy::default() };
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
         let tier = self.history.tier().map(|_| TierSettings { retention, has_store: true });
         self.tell(Event::SettingsChanged { policy, tier, has_new_rules: true });
@@ -160,7 +162,7 @@ impl HistorySimulation {
         match self.chance.below(40) {
             0 => self.is_held = self.chance.below(3) == 0,
             1 => self.leads = self.chance.below(3) > 0,
-            2 => self.requests += u64::from(self.history.policy.has_passes),
+            2 => self.requests += u64::from(self.history.policy.is_compaction_enabled),
             3 if self.fault(4) => {
                 let mut list = ColdList::default();
                 list.end = Offset(1 + self.chance.below(2));
@@ -170,7 +172,7 @@ impl HistorySimulation {
             4 if self.fault(2) => self.tell(Event::Resetting),
             5 if self.fault(10) => {
                 self.history = self.history.restarted();
-                self.running = WorkInProgress::default();
+                self.running = PendingHistoryTasks::default();
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,
@@ -223,7 +225,7 @@ impl HistorySimulation {
             let (plan, _) =
                 self.decide(|history, facts| history.plan_housekeeping(&followers, facts));
             assert_eq!(plan.removal.is_none(), self.is_held);
-            assert!(plan.removal.is_none_or(|it| it.is_passing == self.running.pass));
+            assert!(plan.removal.is_none_or(|it| it.is_compacting == self.running.pass));
             let is_copying = self.running.copy.is_some();
             assert!(
                 !is_copying || !plan.discards_copies && plan.removal.is_none_or(|it| it.keeps_list)
@@ -232,7 +234,7 @@ impl HistorySimulation {
             return None;
         };
         let end = self.disk.closed_end;
-        let granted = plan.removal.and_then(|it| it.granted);
+        let granted = plan.removal.and_then(|it| it.uploaded_before);
         if let Some(granted) = granted {
             assert!(granted <= self.store.contiguous_end(self.store.start()), "records are lost");
             self.disk.start = self.disk.start.max(granted);
@@ -249,11 +251,11 @@ impl HistorySimulation {
             follower,
         };
         Some(Event::Housekept(HousekeepingOutcome {
-            is_held: plan.removal.is_none(),
-            wanted: granted.map(|_| end),
+            is_held_by_backup: plan.removal.is_none(),
+            retention_target: granted.map(|_| end),
             closed_at: plan.closes_segment.then_some(end),
-            measured: plan.measure.map(|_| Box::new(measured)),
-            trouble: None,
+            measurement: plan.measure.map(|_| Box::new(measured)),
+            failure: None,
         }))
     }
 

@@ -25,14 +25,14 @@ const PARTITION: u32 = 0;
 /// can serve lookups without contacting another node.
 const REPLICATION_FACTOR: u32 = 7;
 /// The timeout for a request, including the creation of the topic at the first registration.
-const CREATION_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle to this node's service directory. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeServiceDirectory {
     topics: NodeTopics,
     hosts: Arc<ServiceHosts<Directory>>,
-    known: Registrations,
+    registrations: Registrations,
     clock: Arc<dyn Clock>,
 }
 
@@ -48,7 +48,7 @@ impl NodeServiceDirectory {
         let of_host = known.clone();
         let create = move |_, _| Directory::new(of_host.clone());
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
-        Self { topics, hosts, known, clock }
+        Self { topics, hosts, registrations: known, clock }
     }
 
     /// Starts the task that runs the service directory, as a child of `root`.
@@ -70,7 +70,7 @@ impl NodeServiceDirectory {
         let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
         created.map(drop).map_err(|error| {
             DirectoryError::NotNow(match error {
-                ServiceTopicError::TooEarly => format!("services cannot be registered yet: {error}"),
+                ServiceTopicError::UpgradeRequired => format!("services cannot be registered yet: {error}"),
                 ServiceTopicError::NameTaken => format!(
                     "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
                 ),
@@ -104,9 +104,9 @@ impl NodeServiceDirectory {
             }
             let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
             if let Some(host) = host
-                && let Ok(answer) = host.request(request.clone()).await
+                && let Ok(response) = host.request(request.clone()).await
             {
-                return answer;
+                return response;
             }
             let group = self.topic().map(|topic| GroupId::partition_of(topic, PARTITION));
             wait.next_attempt(group).await;
@@ -115,15 +115,15 @@ impl NodeServiceDirectory {
 }
 
 impl DirectoryApi for NodeServiceDirectory {
-    fn ask(
+    fn send_request(
         &self,
         request: DirectoryRequest,
     ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>> {
         let directory = self.clone();
         Box::pin(async move {
-            let asked = directory.send_to_leader(request);
-            let answered = tokio::time::timeout(CREATION_MAX, asked).await;
-            answered.unwrap_or(Err(DirectoryError::Busy))
+            let pending = directory.send_to_leader(request);
+            let result = tokio::time::timeout(REQUEST_TIMEOUT, pending).await;
+            result.unwrap_or(Err(DirectoryError::Busy))
         })
     }
 
@@ -131,10 +131,10 @@ impl DirectoryApi for NodeServiceDirectory {
         // Without the topic, nothing was ever registered.
         let Some(topic) = self.topic() else { return Some(Vec::new()) };
         self.hosts.get(topic, PARTITION)?;
-        Some(self.known.find(service, self.clock.wall()))
+        Some(self.registrations.find(service, self.clock.wall()))
     }
 
     fn list(&self) -> Vec<Registration> {
-        self.known.list(None, self.clock.wall())
+        self.registrations.list(None, self.clock.wall())
     }
 }

@@ -27,17 +27,17 @@ use tokio::sync::watch;
 
 /// The delay after a failure to create a service's internal topic. Without it, every client request would trigger
 /// another attempt.
-const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+const CREATE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The delay before a service is started again on a partition whose replica has stopped. The stopped replica stays in
 /// the node's registry for a moment, so an immediate retry would find it again.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RESTART_DELAY: Duration = Duration::from_millis(50);
 
 /// An error that prevented the creation of a service's topic.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceTopicError {
     /// Some nodes do not support internal topics yet.
     #[error("upgrade all nodes, then run `duramen cluster finish-upgrade`")]
-    TooEarly,
+    UpgradeRequired,
     /// The name belongs to a user's topic or to another service.
     #[error("there is another topic of this name")]
     NameTaken,
@@ -96,7 +96,7 @@ pub(crate) struct ServiceHosts<S: Service> {
     /// manages them.
     actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
     /// A number that identifies the current run of the service's task, or `None` while the task is not running.
-    task: watch::Sender<Option<u64>>,
+    task_incarnation: watch::Sender<Option<u64>>,
     task_starts: AtomicU64,
 }
 
@@ -110,7 +110,16 @@ impl<S: Service> ServiceHosts<S> {
         let create = Box::new(create);
         let running = ArcSwap::default();
         let (actors, task, task_starts) = Default::default();
-        Arc::new(Self { service, topics, clock, create, running, actors, task, task_starts })
+        Arc::new(Self {
+            service,
+            topics,
+            clock,
+            create,
+            running,
+            actors,
+            task_incarnation: task,
+            task_starts,
+        })
     }
 
     /// Returns the service's handle for a partition, if this node has a replica of it.
@@ -161,7 +170,7 @@ impl<S: Service> ServiceHosts<S> {
         until_complete(self.topics.control()).await;
         let control = self.topics.control();
         if control.catalogue().protocol < INTERNAL_SINCE {
-            return Err(ServiceTopicError::TooEarly);
+            return Err(ServiceTopicError::UpgradeRequired);
         }
         let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());
         let command =
@@ -208,26 +217,27 @@ impl<S: Service> ServiceHosts<S> {
         step.end(created.is_ok());
         if let Err(error) = created {
             warn!(logger, "{what} cannot be used: their topic was not created"; "error" => with_causes(&error));
-            tokio::time::sleep(REJECTED_PAUSE).await;
+            tokio::time::sleep(CREATE_RETRY_DELAY).await;
         }
     }
 
     /// Keeps the service running on each local replica of its internal topics, until the node stops.
-    pub async fn run(self: Arc<Self>, place: ServiceHostPlacement) {
+    pub async fn run(self: Arc<Self>, placement: ServiceHostPlacement) {
         let start = self.task_starts.fetch_add(1, Ordering::Relaxed);
-        self.task.send_replace(Some(start));
+        self.task_incarnation.send_replace(Some(start));
         // On exit, mark the task as stopped only if it has not been restarted. A task on a hung thread may exit long
         // after its replacement has started.
         let _running = OnDrop(|| {
-            self.task.send_if_modified(|task| task.take_if(|it| *it == start).is_some());
+            self.task_incarnation
+                .send_if_modified(|task| task.take_if(|it| *it == start).is_some());
         });
         let mut catalogues = self.topics.control().watch();
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
-            let is_complete = self.reconcile_hosts(&catalogue, &place).await;
+            let is_complete = self.reconcile_hosts(&catalogue, &placement).await;
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(AGAIN_AFTER), if !is_complete => {}
+                () = tokio::time::sleep(RESTART_DELAY), if !is_complete => {}
             }
         }
     }
@@ -237,9 +247,9 @@ impl<S: Service> ServiceHosts<S> {
     async fn reconcile_hosts(
         self: &Arc<Self>,
         catalogue: &Catalogue,
-        place: &ServiceHostPlacement,
+        placement: &ServiceHostPlacement,
     ) -> bool {
-        let parent = &place.parent;
+        let parent = &placement.parent;
         let me = self.topics.control().node();
         let mut wanted = BTreeMap::new();
         for (name, topic) in self.topics_in(catalogue) {
@@ -262,7 +272,7 @@ impl<S: Service> ServiceHosts<S> {
             let hosted = *hosted;
             let this = Arc::clone(self);
             let path = parent.path().child(&name);
-            if task::try_spawn(parent, name, place.thread(), move || {
+            if task::try_spawn(parent, name, placement.thread(), move || {
                 Arc::clone(&this).run_host(hosted)
             })
             .is_ok()
@@ -275,13 +285,13 @@ impl<S: Service> ServiceHosts<S> {
 
     /// Runs the service on one partition, whenever the service's task is running and this node has a replica.
     async fn run_host(self: Arc<Self>, hosted: HostedPartition) {
-        let mut task = self.task.subscribe();
+        let mut task = self.task_incarnation.subscribe();
         while task.wait_for(Option::is_some).await.is_ok() {
             tokio::select! {
                 biased;
                 _ = task.changed() => {}
                 // The replica has left this node.
-                () = self.serve(hosted) => tokio::time::sleep(AGAIN_AFTER).await,
+                () = self.serve(hosted) => tokio::time::sleep(RESTART_DELAY).await,
             }
         }
     }

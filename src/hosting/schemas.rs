@@ -5,7 +5,7 @@ use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlError;
 use duramen_api::schemas::{
-    Registry, RegistryEdit, SERVICE, SchemasApi, SchemasError, SchemasFuture,
+    RegistryEdit, RegistryState, SERVICE, SchemasApi, SchemasError, SchemasFuture,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::TERM_STEP;
@@ -71,7 +71,7 @@ impl NodeSchemaRegistry {
         }
     }
 
-    async fn snapshot(self) -> Result<Arc<Registry>, SchemasError> {
+    async fn snapshot(self) -> Result<Arc<RegistryState>, SchemasError> {
         if self.topic().is_none() {
             // Bring the catalogue up to date, because the registry's topic may exist without this node knowing yet.
             self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
@@ -85,12 +85,12 @@ impl NodeSchemaRegistry {
 
     async fn store(
         self,
-        seen: Arc<Registry>,
+        seen: Arc<RegistryState>,
         edits: Vec<RegistryEdit>,
     ) -> Result<bool, SchemasError> {
         let Some((name, id)) = self.topic() else { return self.create().await.map(|()| false) };
         match self.host(&name, id)?.request(SchemaStoreRequest::Write(seen, edits)).await {
-            Ok(answer) => Ok(matches!(answer, SchemaStoreResponse::Written)),
+            Ok(response) => Ok(matches!(response, SchemaStoreResponse::Written)),
             Err(ServiceUnavailable::Busy) => Err(SchemasError::NoLeader),
             Err(ServiceUnavailable::NotLeader) => Err(SchemasError::Unknown),
         }
@@ -98,11 +98,11 @@ impl NodeSchemaRegistry {
 
     async fn create(&self) -> Result<(), SchemasError> {
         let catalogue = self.topics.control().catalogue();
-        let not_now = |why: &ServiceTopicError| {
-            SchemasError::NotNow(format!("schemas cannot be stored yet: {why}"))
+        let not_now = |reason: &ServiceTopicError| {
+            SchemasError::NotNow(format!("schemas cannot be stored yet: {reason}"))
         };
         if catalogue.protocol < SCHEMAS_SINCE {
-            return Err(not_now(&ServiceTopicError::TooEarly));
+            return Err(not_now(&ServiceTopicError::UpgradeRequired));
         }
         let is_free = |name: &TopicName| {
             catalogue.topics.get(name).is_none_or(|topic| topic.internal() == Some(SERVICE))
@@ -125,11 +125,11 @@ impl NodeSchemaRegistry {
 }
 
 impl SchemasApi for NodeSchemaRegistry {
-    fn read(&self) -> SchemasFuture<Arc<Registry>> {
+    fn read(&self) -> SchemasFuture<Arc<RegistryState>> {
         Box::pin(self.clone().snapshot())
     }
 
-    fn write(&self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool> {
+    fn write(&self, seen: Arc<RegistryState>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool> {
         Box::pin(self.clone().store(seen, edits))
     }
 

@@ -5,7 +5,7 @@ use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::peers::links::{NodeLinks, OWN};
+use duramen_frontends::peers::links::{ON_OWN_BEHALF, PeerConnectionPool};
 use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_model::NodeId;
 use futures_util::future::BoxFuture;
@@ -16,17 +16,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for another node's report on its replicas.
-const REPORT_MAX: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct NodeIntegrityService {
     checker: Arc<IntegrityChecker>,
     topics: NodeTopics,
-    links: NodeLinks,
+    links: PeerConnectionPool,
 }
 
 impl NodeIntegrityService {
-    pub fn new(checker: Arc<IntegrityChecker>, topics: NodeTopics, links: NodeLinks) -> Self {
+    pub fn new(
+        checker: Arc<IntegrityChecker>,
+        topics: NodeTopics,
+        links: PeerConnectionPool,
+    ) -> Self {
         Self { checker, topics, links }
     }
 
@@ -40,8 +44,8 @@ impl NodeIntegrityService {
             Some(CheckRequestState::Running { done_bytes }) => {
                 ("running", done_bytes, String::new())
             }
-            Some(CheckRequestState::Ended(Ok(()))) => ("done", size_bytes, String::new()),
-            Some(CheckRequestState::Ended(Err(why))) => ("failed", 0, why),
+            Some(CheckRequestState::Finished(Ok(()))) => ("done", size_bytes, String::new()),
+            Some(CheckRequestState::Finished(Err(reason))) => ("failed", 0, reason),
         };
         let copying = target.handle.as_ref().and_then(|handle| handle.compaction());
         pb::ReplicaCheck {
@@ -64,16 +68,22 @@ impl NodeIntegrityService {
         address: &str,
         request: pb::CheckRequest,
     ) -> Result<pb::ReplicaChecks, String> {
-        let answer = self.links.ask(address, REPORT_MAX, OWN, request, |to, request| async {
-            PeerClient::new(to).max_decoding_message_size(usize::MAX).check(request).await
-        });
-        let answer = answer.await.map_err(|error| error.to_string())?;
-        pb::ReplicaChecks::decode(answer.replicas).map_err(|error| error.to_string())
+        let response = self.links.call_idempotent(
+            address,
+            REPORT_TIMEOUT,
+            ON_OWN_BEHALF,
+            request,
+            |to, request| async {
+                PeerClient::new(to).max_decoding_message_size(usize::MAX).check(request).await
+            },
+        );
+        let response = response.await.map_err(|error| error.to_string())?;
+        pb::ReplicaChecks::decode(response.replicas).map_err(|error| error.to_string())
     }
 }
 
 impl IntegrityApi for NodeIntegrityService {
-    fn here(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck> {
+    fn local_status(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck> {
         let mut targets = self.checker.targets();
         let mut requests = self.checker.requests.lock();
         requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
@@ -87,7 +97,7 @@ impl IntegrityApi for NodeIntegrityService {
         targets.iter().map(|target| self.report(target)).collect()
     }
 
-    fn at(
+    fn node_status(
         &self,
         node: NodeId,
         groups: RangeInclusive<u64>,
@@ -95,15 +105,16 @@ impl IntegrityApi for NodeIntegrityService {
     ) -> BoxFuture<'_, Result<Vec<pb::ReplicaCheck>, String>> {
         Box::pin(async move {
             if self.topics.control().node() == Some(node) {
-                return Ok(self.here(groups, start));
+                return Ok(self.local_status(groups, start));
             }
             let cluster_id = self.topics.control().catalogue().cluster_id.clone();
             let (first_group, last_group) = groups.into_inner();
             let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
             let address = self.topics.address_of(node);
-            let answer = self.request_remote_check(&address, request).await;
-            let failed = |why| format!("{} cannot be queried: {why}", self.topics.name_of(node));
-            Ok(answer.map_err(failed)?.replicas)
+            let response = self.request_remote_check(&address, request).await;
+            let failed =
+                |reason| format!("{} cannot be queried: {reason}", self.topics.name_of(node));
+            Ok(response.map_err(failed)?.replicas)
         })
     }
 }

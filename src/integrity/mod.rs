@@ -14,7 +14,7 @@ pub(crate) use api::NodeIntegrityService;
 
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
-use crate::log::scrub::{Files, Suspects};
+use crate::log::scrub::{ReplicaFileSet, SuspectFiles};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaContext;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
@@ -45,16 +45,16 @@ type CheckedReplicaKey = (u64, u32);
 pub(crate) struct IntegrityChecker {
     partitions: LocalReplicaRegistry,
     controller: Arc<OnceLock<PartitionHandle>>,
-    suspects: Arc<Suspects>,
+    suspects: Arc<SuspectFiles>,
     settings: CheckSettings,
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     logger: Logger,
     /// The path of the file that stores `record`.
     path: PathBuf,
-    record: Mutex<PersistedCheckState>,
+    persisted_state: Mutex<PersistedCheckState>,
     /// The lock that is held while `record` is written to disk.
-    saving: Arc<tokio::sync::Mutex<()>>,
+    save_lock: Arc<tokio::sync::Mutex<()>>,
     /// The requested checks, at most one per replica.
     requests: Mutex<BTreeMap<CheckedReplicaKey, CheckRequestState>>,
     requested: Notify,
@@ -70,7 +70,7 @@ enum CheckRequestState {
         done_bytes: u64,
     },
     /// The check has finished. The result is an error if some files could not be read.
-    Ended(Result<(), String>),
+    Finished(Result<(), String>),
 }
 
 /// A replica on this node.
@@ -84,7 +84,7 @@ struct IntegrityCheckTarget {
 
 impl IntegrityCheckTarget {
     fn of(local: Arc<LocalReplica>) -> Self {
-        let key = (local.plan.group.raw(), local.plan.me.incarnation());
+        let key = (local.plan.group.raw(), local.plan.replica_id.incarnation());
         let handle = local.started().map(|started| started.handle.clone());
         Self { key, handle, local: Some(local) }
     }
@@ -103,9 +103,9 @@ impl IntegrityCheckTarget {
     }
 
     /// Returns the replica's files, or `None` if its log has not been opened yet.
-    fn files(&self) -> Option<Files> {
+    fn files(&self) -> Option<ReplicaFileSet> {
         let published = self.handle.as_ref()?.published();
-        Some(Files { log: published.view()?, cold: published.history().store() })
+        Some(ReplicaFileSet { log: published.view()?, cold: published.history().store() })
     }
 
     /// Asks the replica's log to write a checkpoint. A rejection is ignored, because the log also writes a checkpoint
@@ -130,14 +130,14 @@ impl IntegrityChecker {
         let checker = Arc::new(Self {
             partitions,
             controller,
-            suspects: Arc::clone(&context.suspects),
+            suspects: Arc::clone(&context.suspect_files),
             settings: context.settings.check.clone(),
             disk: Arc::clone(&context.disk),
             clock: Arc::clone(&context.clock),
-            record: Mutex::new(PersistedCheckState::load(&*context.disk, &path, &logger)),
+            persisted_state: Mutex::new(PersistedCheckState::load(&*context.disk, &path, &logger)),
             logger,
             path,
-            saving: Arc::default(),
+            save_lock: Arc::default(),
             requests: Mutex::default(),
             requested: Notify::new(),
             read_bytes: Counter::default(),
@@ -163,8 +163,8 @@ impl IntegrityChecker {
              there"
         );
         for request in self.requests.lock().values_mut() {
-            if !matches!(request, CheckRequestState::Ended(_)) {
-                *request = CheckRequestState::Ended(Err(why.clone()));
+            if !matches!(request, CheckRequestState::Finished(_)) {
+                *request = CheckRequestState::Finished(Err(why.clone()));
             }
         }
     }
@@ -187,7 +187,8 @@ impl IntegrityChecker {
 
     /// Looks the replica up again, in case `target` is stale. Returns `None` if the replica has left the node.
     fn current(&self, target: &IntegrityCheckTarget) -> Option<IntegrityCheckTarget> {
-        let Some((topic, partition)) = target.local.as_ref().and_then(|it| it.plan.place.as_ref())
+        let Some((topic, partition)) =
+            target.local.as_ref().and_then(|it| it.plan.topic_partition.as_ref())
         else {
             return self.controller_target();
         };
@@ -231,7 +232,7 @@ impl IntegrityChecker {
         if let Some(request @ CheckRequestState::Running { .. }) =
             self.requests.lock().get_mut(&target.key)
         {
-            *request = CheckRequestState::Ended(outcome);
+            *request = CheckRequestState::Finished(outcome);
         }
     }
 
@@ -256,7 +257,7 @@ impl IntegrityChecker {
                 let Some(files) = target.files() else { continue };
                 for path in paths.iter().filter(|path| path.parent() == Some(files.directory())) {
                     let listed = files.list().into_iter().find(|file| path.ends_with(&file.name));
-                    let is_new = |name: &str| !self.record.lock().has(target.key, name);
+                    let is_new = |name: &str| !self.persisted_state.lock().has(target.key, name);
                     let Some(file) = listed.filter(|file| is_new(&file.name)) else { continue };
                     let rate = self.settings.urgent_bytes_per_second;
                     if self.check_file(&target, &file, rate, &|_| {}).await.is_ok()

@@ -3,7 +3,9 @@
 use super::record::FileDamageRecord;
 use super::{IntegrityCheckTarget, IntegrityChecker};
 use crate::actors::log::Work;
-use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
+use crate::log::scrub::{
+    FileCheck, FileCheckOutcome, FileCheckStepOutcome, FileToCheck, ReplicaFileSet,
+};
 use crate::tree::task::{self, blocking};
 use duramen_api::partition::PartitionState;
 use duramen_ops::settings::ByteSize;
@@ -17,7 +19,7 @@ const STEP_BYTES_MIN: u64 = 32 << 10;
 /// The maximum number of attempts to check a file that the log keeps replacing.
 const ATTEMPTS_MAX: u32 = 3;
 /// The interval and the maximum number of polls while waiting for a replica's recovery.
-const RECOVERY_LOOKS: (Duration, u32) = (Duration::from_millis(200), 3000);
+const RECOVERY_POLLING: (Duration, u32) = (Duration::from_millis(200), 3000);
 
 impl IntegrityChecker {
     /// Waits until a replica is not recovering, and returns its files. Returns `None` if there is nothing to read,
@@ -25,9 +27,9 @@ impl IntegrityChecker {
     pub(super) async fn files_of(
         &self,
         target: &IntegrityCheckTarget,
-    ) -> Result<Option<Files>, String> {
-        let (pause, looks) = RECOVERY_LOOKS;
-        for _ in 0..looks {
+    ) -> Result<Option<ReplicaFileSet>, String> {
+        let (pause, polls) = RECOVERY_POLLING;
+        for _ in 0..polls {
             let Some(target) = self.current(target) else { return Ok(None) };
             if has_stable_files(&target) {
                 return Ok(target.files());
@@ -42,7 +44,7 @@ impl IntegrityChecker {
     pub(super) fn check_file<'a>(
         &'a self,
         target: &'a IntegrityCheckTarget,
-        file: &'a Listed,
+        file: &'a FileToCheck,
         rate: ByteSize,
         count: &'a dyn Fn(u64),
     ) -> LocalBoxFuture<'a, Result<(), String>> {
@@ -61,7 +63,7 @@ impl IntegrityChecker {
     async fn check_with_retries(
         &self,
         target: &IntegrityCheckTarget,
-        file: &Listed,
+        file: &FileToCheck,
         rate: ByteSize,
         count: &dyn Fn(u64),
     ) -> Result<(), String> {
@@ -77,23 +79,23 @@ impl IntegrityChecker {
             };
             let Some(now) = now.filter(is_same) else { continue };
             let found = match verdict {
-                Verdict::Replaced => continue,
-                Verdict::Damaged { .. } if !check.is_current() => continue,
-                Verdict::Unknown(why) => return Err(why),
-                Verdict::Intact if check.has_rebuilt_times() => {
+                FileCheckOutcome::Replaced => continue,
+                FileCheckOutcome::Damaged { .. } if !check.is_current() => continue,
+                FileCheckOutcome::Unknown(why) => return Err(why),
+                FileCheckOutcome::Intact if check.has_rebuilt_times() => {
                     info!(self.logger, "a time index was incomplete, as after a power cut, and \
                             is written again"; "partition" => now.name(), "file" => &file.name);
                     now.checkpoint();
                     None
                 }
-                Verdict::Intact => None,
-                Verdict::IndexDamaged => {
+                FileCheckOutcome::Intact => None,
+                FileCheckOutcome::IndexDamaged => {
                     warn!(self.logger, "an index was damaged, and is written again";
                             "partition" => now.name(), "file" => &file.name);
                     now.checkpoint();
                     None
                 }
-                Verdict::Damaged { offset, reason } => {
+                FileCheckOutcome::Damaged { offset, reason } => {
                     let name = file.name.clone();
                     let end = file.offsets.end.max(offset);
                     Some(FileDamageRecord { replica: now.key, name, offset, end, reason })
@@ -110,20 +112,20 @@ impl IntegrityChecker {
         mut check: FileCheck,
         rate: ByteSize,
         count: &dyn Fn(u64),
-    ) -> (Verdict, FileCheck) {
+    ) -> (FileCheckOutcome, FileCheck) {
         loop {
-            let began = self.clock.monotonic();
+            let started_at = self.clock.monotonic();
             let step;
             (step, check) = blocking(move || (check.step(), check)).await;
             let bytes = match step {
-                Step::Read(bytes) => bytes,
-                Step::Ended(verdict) => return (verdict, check),
+                FileCheckStepOutcome::Read(bytes) => bytes,
+                FileCheckStepOutcome::Ended(verdict) => return (verdict, check),
             };
             self.read_bytes.add(bytes);
             count(bytes);
             let due =
                 Duration::from_secs_f64(bytes.max(STEP_BYTES_MIN) as f64 / rate.bytes() as f64);
-            let took = self.clock.monotonic().saturating_sub(began);
+            let took = self.clock.monotonic().saturating_sub(started_at);
             tokio::time::sleep(due.saturating_sub(took)).await;
         }
     }
@@ -135,7 +137,7 @@ impl IntegrityChecker {
         file: &str,
         found: Option<FileDamageRecord>,
     ) {
-        if !self.record.lock().set(target.key, file, found.clone()) {
+        if !self.persisted_state.lock().set(target.key, file, found.clone()) {
             return;
         }
         match found {

@@ -17,7 +17,7 @@ const MAGIC: [u8; 4] = *b"DRck";
 const VERSION: u32 = 1;
 /// The maximum number of damaged files that are recorded per replica. A complete list is not needed, because a repair
 /// replaces the whole replica.
-const FINDINGS_MAX: usize = 32;
+const DAMAGED_FILES_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PersistedCheckState {
@@ -83,7 +83,9 @@ impl PersistedCheckState {
             return false;
         }
         self.findings.retain(|known| known.replica != replica || known.name != file);
-        if self.findings.iter().filter(|known| known.replica == replica).count() == FINDINGS_MAX {
+        if self.findings.iter().filter(|known| known.replica == replica).count()
+            == DAMAGED_FILES_MAX
+        {
             // Evict the replica's oldest damage record, whose file may no longer exist.
             let oldest = self.findings.iter().position(|known| known.replica == replica);
             self.findings.remove(oldest.expect("they were counted"));
@@ -98,12 +100,12 @@ impl IntegrityChecker {
     pub(super) async fn save(&self) {
         let disk = Arc::clone(&self.disk);
         let path = self.path.clone();
-        let saving = Arc::clone(&self.saving);
+        let save_lock = Arc::clone(&self.save_lock);
         // Take the lock before serialising the state, so that an older state never overwrites a newer one on disk.
-        let turn = saving.lock_owned().await;
-        let bytes = serde_json::to_vec(&*self.record.lock()).expect("plain values");
+        let guard = save_lock.lock_owned().await;
+        let bytes = serde_json::to_vec(&*self.persisted_state.lock()).expect("plain values");
         let written = blocking(move || {
-            let _turn = turn;
+            let _guard = guard;
             stable::write(&*disk, &path, MAGIC, VERSION, &bytes)
         });
         if let Err(error) = written.await {

@@ -11,7 +11,7 @@ use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
 /// The maximum number of files that the description of a replica's damage names.
-const NAMED_MAX: usize = 3;
+const LISTED_FILES_MAX: usize = 3;
 
 impl IntegrityChecker {
     /// Returns the replica's files that are known to be damaged and have not been removed since. If the replica failed
@@ -23,7 +23,7 @@ impl IntegrityChecker {
         {
             return vec![pb::DamagedFile { reason, ..Default::default() }];
         }
-        let record = self.record.lock();
+        let record = self.persisted_state.lock();
         let found = record.findings.iter().filter(|finding| finding.replica == target.key);
         let found =
             found.filter(|it| files.as_ref().is_none_or(|all| all.check(&it.name).is_some()));
@@ -63,7 +63,7 @@ impl IntegrityChecker {
             };
             let is_out_of_service = damage[0].file.is_empty();
             DamagedReplicaInfo {
-                sentence: describe_damage(&partition, &damage),
+                description: describe_damage(&partition, &damage),
                 partition,
                 advice,
                 is_out_of_service,
@@ -73,13 +73,14 @@ impl IntegrityChecker {
     }
 
     pub fn conditions(&self) -> Vec<Condition> {
-        let condition = |DamagedReplicaInfo { partition, sentence, advice, .. }| Condition {
-            kind: DAMAGE,
-            culprits: Culprit::topic_of(&partition).into_iter().collect(),
-            subject: partition,
-            sentence,
-            advice,
-        };
+        let condition =
+            |DamagedReplicaInfo { partition, description: sentence, advice, .. }| Condition {
+                kind: DAMAGE,
+                culprits: Culprit::topic_of(&partition).into_iter().collect(),
+                subject: partition,
+                sentence,
+                advice,
+            };
         self.facts().into_iter().map(condition).collect()
     }
 
@@ -100,7 +101,7 @@ impl IntegrityChecker {
         for (IntegrityCheckTarget { handle, local, .. }, _) in self.damaged() {
             let (Some(handle), Some(local)) = (handle, local) else { continue };
             let group = local.plan.group;
-            let me = local.plan.me;
+            let me = local.plan.replica_id;
             let wanted = catalogue.placement(group).map(Placement::wanted).unwrap_or_default();
             let progress = &handle.published().replica().progress;
             let may_lead = |other: &&ReplicaId| {
@@ -121,12 +122,16 @@ impl IntegrityChecker {
         let files: usize = self.damaged().iter().map(|(_, damage)| damage.len()).sum();
         snapshot.number(&of::DAMAGED_FILES, &[], files as f64);
         snapshot.counter(&of::CHECKED_BYTES, &[], &self.read_bytes);
-        snapshot.number(&of::CHECK_FINISHED, &[], self.record.lock().finished_ms as f64 / 1000.0);
+        snapshot.number(
+            &of::CHECK_FINISHED,
+            &[],
+            self.persisted_state.lock().finished_ms as f64 / 1000.0,
+        );
     }
 }
 
 fn describe_damage(partition: &str, damage: &[pb::DamagedFile]) -> String {
-    let named = damage.iter().take(NAMED_MAX).map(|one| match &*one.file {
+    let named = damage.iter().take(LISTED_FILES_MAX).map(|one| match &*one.file {
         "" => format!("it is out of service since the node's start: {}", one.reason),
         file => format!(
             "{file} cannot be read at offset {} (the file ends at {}): {}",
@@ -134,8 +139,8 @@ fn describe_damage(partition: &str, damage: &[pb::DamagedFile]) -> String {
         ),
     });
     let mut named: Vec<String> = named.collect();
-    if damage.len() > NAMED_MAX {
-        named.push(format!("{} more files", damage.len() - NAMED_MAX));
+    if damage.len() > LISTED_FILES_MAX {
+        named.push(format!("{} more files", damage.len() - LISTED_FILES_MAX));
     }
     format!("this node's replica of {partition} is damaged: {}", named.join("; "))
 }

@@ -3,7 +3,7 @@
 
 use super::record::{CheckRoundCursor, PersistedCheckState};
 use super::{IntegrityCheckTarget, IntegrityChecker};
-use crate::log::scrub::Listed;
+use crate::log::scrub::FileToCheck;
 use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
 use std::time::Duration;
@@ -19,7 +19,8 @@ impl IntegrityChecker {
         let Some(interval) = self.settings.interval else { return };
         let mut least = START_PAUSE.min(interval);
         loop {
-            let wait = time_until_next_round(&self.record.lock(), interval, self.clock.wall());
+            let wait =
+                time_until_next_round(&self.persisted_state.lock(), interval, self.clock.wall());
             tokio::time::sleep(wait.max(std::mem::take(&mut least))).await;
             self.run_round().await;
         }
@@ -27,7 +28,7 @@ impl IntegrityChecker {
 
     async fn run_round(&self) {
         let mut cursor = {
-            let mut record = self.record.lock();
+            let mut record = self.persisted_state.lock();
             if record.cursor.is_none() {
                 record.began_ms = self.clock.wall().0;
             }
@@ -36,20 +37,20 @@ impl IntegrityChecker {
         let resumed = cursor;
         let mut saved_at = self.clock.monotonic();
         for target in self.targets().iter().filter(|target| target.key.0 >= resumed.group) {
-            let files = self.files_of(target).await.unwrap_or_else(|why| {
-                self.skip(target, &why, &mut cursor);
+            let files = self.files_of(target).await.unwrap_or_else(|reason| {
+                self.skip(target, &reason, &mut cursor);
                 None
             });
             let mut files = files.map(|files| files.list()).unwrap_or_default();
             files.retain(|file| is_ahead(resumed, target.key.0, file));
             for file in files {
                 let rate = self.settings.bytes_per_second;
-                if let Err(why) = self.check_file(target, &file, rate, &|_| {}).await {
-                    self.skip(target, &why, &mut cursor);
+                if let Err(reason) = self.check_file(target, &file, rate, &|_| {}).await {
+                    self.skip(target, &reason, &mut cursor);
                 }
                 cursor.group = target.key.0;
                 cursor.offset = file.offsets.end;
-                self.record.lock().cursor = Some(cursor);
+                self.persisted_state.lock().cursor = Some(cursor);
                 if self.clock.monotonic().saturating_sub(saved_at) >= SAVE_INTERVAL {
                     self.save().await;
                     saved_at = self.clock.monotonic();
@@ -60,14 +61,14 @@ impl IntegrityChecker {
         self.save().await;
     }
 
-    fn skip(&self, target: &IntegrityCheckTarget, why: &str, cursor: &mut CheckRoundCursor) {
-        warn!(self.logger, "files were not checked"; "partition" => target.name(), "reason" => why);
+    fn skip(&self, target: &IntegrityCheckTarget, reason: &str, cursor: &mut CheckRoundCursor) {
+        warn!(self.logger, "files were not checked"; "partition" => target.name(), "reason" => reason);
         cursor.has_skipped = true;
     }
 
     fn end_round(&self, has_skipped: bool) {
         let targets = self.targets();
-        let mut record = self.record.lock();
+        let mut record = self.persisted_state.lock();
         // Forget the damage records of replicas and files that no longer exist. Reports already leave them out.
         record.findings.retain(|finding| {
             let at = targets.binary_search_by_key(&finding.replica, |target| target.key);
@@ -100,7 +101,7 @@ fn time_until_next_round(
 }
 
 /// Returns whether a background scan that was resumed at `cursor` has yet to check this file of `group`.
-fn is_ahead(cursor: CheckRoundCursor, group: u64, file: &Listed) -> bool {
+fn is_ahead(cursor: CheckRoundCursor, group: u64, file: &FileToCheck) -> bool {
     group > cursor.group || cursor.offset == Offset(0) || file.offsets.end > cursor.offset
 }
 
@@ -124,7 +125,8 @@ mod tests {
         assert_eq!([due(0, None), due(97_000, None), due(50_000, None)], [0, 7, 0]);
         assert_eq!(due(900_000, None), 10, "the clock was set back");
         assert_eq!(due(97_000, Some(cursor)), 0);
-        let file = |end| Listed { name: String::new(), offsets: Offset(0)..Offset(end), bytes: 1 };
+        let file =
+            |end| FileToCheck { name: String::new(), offsets: Offset(0)..Offset(end), bytes: 1 };
         assert!(!is_ahead(cursor, 7, &file(20)));
         assert!(is_ahead(cursor, 7, &file(21)) && is_ahead(cursor, 8, &file(1)));
     }

@@ -7,10 +7,10 @@ use std::cell::RefCell;
 use std::ops::{Deref, DerefMut, Range};
 
 /// The maximum number of unused buffers that a thread keeps.
-const KEPT_MAX: usize = 4;
+const POOLED_MAX: usize = 4;
 /// The size of the largest buffer that is kept for reuse. It matches the default fetch size per partition of Kafka's
 /// clients. A larger read allocates a new buffer.
-const KEPT_BYTES_MAX: usize = 1 << 20;
+const POOLED_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
@@ -68,13 +68,13 @@ impl AsRef<[u8]> for PooledReadBuffer {
 impl Drop for PooledReadBuffer {
     fn drop(&mut self) {
         let memory = std::mem::take(&mut self.memory);
-        if memory.len() > KEPT_BYTES_MAX {
+        if memory.len() > POOLED_BYTES_MAX {
             return;
         }
         // `try_with` fails while the thread is exiting. The buffer is then freed.
         let _ = KEPT.try_with(|kept| {
             let mut kept = kept.borrow_mut();
-            if kept.len() < KEPT_MAX {
+            if kept.len() < POOLED_MAX {
                 kept.push(memory);
             }
         });
@@ -105,8 +105,8 @@ mod tests {
     #[test]
     fn a_thread_keeps_few_buffers_and_no_large_one() {
         drop((0..20).map(|_| PooledReadBuffer::take(4096)).collect::<Vec<_>>());
-        assert_eq!(kept(), [4096; KEPT_MAX]);
-        drop(PooledReadBuffer::take(KEPT_BYTES_MAX + 1));
-        assert!(kept().iter().all(|bytes| *bytes <= KEPT_BYTES_MAX), "{:?}", kept());
+        assert_eq!(kept(), [4096; POOLED_MAX]);
+        drop(PooledReadBuffer::take(POOLED_BYTES_MAX + 1));
+        assert!(kept().iter().all(|bytes| *bytes <= POOLED_BYTES_MAX), "{:?}", kept());
     }
 }

@@ -15,7 +15,7 @@ const FIXED_BYTES: usize = 96;
 /// A flag that marks the time index as built from the records' timestamps. Older releases built it from batch headers.
 /// The flag shares a 64-bit field with the log's 32-bit identity, whose upper half older releases write as 0 and
 /// ignore.
-const TIMES_OF_RECORDS: u64 = 1 << 32;
+const RECORD_TIMESTAMPS_FLAG: u64 = 1 << 32;
 
 /// A position between two frames, up to which the log is synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -43,16 +43,16 @@ pub(super) struct Checkpoint {
     /// The term of the entry before `first_index`.
     pub previous_term: Term,
     /// The creation time of the segment that contains the durable position, `mark`.
-    pub segment_since: Timestamp,
+    pub segment_created_at: Timestamp,
     /// The id that was chosen when the log was created, and that every frame header repeats.
     pub identity: u32,
     /// True if the log was closed cleanly, with nothing after the durable position.
     pub clean: bool,
     /// Whether a reset of the log is in progress, in which case all segments on disk are obsolete.
-    pub begins_anew: bool,
+    pub is_resetting: bool,
     /// The encoded time index of the segment that contains `mark`, covering the records before `mark`. It is empty if
     /// the stored index cannot be trusted.
-    pub times: Vec<u8>,
+    pub time_index: Vec<u8>,
 }
 
 impl Checkpoint {
@@ -65,11 +65,11 @@ impl Checkpoint {
     /// A segment below `log_start` is not kept: retention removed it, and it reappeared after a crash. If a reset of
     /// the log was interrupted, no segment is kept, not even one that the reset created.
     pub fn keeps(&self, base: Offset) -> bool {
-        base >= self.log_start && !self.begins_anew
+        base >= self.log_start && !self.is_resetting
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(FIXED_BYTES + self.times.len());
+        let mut bytes = Vec::with_capacity(FIXED_BYTES + self.time_index.len());
         let fields = [
             self.mark.base.0,
             self.mark.position_bytes,
@@ -79,15 +79,15 @@ impl Checkpoint {
             self.log_start.0,
             self.first_index.0,
             self.previous_term.0,
-            self.segment_since.0 as u64,
-            u64::from(self.identity) | TIMES_OF_RECORDS,
-            u64::from(self.clean) | u64::from(self.begins_anew) << 1,
-            self.times.len() as u64,
+            self.segment_created_at.0 as u64,
+            u64::from(self.identity) | RECORD_TIMESTAMPS_FLAG,
+            u64::from(self.clean) | u64::from(self.is_resetting) << 1,
+            self.time_index.len() as u64,
         ];
         for field in fields {
             bytes.extend_from_slice(&field.to_be_bytes());
         }
-        bytes.extend_from_slice(&self.times);
+        bytes.extend_from_slice(&self.time_index);
         bytes
     }
 
@@ -107,11 +107,15 @@ impl Checkpoint {
             log_start: Offset(field(5)),
             first_index: RaftIndex(field(6)),
             previous_term: Term(field(7)),
-            segment_since: Timestamp(field(8) as i64),
+            segment_created_at: Timestamp(field(8) as i64),
             identity: field(9) as u32,
             clean: field(10) == 1,
-            begins_anew: field(10) == 2,
-            times: if field(9) & TIMES_OF_RECORDS == 0 { Vec::new() } else { times.to_vec() },
+            is_resetting: field(10) == 2,
+            time_index: if field(9) & RECORD_TIMESTAMPS_FLAG == 0 {
+                Vec::new()
+            } else {
+                times.to_vec()
+            },
         };
         // Reject values so large that adding two of them could overflow. A valid checksum does not rule them out,
         // because a bug could have written them.

@@ -31,7 +31,7 @@ pub(super) struct ExtractedBatches {
     /// was read or the requested end offset was reached.
     pub fault: Option<(usize, FrameFault)>,
     /// Whether the extraction stopped because the next frame ends after the requested end offset.
-    pub bounded: bool,
+    pub reached_limit: bool,
 }
 
 /// Verifies the frames in `run` and returns their batches as one contiguous chunk. The batches are moved within the
@@ -42,7 +42,7 @@ pub(super) fn extract_batches(
 ) -> ExtractedBatches {
     let mut source = 0;
     let mut shown = 0..0;
-    let mut out = ExtractedBatches { chunk: None, frames: 0, fault: None, bounded: false };
+    let mut out = ExtractedBatches { chunk: None, frames: 0, fault: None, reached_limit: false };
     let mut base: Option<Offset> = None;
     let mut next: Option<Offset> = None;
     while source < run.len() {
@@ -59,7 +59,7 @@ pub(super) fn extract_batches(
             break;
         }
         if header.next_offset() > wanted.until {
-            out.bounded = true;
+            out.reached_limit = true;
             break;
         }
         let end = source + header.frame_bytes as usize;

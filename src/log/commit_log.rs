@@ -38,10 +38,10 @@ pub(super) struct ActiveSegment {
     pub zeroed_bytes: u64,
     pub zero_step_bytes: u64,
     /// The time at which the segment was created.
-    pub since: Timestamp,
+    pub created_at: Timestamp,
     /// Whether the file may have been truncated since its last sync. If so, a power cut could bring removed frames
     /// back.
-    pub may_have_remains: bool,
+    pub has_unsynced_truncation: bool,
 }
 
 impl ActiveSegment {
@@ -50,8 +50,8 @@ impl ActiveSegment {
             segment,
             zeroed_bytes,
             zero_step_bytes: ZERO_STEP_BYTES,
-            since,
-            may_have_remains: false,
+            created_at: since,
+            has_unsynced_truncation: false,
         }
     }
 
@@ -90,10 +90,10 @@ pub struct Log {
     pub(super) spare: Option<SpareSegmentFile>,
     pub(super) encoder: FrameEncoder,
     /// The log's membership in a journal, if it has joined one.
-    pub(super) member: Option<JournalMembership>,
+    pub(super) journal_membership: Option<JournalMembership>,
     /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
-    poison: Option<String>,
+    poison_reason: Option<String>,
 }
 
 /// The state that recovery hands to the writer.
@@ -151,9 +151,9 @@ impl Log {
             priority: Priority::Records,
             spare: None,
             encoder: FrameEncoder::new(ready.identity),
-            member: None,
+            journal_membership: None,
             removable_index: RaftIndex(u64::MAX),
-            poison: None,
+            poison_reason: None,
         };
         Ok((log, recovered))
     }
@@ -195,7 +195,7 @@ impl Log {
 
     /// Returns whether a write or sync has failed. A poisoned log rejects all changes, but can still be read.
     pub fn is_poisoned(&self) -> bool {
-        self.poison.is_some()
+        self.poison_reason.is_some()
     }
 
     /// Appends entries, and rolls to new segments as needed. The entries are not durable until they are synced. The
@@ -244,7 +244,7 @@ impl Log {
         if self.durable != self.active.mark() {
             self.sync_active().map_err(|error| self.poison(error))?;
         }
-        self.member.iter_mut().for_each(JournalMembership::segment_synced);
+        self.journal_membership.iter_mut().for_each(JournalMembership::segment_synced);
         Ok(Synced::new(self.durable.index, self.durable.next))
     }
 
@@ -261,8 +261,8 @@ impl Log {
     /// [`LogError::DiskFull`]: the old checkpoint stays valid. Other errors poison the log.
     pub fn checkpoint(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
-        let mended = self.rebuild_suspect_indexes().and_then(|()| self.save_times());
-        let outcome = mended.and_then(|()| self.write_checkpoint(false));
+        let repaired = self.rebuild_suspect_indexes().and_then(|()| self.save_times());
+        let outcome = repaired.and_then(|()| self.write_checkpoint(false));
         self.poison_unless_full(outcome)
     }
 
@@ -283,7 +283,7 @@ impl Log {
     }
 
     pub(super) fn check_alive(&self) -> Result<(), LogError> {
-        match &self.poison {
+        match &self.poison_reason {
             None => Ok(()),
             Some(cause) => Err(LogError::Poisoned { cause: cause.clone() }),
         }
@@ -295,7 +295,7 @@ impl Log {
             Some(source) => format!("{error}: {source}"),
             None => error.to_string(),
         };
-        self.poison.get_or_insert(cause);
+        self.poison_reason.get_or_insert(cause);
         error
     }
 
@@ -387,7 +387,7 @@ impl Log {
 
     /// True when the active segment holds records and has reached its maximum age.
     pub(crate) fn is_aged(&self) -> bool {
-        let age_ms = self.clock.wall().0.saturating_sub(self.active.since.0);
+        let age_ms = self.clock.wall().0.saturating_sub(self.active.created_at.0);
         let holds_records = self.next_offset() > self.active.segment.base;
         let too_old = |max: std::time::Duration| i128::from(age_ms) >= max.as_millis() as i128;
         holds_records && self.options.closing_age().is_some_and(too_old)
@@ -410,7 +410,7 @@ impl Log {
         let mut position_bytes = extent.bytes;
         let entries = self.encoder.frames().iter().map(|frame| {
             let relative = (frame.base.0 - segment.base.0) as u32;
-            let entry = IndexEntry { relative, position_bytes };
+            let entry = IndexEntry { relative_offset: relative, position_bytes };
             position_bytes += frame.frame_bytes;
             entry
         });
@@ -421,7 +421,7 @@ impl Log {
             .append(extent.entries, entries)
             .map_err(|source| self.io_error("write", &segment.index.path, source))?;
         self.write_parts(&segment, extent.bytes)?;
-        let times = segment.times().expect("the active segment's times are in memory");
+        let times = segment.time_index().expect("the active segment's times are in memory");
         for frame in self.encoder.frames() {
             extent.entries += 1;
             extent.bytes += frame.frame_bytes;
@@ -465,7 +465,7 @@ impl Log {
                     .set_len(position)
                     .map_err(|source| write_failed("cut", &segment.path, source))?;
                 self.active.zeroed_bytes = position;
-                self.active.may_have_remains = true;
+                self.active.has_unsynced_truncation = true;
             }
             return Err(self.io_error("write", &segment.path, source));
         }
@@ -496,8 +496,8 @@ impl Log {
         let segment = &self.active.segment;
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         self.durable = mark;
-        self.active.may_have_remains = false;
-        self.member.iter_mut().for_each(JournalMembership::segment_synced);
+        self.active.has_unsynced_truncation = false;
+        self.journal_membership.iter_mut().for_each(JournalMembership::segment_synced);
         Ok(())
     }
 
@@ -513,17 +513,17 @@ impl Log {
         }
         let relative_end = self.durable.next.0.saturating_sub(segment.base.0);
         let times =
-            if same { segment.times().map(|times| times.encode(relative_end)) } else { None };
+            if same { segment.time_index().map(|times| times.encode(relative_end)) } else { None };
         let checkpoint = Checkpoint {
             mark: self.durable,
             log_start: self.log_start(),
             first_index: self.first_index(),
             previous_term: self.previous_term,
-            segment_since: self.active.since,
+            segment_created_at: self.active.created_at,
             identity: self.identity(),
             clean,
-            begins_anew: false,
-            times: times.unwrap_or_default(),
+            is_resetting: false,
+            time_index: times.unwrap_or_default(),
         };
         if checkpoint != self.persisted {
             checkpoint.write(self.disk.as_ref(), &self.directory)?;

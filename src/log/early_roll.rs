@@ -22,7 +22,7 @@ pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
 pub(super) struct EarlyRollLimit {
     bytes: u64,
     /// The base of the segment that was already larger than `bytes` when the limit was set.
-    except: Option<Offset>,
+    exempt_segment: Option<Offset>,
 }
 
 impl Log {
@@ -32,7 +32,9 @@ impl Log {
             return;
         }
         let except = self.has_outgrown(bytes).then_some(self.active.segment.base);
-        self.view.early_roll.store(Some(Arc::new(EarlyRollLimit { bytes, except })));
+        self.view
+            .early_roll
+            .store(Some(Arc::new(EarlyRollLimit { bytes, exempt_segment: except })));
     }
 
     /// The size at which the active segment is closed.
@@ -55,9 +57,10 @@ impl Log {
         let extent = self.active.segment.extent();
         let records = extent.next.0 - segment.base.0;
         let mut end_bytes = extent.bytes;
-        for place in (0..extent.entries).rev().map(|number| segment.place(number)) {
-            if u64::from(place.relative) < records {
-                return end_bytes > bytes && (place.relative > 0 || segment.base == Offset(0));
+        for place in (0..extent.entries).rev().map(|number| segment.index_entry(number)) {
+            if u64::from(place.relative_offset) < records {
+                return end_bytes > bytes
+                    && (place.relative_offset > 0 || segment.base == Offset(0));
             }
             end_bytes = place.position_bytes;
         }
@@ -78,7 +81,7 @@ impl LogView {
     }
 
     fn bytes_max_of(&self, base: Offset, segment_bytes_max: u64) -> u64 {
-        let early = self.early_roll().filter(|early| early.except != Some(base));
+        let early = self.early_roll().filter(|early| early.exempt_segment != Some(base));
         early.map_or(segment_bytes_max, |early| early.bytes.min(segment_bytes_max))
     }
 }

@@ -30,8 +30,8 @@ impl LogView {
             let extent = segment.extent();
             let number = next.0 - segment.first_index.0;
             let index = segment.index.entries(extent.entries);
-            let most = high.0 - next.0;
-            let fits = index.fit(number, most, left, extent.bytes);
+            let count_max = high.0 - next.0;
+            let fits = index.fit(number, count_max, left, extent.bytes);
             if fits == 0 {
                 break;
             }
@@ -62,7 +62,7 @@ impl LogView {
         if next >= extent.entries {
             return Some(extent.next);
         }
-        let relative = segment.index.entries(extent.entries).get(next).relative;
+        let relative = segment.index.entries(extent.entries).get(next).relative_offset;
         Some(segment.base.plus(u64::from(relative)).min(extent.next))
     }
 
@@ -134,12 +134,12 @@ fn out_of_range(segments: &Segments, index: RaftIndex) -> LogError {
     LogError::IndexOutOfRange { index, first, last }
 }
 
-/// Reads up to `most` entries of one segment with a single disk read. If the segment index turns out to be wrong, falls
+/// Reads up to `count_max` entries of one segment with a single disk read. If the segment index turns out to be wrong, falls
 /// back to [`read_one`] and returns only the first entry.
 fn read_run(
     segments: &Segments,
     first: RaftIndex,
-    most: u64,
+    count_max: u64,
     bytes_max: u64,
 ) -> Result<Vec<StoredEntry>, LogError> {
     let segment =
@@ -147,7 +147,7 @@ fn read_run(
     let extent = segment.extent();
     let number = first.0 - segment.first_index.0;
     let index = segment.index.entries(extent.entries);
-    let count = index.fit(number, most, bytes_max, extent.bytes);
+    let count = index.fit(number, count_max, bytes_max, extent.bytes);
     let begin = index.get(number).position_bytes;
     let end = match count {
         // The first entry may exceed `bytes_max`, or the index may be wrong, so the entry's size is taken from its
@@ -186,13 +186,13 @@ fn read_run(
 
 /// Reads one entry of a segment. Uses the index, and walks the frames if the index is wrong.
 fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError> {
-    let hinted = segment.place(index.0 - segment.first_index.0).position_bytes;
+    let hinted = segment.index_entry(index.0 - segment.first_index.0).position_bytes;
     let right = |header: &FrameHeader| header.index == index;
     let (position, header) = match segment.header_at(hinted) {
         Ok(header) if right(&header) => (hinted, header),
         _ => {
             let found = segment.walk(|_, _, header| right(header))?;
-            segment.suspect.store(true, Ordering::Relaxed);
+            segment.is_index_suspect.store(true, Ordering::Relaxed);
             let (_, position, header) = found.expect("the walk covers what is published");
             (position, header)
         }

@@ -327,7 +327,7 @@ impl FrameEncoder {
     }
 
     /// As [`FrameEncoder::clear`], but frees all buffers.
-    pub fn rest(&mut self) {
+    pub fn free_buffers(&mut self) {
         *self = Self::new(self.identity);
     }
 
@@ -395,9 +395,9 @@ impl FrameEncoder {
         let mut at = 0;
         while at < bytes.len() {
             let whole = batch_bytes(&bytes[at..]).expect("validated batches have whole headers");
-            let one = bytes.slice(at..at + whole);
-            let last_delta = u32_at(&one, 23);
-            let head = self.push_bytes(&one, batch::HEADER_BYTES);
+            let batch_data = bytes.slice(at..at + whole);
+            let last_delta = u32_at(&batch_data, 23);
+            let head = self.push_bytes(&batch_data, batch::HEADER_BYTES);
             // Kafka's leader epoch is a signed 32-bit number, so only the term's low 31 bits fit.
             let epoch = (term.0 & 0x7fff_ffff) as u32;
             let prefix = &mut self.head[head..head + PREFIX_BYTES];

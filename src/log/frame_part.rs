@@ -70,7 +70,7 @@ pub(super) fn read(
 ) -> Option<ReadOutcome> {
     let extent = segment.extent();
     let entries = segment.index.entries(extent.entries);
-    let number = entries.holding(u32::try_from(from.0 - segment.base.0).ok()?)?;
+    let number = entries.entry_containing(u32::try_from(from.0 - segment.base.0).ok()?)?;
     let entry = entries.get(number);
     let end = entries.end_of(number, extent.bytes);
     let bytes = usize::try_from(end.checked_sub(entry.position_bytes)?).ok()?;
@@ -81,7 +81,7 @@ pub(super) fn read(
     let is_wanted = |header: &FrameHeader| {
         (header.frame_bytes, header.version) == (bytes as u64, frame::VERSION)
             && header.index.0 == segment.first_index.0 + number
-            && header.base == segment.base.plus(entry.relative.into())
+            && header.base == segment.base.plus(entry.relative_offset.into())
             && header.next_offset() <= until
     };
     let header =
@@ -152,13 +152,13 @@ impl PartialFrameReader<'_> {
         let known = known.filter(|(offset, _)| *offset > header.base);
         let (mut offset, mut at) = known.unwrap_or((header.base, HEADER_BYTES));
         let mut window = [0; SEARCH_BYTES];
-        let mut held = 0..0;
+        let mut buffered = 0..0;
         while at + batch::HEADER_BYTES <= self.bytes {
-            if at + batch::HEADER_BYTES > held.end {
-                held = at..(at + SEARCH_BYTES).min(self.bytes);
-                self.fill(&mut window[..held.len()], at)?;
+            if at + batch::HEADER_BYTES > buffered.end {
+                buffered = at..(at + SEARCH_BYTES).min(self.bytes);
+                self.fill(&mut window[..buffered.len()], at)?;
             }
-            let batch = BatchHeader::parse(&window[at - held.start..]).ok();
+            let batch = BatchHeader::parse(&window[at - buffered.start..]).ok();
             let batch =
                 batch.filter(|it| it.base_offset == offset).ok_or(PartialReadAbort::ReadWhole)?;
             if batch.next_offset() > from {

@@ -44,9 +44,9 @@ impl Log {
     pub fn rest(&mut self) {
         for segment in self.view.segments.load().iter() {
             // The error is ignored, because the only consequence is that the index pages stay in memory.
-            let _ = segment.index.rest();
+            let _ = segment.index.release_memory();
         }
-        self.encoder.rest();
+        self.encoder.free_buffers();
     }
 
     /// Returns whether appends have almost used up the preallocated zeros.

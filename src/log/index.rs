@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexEntry {
     /// The frame's base offset minus the segment's.
-    pub relative: u32,
+    pub relative_offset: u32,
     /// The position at which the frame begins in the segment's data file.
     pub position_bytes: u64,
 }
@@ -29,7 +29,7 @@ pub(super) struct IndexEntry {
 impl IndexEntry {
     pub fn encode(self) -> [u8; INDEX_ENTRY_BYTES] {
         let mut bytes = [0; INDEX_ENTRY_BYTES];
-        bytes[..4].copy_from_slice(&self.relative.to_be_bytes());
+        bytes[..4].copy_from_slice(&self.relative_offset.to_be_bytes());
         bytes[4..].copy_from_slice(&self.position_bytes.to_be_bytes());
         bytes
     }
@@ -37,7 +37,7 @@ impl IndexEntry {
     /// Reads an entry from its 12 bytes.
     pub fn decode(bytes: &[u8]) -> Self {
         Self {
-            relative: u32::from_be_bytes(bytes[..4].try_into().expect("4 of 12 bytes")),
+            relative_offset: u32::from_be_bytes(bytes[..4].try_into().expect("4 of 12 bytes")),
             position_bytes: u64::from_be_bytes(bytes[4..12].try_into().expect("8 of 12 bytes")),
         }
     }
@@ -46,8 +46,8 @@ impl IndexEntry {
 /// New index entries are buffered in memory until they cross a multiple of this size in the index file. Most small
 /// appends thus skip the index write. The buffered entries belong to a partly written block, so writing them later
 /// needs no new disk block.
-const HELD_BYTES_MAX: u64 = 512;
-pub(super) const HELD_ENTRIES_MAX: usize = HELD_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
+const BUFFERED_BYTES_MAX: u64 = 512;
+pub(super) const BUFFERED_ENTRIES_MAX: usize = BUFFERED_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
 
 /// The newest index entries, which are not in the index file yet. Losing them in a crash is harmless, because recovery
 /// rebuilds all index entries after the checkpoint.
@@ -63,7 +63,7 @@ pub(super) struct SegmentIndex {
     file: Arc<dyn DiskFile>,
     map: ArcSwap<Box<dyn Map>>,
     /// The entries that are not in the file yet. The lock is never held during a disk call.
-    held: Mutex<BufferedIndexEntries>,
+    buffered: Mutex<BufferedIndexEntries>,
     /// The number of the first buffered entry. All published entries below it are in the file.
     written: AtomicU64,
     /// Whether sealing may shrink the index file. It is false after the segment was truncated, because readers from
@@ -81,18 +81,18 @@ impl SegmentIndex {
     /// Opens an index file without extending it, because a log must be able to open on a full disk.
     pub fn open(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<Self> {
         let map = ArcSwap::from_pointee(map_or_fall_back(&file, file.len()?));
-        let held = Mutex::default();
+        let buffered = Mutex::default();
         let written = AtomicU64::new(u64::MAX);
-        Ok(Self { path, file, map, held, written, may_trim: true })
+        Ok(Self { path, file, map, buffered, written, may_trim: true })
     }
 
     /// Reopens the index for a truncated segment. The file is not shrunk, because earlier readers may still read beyond
     /// the new end.
     pub fn reopened(&self) -> io::Result<Self> {
-        let held = Mutex::new(self.held.lock().clone());
+        let buffered = Mutex::new(self.buffered.lock().clone());
         let written = self.written().into();
         Ok(Self {
-            held,
+            buffered,
             written,
             may_trim: false,
             ..Self::open(self.path.clone(), self.file.clone())?
@@ -102,11 +102,11 @@ impl SegmentIndex {
     /// Ensures that the file is long enough for `entries` index entries, and at least doubles it if it must grow. Disk
     /// blocks are allocated only when entries are written. Current readers keep their old mapping.
     fn reserve(&self, entries: u64) -> io::Result<()> {
-        let held = self.map.load().len() / INDEX_ENTRY_BYTES;
-        if entries <= held as u64 {
+        let buffered = self.map.load().len() / INDEX_ENTRY_BYTES;
+        if entries <= buffered as u64 {
             return Ok(());
         }
-        let grown = entries.max(held as u64 * 2) * INDEX_ENTRY_BYTES as u64;
+        let grown = entries.max(buffered as u64 * 2) * INDEX_ENTRY_BYTES as u64;
         self.file.set_len(grown)?;
         self.map.store(Arc::new(map_or_fall_back(&self.file, grown)));
         Ok(())
@@ -116,31 +116,32 @@ impl SegmentIndex {
     /// [`SegmentIndex::flush`].
     pub fn append(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
         const ENTRY: u64 = INDEX_ENTRY_BYTES as u64;
-        let mut held = self.held.lock();
-        if held.bytes.is_empty() || first < held.first {
-            held.first = first;
+        let mut buffered = self.buffered.lock();
+        if buffered.bytes.is_empty() || first < buffered.first {
+            buffered.first = first;
         }
-        let kept_bytes = (first - held.first) * ENTRY;
-        held.bytes.truncate(kept_bytes as usize);
-        entries.for_each(|entry| held.bytes.extend_from_slice(&entry.encode()));
-        let from = held.first * ENTRY;
-        let end = held.first * ENTRY + held.bytes.len() as u64;
-        self.written.store(held.first, Ordering::Release);
-        drop(held);
-        let is_held = end <= from.next_multiple_of(HELD_BYTES_MAX);
-        let added =
-            self.reserve(end / ENTRY).and_then(|()| if is_held { Ok(()) } else { self.flush() });
-        added.inspect_err(|_| self.held.lock().bytes.truncate(kept_bytes as usize))
+        let kept_bytes = (first - buffered.first) * ENTRY;
+        buffered.bytes.truncate(kept_bytes as usize);
+        entries.for_each(|entry| buffered.bytes.extend_from_slice(&entry.encode()));
+        let from = buffered.first * ENTRY;
+        let end = buffered.first * ENTRY + buffered.bytes.len() as u64;
+        self.written.store(buffered.first, Ordering::Release);
+        drop(buffered);
+        let is_buffered = end <= from.next_multiple_of(BUFFERED_BYTES_MAX);
+        let added = self
+            .reserve(end / ENTRY)
+            .and_then(|()| if is_buffered { Ok(()) } else { self.flush() });
+        added.inspect_err(|_| self.buffered.lock().bytes.truncate(kept_bytes as usize))
     }
 
     /// Writes the buffered entries. If that fails, they stay buffered.
     pub fn flush(&self) -> io::Result<()> {
-        let BufferedIndexEntries { first, bytes } = self.held.lock().clone();
+        let BufferedIndexEntries { first, bytes } = self.buffered.lock().clone();
         if !bytes.is_empty() {
             self.file.write_at(&[&bytes], first * INDEX_ENTRY_BYTES as u64)?;
         }
         self.written.store(u64::MAX, Ordering::Release);
-        *self.held.lock() = BufferedIndexEntries::default();
+        *self.buffered.lock() = BufferedIndexEntries::default();
         Ok(())
     }
 
@@ -151,9 +152,9 @@ impl SegmentIndex {
 
     /// Returns an entry from the buffer, if it is there.
     fn buffered_entry(&self, number: u64) -> Option<IndexEntry> {
-        let held = self.held.lock();
-        let at = number.checked_sub(held.first)? as usize * INDEX_ENTRY_BYTES;
-        held.bytes.get(at..at + INDEX_ENTRY_BYTES).map(IndexEntry::decode)
+        let buffered = self.buffered.lock();
+        let at = number.checked_sub(buffered.first)? as usize * INDEX_ENTRY_BYTES;
+        buffered.bytes.get(at..at + INDEX_ENTRY_BYTES).map(IndexEntry::decode)
     }
 
     /// Writes entries from number `first` on.
@@ -175,7 +176,7 @@ impl SegmentIndex {
     }
 
     /// Releases the mapping's memory until the next use.
-    pub fn rest(&self) -> io::Result<()> {
+    pub fn release_memory(&self) -> io::Result<()> {
         self.map.load().rest()
     }
 
@@ -258,16 +259,17 @@ impl SegmentIndexView<'_> {
     }
 
     /// Returns the number of the entry that holds the record at the offset `relative` to the segment's base.
-    pub fn holding(&self, relative: u32) -> Option<u64> {
-        let above = partition_point(0, self.count, |entry| self.get(entry).relative <= relative);
+    pub fn entry_containing(&self, relative: u32) -> Option<u64> {
+        let above =
+            partition_point(0, self.count, |entry| self.get(entry).relative_offset <= relative);
         above.checked_sub(1)
     }
 
-    /// Returns how many consecutive frames from entry `first` on fit into `bytes_max`, up to a count of `most`. `end`
+    /// Returns how many consecutive frames from entry `first` on fit into `bytes_max`, up to a count of `count_max`. `end`
     /// is the position at which the segment's last frame ends.
-    pub fn fit(&self, first: u64, most: u64, bytes_max: u64, end: u64) -> u64 {
+    pub fn fit(&self, first: u64, count_max: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
-        let high = first.saturating_add(most).min(self.count);
+        let high = first.saturating_add(count_max).min(self.count);
         partition_point(first, high, |number| self.end_of(number, end) <= limit) - first
     }
 
@@ -284,7 +286,7 @@ impl SegmentIndexView<'_> {
     pub fn read_end(&self, first: u64, until_relative: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
         let fits = |number: u64| {
-            u64::from(self.get(number).relative) < until_relative
+            u64::from(self.get(number).relative_offset) < until_relative
                 && self.end_of(number, end) <= limit
         };
         // A read is short compared to the segment, so use exponential search instead of bisecting all entries.
@@ -330,7 +332,7 @@ mod tests {
                 expected.truncate(expected.len().saturating_sub(chance.below(60) as usize));
                 index = index.reopened().unwrap();
             }
-            let entry = |relative| IndexEntry { relative, position_bytes };
+            let entry = |relative| IndexEntry { relative_offset: relative, position_bytes };
             let new = (0..=chance.below(3) as u32).map(entry);
             index.append(expected.len() as u64, new.clone()).unwrap();
             expected.extend(new);

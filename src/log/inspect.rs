@@ -331,15 +331,15 @@ fn index_is_right(
     written: Option<RaftIndex>,
 ) -> bool {
     let path = store.with_file_name(SegmentFileKind::Index.name(base));
-    let newest = scan.frames.iter().rev().take(super::index::HELD_ENTRIES_MAX);
+    let newest = scan.frames.iter().rev().take(super::index::BUFFERED_ENTRIES_MAX);
     let unwritten =
         newest.take_while(|found| written.is_some_and(|it| found.header.index > it)).count();
-    let mut held = vec![0; (scan.frames.len() - unwritten) * INDEX_ENTRY_BYTES];
-    let read = disk.open(&path).and_then(|file| file.read_at(&mut held, 0));
+    let mut on_disk = vec![0; (scan.frames.len() - unwritten) * INDEX_ENTRY_BYTES];
+    let read = disk.open(&path).and_then(|file| file.read_at(&mut on_disk, 0));
     read.is_ok()
-        && held.chunks_exact(INDEX_ENTRY_BYTES).zip(&scan.frames).all(|(held, found)| {
-            let entry = super::index::IndexEntry::decode(held);
-            u64::from(entry.relative) == found.header.base.0 - base.0
+        && on_disk.chunks_exact(INDEX_ENTRY_BYTES).zip(&scan.frames).all(|(on_disk, found)| {
+            let entry = super::index::IndexEntry::decode(on_disk);
+            u64::from(entry.relative_offset) == found.header.base.0 - base.0
                 && entry.position_bytes == found.position_bytes
         })
 }

@@ -99,7 +99,11 @@ impl LocalRecordReader<'_> {
     /// The end of the segment that holds `offset`.
     pub fn segment_end(self, offset: Offset) -> Offset {
         let segments = self.log.segments.load();
-        segments.iter().map(|one| one.extent().next).find(|end| *end > offset).unwrap_or(offset)
+        segments
+            .iter()
+            .map(|parsed| parsed.extent().next)
+            .find(|end| *end > offset)
+            .unwrap_or(offset)
     }
 }
 
@@ -180,10 +184,10 @@ impl LocalBatchRange {
     /// Returns an iterator over the batches and their headers.
     pub fn each(&self) -> impl Iterator<Item = Result<(BatchHeader, Bytes), LogError>> {
         let mut offset = self.offsets.start;
-        batch::batches(&self.bytes).map(move |one| {
-            let one = one.map_err(|source| LogError::Undecodable { offset, source })?;
-            offset = one.0.next_offset();
-            Ok(one)
+        batch::batches(&self.bytes).map(move |parsed| {
+            let parsed = parsed.map_err(|source| LogError::Undecodable { offset, source })?;
+            offset = parsed.0.next_offset();
+            Ok(parsed)
         })
     }
 }

@@ -69,7 +69,7 @@ impl Recovery<'_> {
         clock: &dyn Clock,
         survey: LogRecoveryPlan,
     ) -> Result<(RecoveredLogState, Recovered), LogError> {
-        let anew = survey.checkpoint.as_ref().filter(|found| found.begins_anew);
+        let anew = survey.checkpoint.as_ref().filter(|found| found.is_resetting);
         let (base, first_index, previous_term) = match anew {
             Some(found) => (found.log_start, found.first_index, found.previous_term),
             None => (Offset(0), RaftIndex(1), Term(0)),
@@ -78,12 +78,12 @@ impl Recovery<'_> {
             producers::install_snapshot_table(self.disk, self.directory)?;
             super::cold::install_snapshot_list(self.disk, self.directory)?;
         }
-        let start = SegmentStart { base, first_index, since: clock.wall() };
+        let start = SegmentStart { base, first_index, created_at: clock.wall() };
         let active = roll::create(self.disk, self.directory, self.options, start, None)
             .map_err(|source| self.io_error("creation", self.directory, source))?;
         let mut persisted = survey.checkpoint.unwrap_or_default();
-        if persisted.begins_anew {
-            persisted.begins_anew = false;
+        if persisted.is_resetting {
+            persisted.is_resetting = false;
             persisted.write(self.disk, self.directory)?;
         }
         let recovered = Recovered {
@@ -140,22 +140,24 @@ impl Recovery<'_> {
         let zeroed_bytes = if survey.torn { last.extent.bytes } else { last.store_bytes };
         let active_base = last.base;
         let mut segments = Vec::with_capacity(survey.segments.len());
-        for facts in survey.segments {
-            for (index, term) in &facts.terms {
+        for inspection in survey.segments {
+            for (index, term) in &inspection.terms {
                 if recovered.terms.last().is_none_or(|(_, last)| last != term) {
                     recovered.terms.push((*index, *term));
                 }
             }
-            let is_active = facts.base == active_base;
-            segments.push(Arc::new(self.open_segment(facts, is_active, &mut recovered)?));
+            let is_active = inspection.base == active_base;
+            segments.push(Arc::new(self.open_segment(inspection, is_active, &mut recovered)?));
         }
         let known = survey.checkpoint.as_ref().filter(|known| known.mark.base == active_base);
-        let since = known.map_or_else(|| clock.wall(), |known| known.segment_since);
+        let since = known.map_or_else(|| clock.wall(), |known| known.segment_created_at);
         let segment = segments.last().expect("at least the active one").clone();
         // The previous writer may have crashed in the middle of a truncation.
-        let may_have_remains = !is_injected(InjectedBug::IgnoreRemains);
-        let active =
-            ActiveSegment { may_have_remains, ..ActiveSegment::new(segment, zeroed_bytes, since) };
+        let has_unsynced_truncation = !is_injected(InjectedBug::IgnoreRemains);
+        let active = ActiveSegment {
+            has_unsynced_truncation,
+            ..ActiveSegment::new(segment, zeroed_bytes, since)
+        };
         let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
             log_start: recovered.log_start,
             ..Checkpoint::default()
@@ -176,21 +178,22 @@ impl Recovery<'_> {
 
     /// Truncates an incomplete write at the end of a segment, so that none of it is left behind the frames appended
     /// later. Returns the number of bytes removed.
-    fn truncate_torn_tail(&self, facts: &SegmentInspection) -> Result<u64, LogError> {
-        let (path, file) = &facts.store;
-        file.set_len(facts.extent.bytes).map_err(|source| write_failed("cut", path, source))?;
+    fn truncate_torn_tail(&self, inspection: &SegmentInspection) -> Result<u64, LogError> {
+        let (path, file) = &inspection.store;
+        file.set_len(inspection.extent.bytes)
+            .map_err(|source| write_failed("cut", path, source))?;
         file.sync_data().map_err(|source| sync_failed(path, source))?;
-        Ok(facts.store_bytes - facts.extent.bytes)
+        Ok(inspection.store_bytes - inspection.extent.bytes)
     }
 
     /// Rewrites the bytes that may not have been synced. After a failed sync, the page cache may mark pages as clean
     /// that never reached the disk.
-    fn rewrite(&self, facts: &SegmentInspection, from: u64, to: u64) -> Result<u64, LogError> {
-        let (path, file) = &facts.store;
+    fn rewrite(&self, inspection: &SegmentInspection, from: u64, to: u64) -> Result<u64, LogError> {
+        let (path, file) = &inspection.store;
         let mut position = from;
         let mut is_room_left = true;
         while position < to && is_room_left {
-            let bytes = read(facts, position, to)?;
+            let bytes = read(inspection, position, to)?;
             match file.write_at(&[&bytes], position) {
                 Ok(()) => position += bytes.len() as u64,
                 // An overwrite runs out of space only on a copy-on-write file system.
@@ -199,7 +202,7 @@ impl Recovery<'_> {
             }
         }
         file.sync_data().map_err(|source| sync_failed(path, source))?;
-        if !is_room_left && !is_on_disk(facts, position, to)? {
+        if !is_room_left && !is_on_disk(inspection, position, to)? {
             return Err(self.io_error("write", path, io::ErrorKind::StorageFull.into()));
         }
         Ok(position - from)
@@ -208,17 +211,17 @@ impl Recovery<'_> {
     /// Opens a segment from the results of its inspection, and rebuilds its index if necessary.
     fn open_segment(
         &self,
-        facts: SegmentInspection,
+        inspection: SegmentInspection,
         is_active: bool,
         recovered: &mut Recovered,
     ) -> Result<Segment, LogError> {
-        let path = SegmentFileKind::Index.path(self.directory, facts.base);
+        let path = SegmentFileKind::Index.path(self.directory, inspection.base);
         let failed = |source| self.io_error("repair", &path, source);
         let exists = self.disk.exists(&path).map_err(failed)?;
         let file = if exists { self.disk.open(&path) } else { self.disk.create_new(&path) };
         let file = file.map_err(failed)?;
         let mut is_behind = false;
-        if let Some(entries) = &facts.rebuilt {
+        if let Some(entries) = &inspection.rebuilt_index {
             match self.fill_index(&file, entries, is_active) {
                 Ok(changed) => recovered.rebuilt_indexes += u32::from(changed || !exists),
                 // The log must open for reading even on a full disk, so leave the index for the next checkpoint.
@@ -226,17 +229,18 @@ impl Recovery<'_> {
                 Err(error) => return Err(failed(error)),
             }
         }
-        let store = &facts.store;
-        let bytes = facts.extent.bytes;
-        if !is_active && facts.rebuilt.is_some() {
+        let store = &inspection.store;
+        let bytes = inspection.extent.bytes;
+        if !is_active && inspection.rebuilt_index.is_some() {
             // Trim the zeros that were written ahead, because a crash interrupted the sealing of this segment.
             roll::ignore_disk_full(store.1.set_len(bytes))
                 .map_err(|source| write_failed("trim", &store.0, source))?;
         }
         let index = SegmentIndex::open(path.clone(), file).map_err(failed)?;
-        let SegmentInspection { base, first_index, extent, store, times, .. } = facts;
+        let SegmentInspection { base, first_index, extent, store, time_index: times, .. } =
+            inspection;
         let segment = Segment::new(base, first_index, store, index, times, extent);
-        segment.suspect.store(is_behind, Ordering::Relaxed);
+        segment.is_index_suspect.store(is_behind, Ordering::Relaxed);
         Ok(segment)
     }
 
@@ -249,9 +253,9 @@ impl Recovery<'_> {
         is_active: bool,
     ) -> io::Result<bool> {
         let wanted: Vec<u8> = entries.iter().flat_map(|entry| entry.encode()).collect();
-        let mut held = vec![0; wanted.len().min(file.len()? as usize)];
-        file.read_at(&mut held, 0)?;
-        let is_changed = held != wanted;
+        let mut on_disk = vec![0; wanted.len().min(file.len()? as usize)];
+        file.read_at(&mut on_disk, 0)?;
+        let is_changed = on_disk != wanted;
         if is_changed {
             file.write_at(&[&wanted], 0)?;
         }
@@ -273,8 +277,8 @@ impl Recovery<'_> {
 }
 
 /// Reads up to 1 MiB of a segment's data file, starting at `position_bytes` and ending no later than `to`.
-fn read(facts: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
-    let (path, file) = &facts.store;
+fn read(inspection: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
+    let (path, file) = &inspection.store;
     let mut bytes = vec![0; (to - position_bytes).min(1 << 20) as usize];
     file.read_at(&mut bytes, position_bytes).map_err(|source| LogError::ReadFailed {
         file: path.display().to_string(),
@@ -285,18 +289,18 @@ fn read(facts: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u
 }
 
 /// Returns whether the bytes `from..to` of a segment's data file are the same on the device as in the page cache.
-fn is_on_disk(facts: &SegmentInspection, from: u64, to: u64) -> Result<bool, LogError> {
+fn is_on_disk(inspection: &SegmentInspection, from: u64, to: u64) -> Result<bool, LogError> {
     let checksum = || {
         let mut sum = 0;
         let mut position = from;
         while position < to {
-            let bytes = read(facts, position, to)?;
+            let bytes = read(inspection, position, to)?;
             sum = crc32c::crc32c_append(sum, &bytes);
             position += bytes.len() as u64;
         }
         Ok(sum)
     };
-    let (path, file) = &facts.store;
+    let (path, file) = &inspection.store;
     let shown = checksum()?;
     file.drop_cache().map_err(|source| sync_failed(path, source))?;
     Ok(checksum()? == shown)

@@ -31,7 +31,7 @@ impl Log {
     /// - [`LogError::DiskFull`]: nothing was dropped. Other errors poison the log.
     pub fn reset(&mut self, start: ResetTo) -> Result<(), LogError> {
         self.check_alive()?;
-        self.count_cut()?;
+        self.record_truncation()?;
         let ResetTo { index, term, offset } = start;
         let since = self.clock.wall();
         let checkpoint = Checkpoint {
@@ -45,19 +45,19 @@ impl Log {
             log_start: offset,
             first_index: index.next(),
             previous_term: term,
-            segment_since: since,
+            segment_created_at: since,
             identity: self.identity(),
             clean: false,
-            begins_anew: true,
-            times: Vec::new(),
+            is_resetting: true,
+            time_index: Vec::new(),
         };
-        let going = self.view.segments.load_full();
+        let obsolete = self.view.segments.load_full();
         if is_injected(InjectedBug::DropBeforeCheckpoint) {
-            self.remove_segments(&going)?;
+            self.remove_segments(&obsolete)?;
         }
-        let outcome = self.persist_before_removal(checkpoint, &going);
+        let outcome = self.persist_before_removal(checkpoint, &obsolete);
         self.poison_unless_full(outcome)?;
-        self.finish_reset(start, &going).map_err(|error| {
+        self.finish_reset(start, &obsolete).map_err(|error| {
             // The reset is already committed, and only recovery can finish it. So even a full disk poisons the log.
             let is_full = error.is_disk_full();
             let error = self.poison(error);
@@ -65,30 +65,31 @@ impl Log {
         })
     }
 
-    fn remove_segments(&self, going: &[Arc<Segment>]) -> Result<(), LogError> {
-        for segment in going {
+    fn remove_segments(&self, obsolete: &[Arc<Segment>]) -> Result<(), LogError> {
+        for segment in obsolete {
             Segment::remove_files(self.disk.as_ref(), &self.directory, segment.base)
                 .map_err(|source| write_failed("removal", &segment.path, source))?;
         }
         Ok(())
     }
 
-    fn finish_reset(&mut self, start: ResetTo, going: &[Arc<Segment>]) -> Result<(), LogError> {
-        self.remove_segments(going)?;
+    fn finish_reset(&mut self, start: ResetTo, obsolete: &[Arc<Segment>]) -> Result<(), LogError> {
+        self.remove_segments(obsolete)?;
         self.drop_spare()?;
         producers::install_snapshot_table(self.disk.as_ref(), &self.directory)?;
         super::cold::install_snapshot_list(self.disk.as_ref(), &self.directory)?;
         self.disk
             .sync_dir(&self.directory)
             .map_err(|source| sync_failed(&self.directory, source))?;
-        let since = self.persisted.segment_since;
-        let begin = SegmentStart { base: start.offset, first_index: start.index.next(), since };
+        let since = self.persisted.segment_created_at;
+        let begin =
+            SegmentStart { base: start.offset, first_index: start.index.next(), created_at: since };
         let active = roll::create(self.disk.as_ref(), &self.directory, &self.options, begin, None)
             .map_err(|source| {
                 let path = SegmentFileKind::Store.path(&self.directory, begin.base);
                 self.io_error("creation", &path, source)
             })?;
-        let checkpoint = Checkpoint { begins_anew: false, ..self.persisted.clone() };
+        let checkpoint = Checkpoint { is_resetting: false, ..self.persisted.clone() };
         checkpoint.write(self.disk.as_ref(), &self.directory)?;
         self.persisted = checkpoint;
         self.last_term = start.term;

@@ -29,7 +29,7 @@ pub(super) const BLOCK_BYTES: u64 = 4096;
 pub(super) struct SegmentStart {
     pub base: Offset,
     pub first_index: RaftIndex,
-    pub since: Timestamp,
+    pub created_at: Timestamp,
 }
 
 impl Log {
@@ -45,8 +45,11 @@ impl Log {
         self.sync_active()?;
         let old = self.active.segment.clone();
         let since = self.clock.wall();
-        let start =
-            SegmentStart { base: self.next_offset(), first_index: self.last_index().next(), since };
+        let start = SegmentStart {
+            base: self.next_offset(),
+            first_index: self.last_index().next(),
+            created_at: since,
+        };
         let spare = self.spare.take_if(|spare| spare.is_ready());
         let disk = self.disk.clone();
         let active = match create(disk.as_ref(), &self.directory, &self.options, start, spare) {
@@ -89,13 +92,13 @@ impl Log {
     pub(super) fn save_times(&self) -> Result<(), LogError> {
         let segments = self.view.segments.load();
         let rebuilt =
-            |segment: &&Arc<Segment>| segment.has_new_times.swap(false, Ordering::Relaxed);
+            |segment: &&Arc<Segment>| segment.has_unsaved_time_index.swap(false, Ordering::Relaxed);
         segments.iter().filter(rebuilt).try_for_each(|segment| self.write_times(segment))
     }
 
     fn write_times(&self, sealed: &Segment) -> Result<(), LogError> {
         let path = SegmentFileKind::Time.path(&self.directory, sealed.base);
-        let Some(times) = sealed.times() else { return Ok(()) };
+        let Some(times) = sealed.time_index() else { return Ok(()) };
         let content = times.encode(sealed.extent().next.0 - sealed.base.0);
         ignore_disk_full(self.write_time_file(&path, &content))
             .map_err(|source| write_failed("write", &path, source))
@@ -137,5 +140,5 @@ pub(super) fn create(
     let times = TimeIndex::new(options.segment_bytes_max);
     let store: StoreFile = (path, file);
     let segment = Segment::new(start.base, start.first_index, store, index, Some(times), extent);
-    Ok(ActiveSegment::new(Arc::new(segment), zeroed_bytes, start.since))
+    Ok(ActiveSegment::new(Arc::new(segment), zeroed_bytes, start.created_at))
 }

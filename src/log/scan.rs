@@ -182,9 +182,9 @@ impl<'f> FileScanWindow<'f> {
     /// Returns `count` bytes starting at `position`, or fewer if the file ends first.
     fn get(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         let count = count.min((self.len_bytes - position) as usize);
-        let held = position >= self.start
+        let is_buffered = position >= self.start
             && position + count as u64 <= self.start + self.bytes.len() as u64;
-        if !held {
+        if !is_buffered {
             let take = count.max(READ_BYTES).min((self.len_bytes - position) as usize);
             self.bytes.resize(take, 0);
             self.start = position;

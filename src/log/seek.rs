@@ -56,7 +56,7 @@ impl LogView {
     ) -> Option<(Range<Offset>, Timestamp)> {
         let segments = self.segments.load();
         segments.iter().find_map(|segment| {
-            let newest = segment.times()?.newest()?;
+            let newest = segment.time_index()?.newest()?;
             let end = segment.extent().next;
             (newest > at && end > from).then_some((segment.base..end, newest))
         })
@@ -103,7 +103,7 @@ pub(super) fn times_of<'s>(
     segment: &'s Segment,
     directory: &Path,
 ) -> Result<&'s TimeIndex, LogError> {
-    if let Some(times) = segment.times() {
+    if let Some(times) = segment.time_index() {
         return Ok(times);
     }
     let extent = segment.extent();
@@ -113,10 +113,10 @@ pub(super) fn times_of<'s>(
     let decoded =
         current.and_then(|(_, bytes)| TimeIndex::decode(&bytes, extent.bytes, extent.bytes));
     if let Some(times) = decoded.filter(|times| covers_first_batch(times, segment)) {
-        return Ok(segment.keep_times(times));
+        return Ok(segment.cache_time_index(times));
     }
-    let times = segment.keep_times(rebuild(segment)?);
-    segment.has_new_times.store(true, Ordering::Relaxed);
+    let times = segment.cache_time_index(rebuild(segment)?);
+    segment.has_unsaved_time_index.store(true, Ordering::Relaxed);
     Ok(times)
 }
 
@@ -147,7 +147,7 @@ pub(super) fn legacy_newest_timestamp(
     segment: &Segment,
     directory: &Path,
 ) -> Option<Timestamp> {
-    if segment.times().is_some() {
+    if segment.time_index().is_some() {
         return None;
     }
     let path = SegmentFileKind::Time.path(directory, segment.base);

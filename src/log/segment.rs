@@ -72,49 +72,49 @@ pub(super) struct Segment {
     pub store: Arc<dyn DiskFile>,
     pub index: SegmentIndex,
     /// The time index. It is loaded on first use, and always present for the active segment.
-    times: OnceLock<TimeIndex>,
+    time_index: OnceLock<TimeIndex>,
     /// Whether a reader has found a wrong position in the index. If so, the next checkpoint rebuilds the index.
-    pub suspect: AtomicBool,
+    pub is_index_suspect: AtomicBool,
     /// Set when the time index was rebuilt, and its file must be written.
-    pub has_new_times: AtomicBool,
+    pub has_unsaved_time_index: AtomicBool,
     pub read_ends: ReadPositionCache,
     published: AtomicSegmentExtent,
 }
 
 /// A `SegmentExtent` that one writer updates and readers load atomically, without a lock. It is double-buffered: the
-/// writer fills the unused element of `halves` and then increments `turn`. A reader retries if `turn` has changed.
+/// writer fills the unused element of `halves` and then increments `sequence`. A reader retries if `sequence` has changed.
 #[derive(Debug)]
 struct AtomicSegmentExtent {
-    turn: AtomicU64,
+    sequence: AtomicU64,
     halves: [[AtomicU64; 3]; 2],
 }
 
 impl AtomicSegmentExtent {
     fn new(extent: SegmentExtent) -> Self {
-        let published = Self { turn: AtomicU64::new(0), halves: Default::default() };
+        let published = Self { sequence: AtomicU64::new(0), halves: Default::default() };
         published.store(extent);
         published
     }
 
     fn load(&self) -> SegmentExtent {
         loop {
-            let turn = self.turn.load(Ordering::Acquire);
-            // Acquire keeps the second load of `turn` after these loads.
-            let half = &self.halves[(turn % 2) as usize];
+            let sequence = self.sequence.load(Ordering::Acquire);
+            // Acquire keeps the second load of `sequence` after these loads.
+            let half = &self.halves[(sequence % 2) as usize];
             let [entries, bytes, next] = half.each_ref().map(|word| word.load(Ordering::Acquire));
-            if self.turn.load(Ordering::Acquire) == turn {
+            if self.sequence.load(Ordering::Acquire) == sequence {
                 return SegmentExtent { entries, bytes, next: Offset(next) };
             }
         }
     }
 
     fn store(&self, extent: SegmentExtent) {
-        let turn = self.turn.load(Ordering::Relaxed) + 1;
+        let sequence = self.sequence.load(Ordering::Relaxed) + 1;
         let words = [extent.entries, extent.bytes, extent.next.0];
-        for (word, value) in self.halves[(turn % 2) as usize].iter().zip(words) {
+        for (word, value) in self.halves[(sequence % 2) as usize].iter().zip(words) {
             word.store(value, Ordering::Release);
         }
-        self.turn.store(turn, Ordering::Release);
+        self.sequence.store(sequence, Ordering::Release);
     }
 }
 
@@ -145,9 +145,9 @@ impl Segment {
             path: store.0,
             store: store.1,
             index,
-            times: cell,
-            suspect: AtomicBool::new(false),
-            has_new_times: AtomicBool::new(false),
+            time_index: cell,
+            is_index_suspect: AtomicBool::new(false),
+            has_unsaved_time_index: AtomicBool::new(false),
             read_ends: ReadPositionCache::default(),
             published: AtomicSegmentExtent::new(extent),
         }
@@ -174,17 +174,17 @@ impl Segment {
     }
 
     /// The time index, when it is in memory.
-    pub fn times(&self) -> Option<&TimeIndex> {
-        self.times.get()
+    pub fn time_index(&self) -> Option<&TimeIndex> {
+        self.time_index.get()
     }
 
     /// Caches a time index that was loaded or rebuilt. If one is already cached, that one is kept.
-    pub fn keep_times(&self, times: TimeIndex) -> &TimeIndex {
-        self.times.get_or_init(|| times)
+    pub fn cache_time_index(&self, times: TimeIndex) -> &TimeIndex {
+        self.time_index.get_or_init(|| times)
     }
 
     /// Returns the index entry of the frame `number`, without checking it against the data file.
-    pub fn place(&self, number: u64) -> IndexEntry {
+    pub fn index_entry(&self, number: u64) -> IndexEntry {
         self.entries().get(number)
     }
 

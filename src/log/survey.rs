@@ -27,8 +27,8 @@ pub(super) struct SegmentInspection {
     /// The length of the data file. It exceeds `extent.bytes` if zeros or a torn write follow the last frame.
     pub store_bytes: u64,
     /// The index entries as rebuilt during the inspection, or `None` if the existing index file can be used as it is.
-    pub rebuilt: Option<Vec<IndexEntry>>,
-    pub times: Option<TimeIndex>,
+    pub rebuilt_index: Option<Vec<IndexEntry>>,
+    pub time_index: Option<TimeIndex>,
     pub terms: Vec<(RaftIndex, Term)>,
 }
 
@@ -103,17 +103,17 @@ impl LogDirectoryInspector<'_> {
             (None, _) => None,
         };
         for (place, base) in sealed.iter().enumerate() {
-            let facts = self.inspect_sealed_segment(*base, expected)?;
-            if facts.extent.next != bases[place + 1] {
+            let inspection = self.inspect_sealed_segment(*base, expected)?;
+            if inspection.extent.next != bases[place + 1] {
                 let reason = format!(
                     "records end at {}, the next segment begins at {}",
-                    facts.extent.next,
+                    inspection.extent.next,
                     bases[place + 1]
                 );
-                return Err(self.corrupt(*base, facts.extent.bytes, reason));
+                return Err(self.corrupt(*base, inspection.extent.bytes, reason));
             }
-            expected = Some(facts.last_index().next());
-            survey.segments.push(facts);
+            expected = Some(inspection.last_index().next());
+            survey.segments.push(inspection);
         }
         self.inspect_active_segment(*active, expected, &mut survey)?;
         survey.scanned_bytes = self.scanned_bytes;
@@ -145,10 +145,10 @@ impl LogDirectoryInspector<'_> {
             .collect();
         // A snapshot's producer table and cold file list are saved before a reset. Keep them if the checkpoint shows a
         // reset in progress, and remove them otherwise.
-        let is_reset = checkpoint.is_some_and(|found| found.begins_anew);
+        let is_reset = checkpoint.is_some_and(|found| found.is_resetting);
         let mut scraps = vec![spare::NAME, "checkpoint.tmp"];
         if !is_reset {
-            scraps.extend([producers::AHEAD, super::cold::AHEAD]);
+            scraps.extend([producers::PENDING_TABLE_NAME, super::cold::PENDING_LIST_NAME]);
         }
         let present = scraps.into_iter().filter(|scrap| names.iter().any(|name| name == scrap));
         leftovers.extend(present.map(|scrap| self.directory.join(scrap)));
@@ -164,7 +164,7 @@ impl LogDirectoryInspector<'_> {
     ) -> Result<(), LogError> {
         let Some(checkpoint) = checkpoint else { return Ok(()) };
         let missing = |base: Offset| !bases.contains(&base);
-        let is_new = checkpoint.begins_anew || checkpoint.mark == DurableLogPosition::default();
+        let is_new = checkpoint.is_resetting || checkpoint.mark == DurableLogPosition::default();
         if is_new && bases.is_empty() {
             return Ok(());
         }
@@ -184,8 +184,8 @@ impl LogDirectoryInspector<'_> {
         expected: Option<RaftIndex>,
     ) -> Result<SegmentInspection, LogError> {
         let (store, store_bytes) = self.open_store(base)?;
-        let looked = self.summarize_segment(base, &store, store_bytes, None);
-        if let Some(SegmentSummary { first_index, entries, last: end, terms }) = looked
+        let summary = self.summarize_segment(base, &store, store_bytes, None);
+        if let Some(SegmentSummary { first_index, entries, last: end, terms }) = summary
             && expected.is_none_or(|index| index == first_index)
             && self.identity.is_none_or(|identity| identity == end.identity)
         {
@@ -199,8 +199,8 @@ impl LogDirectoryInspector<'_> {
                 extent,
                 store,
                 store_bytes,
-                rebuilt,
-                times,
+                rebuilt_index: rebuilt,
+                time_index: times,
                 terms,
             });
         }
@@ -284,13 +284,15 @@ impl LogDirectoryInspector<'_> {
         survey.clean = ends_clean && checkpoint.is_some_and(|c| c.clean) && at_mark;
         let unsynced = scan.frames.iter().find(|found| found.header.index > scan.durable);
         survey.unsynced = unsynced.map(|found| (found.position_bytes, scan.end_bytes));
-        let facts = self.build_inspection(base, first, store, store_bytes, scan, shortcut);
-        if floor > facts.last_index() {
-            let reason =
-                format!("entry {floor} was durable, but the log ends at {}", facts.last_index());
-            return Err(self.corrupt(base, facts.extent.bytes, reason));
+        let inspection = self.build_inspection(base, first, store, store_bytes, scan, shortcut);
+        if floor > inspection.last_index() {
+            let reason = format!(
+                "entry {floor} was durable, but the log ends at {}",
+                inspection.last_index()
+            );
+            return Err(self.corrupt(base, inspection.extent.bytes, reason));
         }
-        survey.segments.push(facts);
+        survey.segments.push(inspection);
         Ok(())
     }
 
@@ -312,7 +314,7 @@ impl LogDirectoryInspector<'_> {
         (first_index.0 + mark.entries == mark.index.0 + 1).then_some(())?;
         let entries = self.read_index(base, Some(mark.entries))?;
         let bytes = mark.position_bytes;
-        let times = TimeIndex::decode(&checkpoint.times, self.segment_bytes, bytes)
+        let times = TimeIndex::decode(&checkpoint.time_index, self.segment_bytes, bytes)
             .unwrap_or_else(|| TimeIndex::unknown(self.segment_bytes, bytes, self.now));
         Some((mark, entries, terms, times))
     }
@@ -328,7 +330,8 @@ impl LogDirectoryInspector<'_> {
     ) -> Option<SegmentSummary> {
         let entries = self.read_index(base, mark.map(|mark| mark.entries))?;
         let ascends = entries.windows(2).all(|pair| {
-            pair[0].position_bytes < pair[1].position_bytes && pair[0].relative <= pair[1].relative
+            pair[0].position_bytes < pair[1].position_bytes
+                && pair[0].relative_offset <= pair[1].relative_offset
         });
         let [begin, end] = [entries.first()?, entries.last()?].map(|entry| entry.position_bytes);
         // Reject an implausible index before reading the data file at the positions that it gives.
@@ -342,7 +345,7 @@ impl LogDirectoryInspector<'_> {
         let header = |number: usize| {
             let header = self.head(store, entries[number].position_bytes)?;
             let right = header.index.0 == first.index.0 + number as u64
-                && header.base.0 == base.0 + u64::from(entries[number].relative);
+                && header.base.0 == base.0 + u64::from(entries[number].relative_offset);
             right.then_some(header)
         };
         let count = entries.len();
@@ -427,7 +430,7 @@ impl LogDirectoryInspector<'_> {
         let next = scan.frames.last().map_or(next, |found| found.header.next_offset());
         for ScannedFrame { position_bytes, header, newest, .. } in &scan.frames {
             let relative = (header.base.0 - base.0) as u32;
-            entries.push(IndexEntry { relative, position_bytes: *position_bytes });
+            entries.push(IndexEntry { relative_offset: relative, position_bytes: *position_bytes });
             if terms.last().is_none_or(|(_, term)| *term != header.term) {
                 terms.push((header.index, header.term));
             }
@@ -439,7 +442,16 @@ impl LogDirectoryInspector<'_> {
         let extent = SegmentExtent { entries: entries.len() as u64, bytes: scan.end_bytes, next };
         let rebuilt = Some(entries);
         let times = Some(times);
-        SegmentInspection { base, first_index, extent, store, store_bytes, rebuilt, times, terms }
+        SegmentInspection {
+            base,
+            first_index,
+            extent,
+            store,
+            store_bytes,
+            rebuilt_index: rebuilt,
+            time_index: times,
+            terms,
+        }
     }
 
     fn open_store(&self, base: Offset) -> Result<(StoreFile, u64), LogError> {
@@ -472,8 +484,8 @@ struct SegmentSummary {
 type CheckpointedSegmentPrefix =
     (DurableLogPosition, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
 
-fn last_term(facts: &SegmentInspection) -> Term {
-    facts.terms.last().map_or(Term(0), |(_, term)| *term)
+fn last_term(inspection: &SegmentInspection) -> Term {
+    inspection.terms.last().map_or(Term(0), |(_, term)| *term)
 }
 
 fn read_failed(path: &Path, position_bytes: u64, source: io::Error) -> LogError {

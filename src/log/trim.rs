@@ -37,7 +37,7 @@ impl Log {
         if index.next() < first {
             return Err(LogError::IndexOutOfRange { index, first, last });
         }
-        self.count_cut()?;
+        self.record_truncation()?;
         let outcome = self.cut_after(index);
         self.poison_unless_full(outcome)?;
         self.last_term = if index.next() == first {
@@ -145,7 +145,7 @@ impl Log {
     /// Their retention time starts only once it is closed. [`Log::is_expired`] cannot be used instead, because it would
     /// start that time while the segment can still grow.
     fn is_active_expired(&self) -> bool {
-        let newest = self.active.segment.times().and_then(|times| times.newest());
+        let newest = self.active.segment.time_index().and_then(|times| times.newest());
         newest.is_some_and(|newest| self.exceeds_retention_age(newest, self.clock.wall()))
     }
 
@@ -188,7 +188,7 @@ impl Log {
         let mut size = self.view.size_bytes();
         let mut count = 0;
         let mut unread = Vec::new();
-        for (place, segment) in segments[..segments.len() - 1].iter().enumerate() {
+        for (position, segment) in segments[..segments.len() - 1].iter().enumerate() {
             let extent = segment.extent();
             if !self.may_remove(segment, committed) {
                 break;
@@ -198,12 +198,12 @@ impl Log {
             match goes {
                 Some(false) => break,
                 // The last segment to remove must be readable, because the log has to remember its last entry's term.
-                Some(true) if locate(segment, segment.last_index()).is_ok() => count = place + 1,
-                Some(true) | None => unread.push(place),
+                Some(true) if locate(segment, segment.last_index()).is_ok() => count = position + 1,
+                Some(true) | None => unread.push(position),
             }
             size -= extent.bytes;
         }
-        let unjudged = unread.iter().filter(|place| **place >= count).count() as u32;
+        let unjudged = unread.iter().filter(|position| **position >= count).count() as u32;
         (count, unjudged)
     }
 
@@ -225,7 +225,7 @@ impl Log {
             // No record has a timestamp (Kafka's clients write -1 for that), so count the segment's age from now.
             let extent = segment.extent();
             times.note(now, (extent.next.0 - segment.base.0) as u32, extent.bytes);
-            segment.has_new_times.store(true, Ordering::Relaxed);
+            segment.has_unsaved_time_index.store(true, Ordering::Relaxed);
             return Some(false);
         }
         Some(is_old(newest))
@@ -257,8 +257,8 @@ impl Log {
             let index = RaftIndex(first.0 - 1);
             checkpoint.mark =
                 DurableLogPosition { base, position_bytes: 0, entries: 0, index, next: base };
-            checkpoint.segment_since = self.active.since;
-            checkpoint.times.clear();
+            checkpoint.segment_created_at = self.active.created_at;
+            checkpoint.time_index.clear();
         }
         self.persist_before_removal(checkpoint, gone)?;
         self.previous_term = removed.previous_term;
@@ -276,14 +276,14 @@ impl Log {
         Ok(removed)
     }
 
-    /// Writes the checkpoint that must precede the removal of the segments in `going`.
+    /// Writes the checkpoint that must precede the removal of the segments in `obsolete`.
     ///
     /// Removal must work even on a completely full disk. If the write finds no space, this frees preallocated space and
-    /// the rebuildable time indexes of `going`, and then retries, shrinking the ballast file if necessary.
+    /// the rebuildable time indexes of `obsolete`, and then retries, shrinking the ballast file if necessary.
     pub(super) fn persist_before_removal(
         &mut self,
         checkpoint: Checkpoint,
-        going: &[Arc<Segment>],
+        obsolete: &[Arc<Segment>],
     ) -> Result<(), LogError> {
         let mut outcome = checkpoint.write(self.disk.as_ref(), &self.directory);
         if outcome.as_ref().is_err_and(LogError::is_disk_full) {
@@ -295,7 +295,7 @@ impl Log {
                 .map_err(|source| write_failed("trim", &segment.path, source))?;
             self.active.zeroed_bytes = bytes;
             self.drop_spare()?;
-            for segment in going {
+            for segment in obsolete {
                 self.remove_time_file(segment)?;
             }
             let write = || checkpoint.write(self.disk.as_ref(), &self.directory);
@@ -320,11 +320,11 @@ impl Log {
         let segments = self.view.segments.load_full();
         let next = index.next();
         let behind = segments.partition_point(|segment| segment.first_index <= next);
-        let mut place = behind - 1;
-        if segments[place].first_index == next && place > 0 {
-            place -= 1; // the whole segment is removed, so the previous segment becomes active
+        let mut position = behind - 1;
+        if segments[position].first_index == next && position > 0 {
+            position -= 1; // the whole segment is removed, so the previous segment becomes active
         }
-        let kept = &segments[place];
+        let kept = &segments[position];
         let extent = self.extent_up_to(kept, index)?;
         let mark = DurableLogPosition {
             base: kept.base,
@@ -336,7 +336,7 @@ impl Log {
         let times = times_of(self.disk.as_ref(), kept, &self.directory)?;
         let times = times.encode(extent.next.0 - kept.base.0);
         let since = if kept.base == self.active.segment.base {
-            self.active.since
+            self.active.created_at
         } else {
             self.clock.wall()
         };
@@ -346,19 +346,19 @@ impl Log {
             let mut checkpoint = self.persisted.clone();
             checkpoint.mark = mark;
             checkpoint.clean = false;
-            checkpoint.segment_since = since;
-            checkpoint.times = times.clone();
-            self.persist_before_removal(checkpoint, &segments[place + 1..])?;
+            checkpoint.segment_created_at = since;
+            checkpoint.time_index = times.clone();
+            self.persist_before_removal(checkpoint, &segments[position + 1..])?;
         }
         let segment = self.reopen_truncated(kept, extent, &times)?;
-        let mut list = segments[..place].to_vec();
+        let mut list = segments[..position].to_vec();
         list.push(segment.clone());
         self.view.segments.store(Arc::new(list));
         // The kept segment will receive new records, so remove its time index file, or a crash during its next sealing
         // could leave that stale file in use. If the segment was sealed, the loop below makes this removal durable.
         self.remove_time_file(kept)?;
         // Segments are removed newest first, and each removal is synced before the next, so that no crash leaves a gap.
-        for later in segments[place + 1..].iter().rev() {
+        for later in segments[position + 1..].iter().rev() {
             Segment::remove_files(self.disk.as_ref(), &self.directory, later.base)
                 .map_err(|source| write_failed("removal", &later.path, source))?;
             self.disk
@@ -411,13 +411,13 @@ impl Log {
     /// Rebuilds the indexes that readers found pointing at the wrong place.
     pub(super) fn rebuild_suspect_indexes(&mut self) -> Result<(), LogError> {
         for segment in self.view.segments.load_full().iter() {
-            if !segment.suspect.swap(false, Ordering::Relaxed) {
+            if !segment.is_index_suspect.swap(false, Ordering::Relaxed) {
                 continue;
             }
             let mut entries = Vec::new();
             let walked = segment.walk(|_, position_bytes, header| {
                 let relative = (header.base.0 - segment.base.0) as u32;
-                entries.push(IndexEntry { relative, position_bytes });
+                entries.push(IndexEntry { relative_offset: relative, position_bytes });
                 false
             });
             if walked.is_err() {
@@ -426,7 +426,7 @@ impl Log {
             let path = &segment.index.path;
             let count = entries.len() as u64;
             segment.index.write(0, entries.into_iter()).map_err(|source| {
-                segment.suspect.store(true, Ordering::Relaxed);
+                segment.is_index_suspect.store(true, Ordering::Relaxed);
                 self.io_error("repair", path, source)
             })?;
             let is_active = segment.base == self.active.segment.base;
@@ -462,11 +462,11 @@ fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
 
 /// Returns the position and header of an entry's frame. Scans the frame headers if the segment index is wrong.
 fn locate(segment: &Segment, index: RaftIndex) -> Result<(u64, FrameHeader), LogError> {
-    let position = segment.place(index.0 - segment.first_index.0).position_bytes;
+    let position = segment.index_entry(index.0 - segment.first_index.0).position_bytes;
     match segment.header_at(position) {
         Ok(header) if header.index == index => Ok((position, header)),
         _ => {
-            segment.suspect.store(true, Ordering::Relaxed);
+            segment.is_index_suspect.store(true, Ordering::Relaxed);
             let found = segment.walk(|_, _, header| header.index == index)?;
             let (_, position, header) = found.expect("the walk covers what is published");
             Ok((position, header))

@@ -204,7 +204,7 @@ fn read_segment(
             return Ok(ReadOutcome::NeedsBlocking);
         }
         let index = RaftIndex(segment.first_index.0 + run.first);
-        let ExtractedBatches { chunk, frames, fault, bounded } =
+        let ExtractedBatches { chunk, frames, fault, reached_limit: bounded } =
             extract_batches(bytes, BatchExtractionRange { index, from, until });
         if let Some(chunk) = chunk {
             return Ok(ReadOutcome::Chunk(chunk));
@@ -252,7 +252,7 @@ fn plan(
     mode: ReadMode,
 ) -> Option<SegmentReadRange> {
     let relative = u32::try_from(from.0 - segment.base.0).ok()?;
-    let first = segment.entries().holding(relative)?;
+    let first = segment.entries().entry_containing(relative)?;
     plan_at(segment, first, until, max_bytes, mode)
 }
 
@@ -293,7 +293,7 @@ fn plan_at(
 
 /// Finds the frame that holds `from` without the index, and marks the index for a rebuild.
 fn walk_to(segment: &Segment, from: Offset) -> Result<Option<SegmentReadRange>, LogError> {
-    segment.suspect.store(true, Ordering::Relaxed);
+    segment.is_index_suspect.store(true, Ordering::Relaxed);
     let found = segment.walk(|_, _, header| header.next_offset() > from)?;
     Ok(found.map(|(first, position, header)| SegmentReadRange {
         first,

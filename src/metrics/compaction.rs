@@ -7,14 +7,14 @@ use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;
 
 /// Adds the compaction metrics, summed over the given replicas, to a snapshot.
-pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], group: &[&Arc<LocalReplica>]) {
+pub(super) fn read(snapshot: &mut Snapshot, labels: [&str; 2], group: &[&Arc<LocalReplica>]) {
     let all: Vec<_> =
         group.iter().filter_map(|local| local.started()?.handle.compaction()).collect();
     if all.is_empty() {
         return;
     }
     let mut add = |family, of: fn(&CompactionStatus) -> u64| {
-        snapshot.number(family, &place, all.iter().map(of).sum::<u64>() as f64);
+        snapshot.number(family, &labels, all.iter().map(of).sum::<u64>() as f64);
     };
     add(&of::COMPACTION_COLD_BYTES, |one| one.cold_bytes);
     add(&of::COMPACTION_DIRTY_BYTES, |one| one.dirty_bytes);

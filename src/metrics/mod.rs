@@ -23,7 +23,7 @@ use crate::ports::{PortState, Ports};
 use crate::replicas::shards::ShardThreadsView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
-use crate::security::certificates::Certificates;
+use crate::security::certificates::NodeCertificates;
 use crate::tiering;
 use crate::transactions;
 use arc_swap::ArcSwap;
@@ -55,7 +55,7 @@ const PARTITIONS_SHOWN_MAX: usize = 1000;
 /// name.
 const OTHERS: [&str; 2] = ["(other)", ""];
 /// A node reports its partitions' empty histograms only if it has at most this many partitions.
-const WHOLE_MAX: usize = 20;
+const EMPTY_HISTOGRAM_PARTITIONS_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
     pub partitions: LocalReplicaRegistry,
@@ -70,13 +70,13 @@ pub(crate) struct NodeMetrics {
     pub io_pool: Arc<IoPool>,
     pub crashes: Arc<CrashStore>,
     pub peers: Arc<Peers>,
-    pub names: duramen_api::names::Names,
+    pub names: duramen_api::names::NodeNameLookup,
     pub cluster: duramen_frontends::cluster::ClusterView,
-    pub copies: Option<Arc<MirrorProgressTracker>>,
+    pub mirror_progress: Option<Arc<MirrorProgressTracker>>,
     /// The node's supervision tree. It is set once the tree has started.
     pub tree: OnceLock<TreeHandle>,
     /// The node's certificates, if the ports use TLS.
-    pub certificates: Option<Arc<Certificates>>,
+    pub certificates: Option<Arc<NodeCertificates>>,
     /// The authenticator, which counts rejected clients.
     pub authenticator: Arc<Authenticator>,
     /// Consumer groups that this node coordinates.
@@ -139,13 +139,13 @@ impl NodeMetrics {
             snapshot.number(&of::CONNECTIONS_OPEN, &labels, counters.open() as f64);
             snapshot.number(&of::CONNECTIONS, &labels, counters.accepted() as f64);
             snapshot.number(&of::CONNECTIONS_REFUSED, &labels, counters.refused() as f64);
-            snapshot.counter(&of::CONNECTIONS_CROWDED, &labels, &counters.crowded);
+            snapshot.counter(&of::CONNECTIONS_CROWDED, &labels, &counters.evicted);
             snapshot.counter(&of::CONNECTIONS_SHORT, &labels, &counters.short_of_files);
-            snapshot.counter(&of::CONNECTIONS_FAILED, &labels, &counters.not_accepted);
+            snapshot.counter(&of::CONNECTIONS_FAILED, &labels, &counters.accept_errors);
             for (outcome, counter) in [
                 ("ok", &counters.handshakes_ok),
                 ("failed", &counters.handshakes_failed),
-                ("crowded", &counters.handshakes_crowded),
+                ("crowded", &counters.handshakes_evicted),
             ] {
                 snapshot.counter(&of::HANDSHAKES, &[labels[0], outcome], counter);
             }
@@ -153,9 +153,9 @@ impl NodeMetrics {
         }
         let protocols = self.instruments.metrics.protocols();
         self.limits.request_budget.collect_metrics(snapshot, &protocols);
-        self.limits.quotas.read(snapshot, &protocols);
+        self.limits.quotas.collect_metrics(snapshot, &protocols);
         self.limits.calls.collect_metrics(snapshot);
-        self.authenticator.read(snapshot, &protocols);
+        self.authenticator.collect_metrics(snapshot, &protocols);
         let certificates = self.certificates.as_ref();
         let failures = certificates.map_or(0, |certificates| certificates.failures.get());
         snapshot.number(&of::RELOAD_FAILURES, &[], failures as f64);
@@ -244,7 +244,7 @@ impl MetricsSource for NodeMetrics {
         alerts.read(&mut snapshot);
         let names = self.names.members().into_iter().collect();
         alerts.read_culprits(&mut snapshot, self.cluster.control.node(), &names);
-        if let Some(copies) = &self.copies {
+        if let Some(copies) = &self.mirror_progress {
             copies.add_to_snapshot(&mut snapshot);
         }
         self.read_recorders(&mut snapshot, &kinds);
@@ -271,7 +271,7 @@ fn read_all(snapshot: &mut Snapshot, all: &[(TopicName, u32, Arc<LocalReplica>)]
     let (shown, rest) = all.split_at(all.len().min(PARTITIONS_SHOWN_MAX));
     for (topic, partition, local) in shown {
         let place = [topic.as_str(), &partition.to_string()];
-        read_group(snapshot, place, &[local], all.len() <= WHOLE_MAX);
+        read_group(snapshot, place, &[local], all.len() <= EMPTY_HISTOGRAM_PARTITIONS_MAX);
     }
     if !rest.is_empty() {
         let rest: Vec<&Arc<LocalReplica>> = rest.iter().map(|(_, _, local)| local).collect();
@@ -324,9 +324,9 @@ mod tests {
         let topic = TopicName::new("orders").unwrap();
         let plan = PartitionPlan {
             group: GroupId::partition_of(TopicId(2), partition),
-            place: Some((topic.clone(), partition)),
-            me: ReplicaId::new(NodeId(1), partition + 2),
-            founders: Vec::new(),
+            topic_partition: Some((topic.clone(), partition)),
+            replica_id: ReplicaId::new(NodeId(1), partition + 2),
+            initial_voters: Vec::new(),
             settings: TopicSettings::default(),
         };
         let slot = ReplicaSlot::Absent("node/partitions".into(), "gone".into());

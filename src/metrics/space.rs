@@ -16,7 +16,7 @@ pub(crate) struct DiskSpaceMonitor {
     directory: PathBuf,
     reserve_bytes: u64,
     /// The free bytes at the last measurement, and their trend.
-    known: Mutex<Option<(u64, SpaceTrend)>>,
+    last_measurement: Mutex<Option<(u64, SpaceTrend)>>,
     /// The size of the file system at the last measurement.
     total_bytes: Mutex<Option<u64>>,
 }
@@ -27,7 +27,7 @@ impl DiskSpaceMonitor {
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),
             reserve_bytes: settings.log.reserve_free_bytes.bytes(),
-            known: Mutex::default(),
+            last_measurement: Mutex::default(),
             total_bytes: Mutex::default(),
         })
     }
@@ -40,7 +40,7 @@ impl DiskSpaceMonitor {
         // Errors are ignored here, because the partitions report file system failures.
         if let (Ok(free_bytes), total_bytes) = task::blocking(measure).await {
             *self.total_bytes.lock() = total_bytes;
-            let mut known = self.known.lock();
+            let mut known = self.last_measurement.lock();
             let (free, trend) = known.get_or_insert_default();
             *free = free_bytes;
             trend.observe(free_bytes.saturating_sub(self.reserve_bytes), now);
@@ -49,18 +49,18 @@ impl DiskSpaceMonitor {
 
     /// Returns the last measured free bytes and their trend.
     pub fn last_measurement(&self) -> (u64, SpaceTrend) {
-        self.known.lock().clone().unwrap_or_default()
+        self.last_measurement.lock().clone().unwrap_or_default()
     }
 
     /// Returns the free space and the size of the file system, once both are known.
     pub fn usage(&self) -> Option<DiskUsage> {
-        let free_bytes = self.known.lock().as_ref()?.0;
+        let free_bytes = self.last_measurement.lock().as_ref()?.0;
         let total_bytes = (*self.total_bytes.lock())?;
         (free_bytes <= total_bytes).then_some(DiskUsage { free_bytes, total_bytes })
     }
 
     pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
-        if let Some((free_bytes, _)) = *self.known.lock() {
+        if let Some((free_bytes, _)) = *self.last_measurement.lock() {
             snapshot.number(&catalogue::DISK_FREE, &[], free_bytes as f64);
         }
     }

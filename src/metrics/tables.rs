@@ -7,14 +7,14 @@ use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;
 
 /// Adds the table metrics, summed over the given replicas, to a snapshot.
-pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], group: &[&Arc<LocalReplica>]) {
+pub(super) fn read(snapshot: &mut Snapshot, labels: [&str; 2], group: &[&Arc<LocalReplica>]) {
     let tables = group.iter().filter_map(|local| local.started()?.handle.published().table());
     let all: Vec<_> = tables.map(|table| table.status()).collect();
     if all.is_empty() {
         return;
     }
     let mut add = |family, of: fn(&IndexStatus) -> usize| {
-        snapshot.number(family, &place, all.iter().map(of).sum::<usize>() as f64);
+        snapshot.number(family, &labels, all.iter().map(of).sum::<usize>() as f64);
     };
     add(&of::TABLE_KEYS, |one| one.keys);
     add(&of::TABLE_INDEX_BYTES, |one| one.bytes);

@@ -45,7 +45,7 @@ impl AppendThroughputCounter {
             }
             let partition = local.started()?;
             Some(ReplicaSample {
-                replica: local.plan.me,
+                replica: local.plan.replica_id,
                 is_leader: partition.handle.published().leads().is_some(),
                 appended: RecordVolume {
                     records: partition.metrics.appended_records.get(),

@@ -1,6 +1,6 @@
 //! A mirror's catalogue, which is derived from its source and cannot be changed locally.
 
-use super::{ME, MirrorPlan};
+use super::{MIRROR_NODE_ID, MirrorPlan};
 use bytes::Bytes;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
@@ -49,7 +49,7 @@ impl MirrorControl {
     /// Builds a catalogue that contains the mirrored topic with `partitions` partitions, all on this node.
     pub fn build_catalogue(&self, source: &MirrorOf, partitions: u32) -> Catalogue {
         let replica = |partition: u32| Replica {
-            id: ReplicaId::new(ME, partition + 1),
+            id: ReplicaId::new(MIRROR_NODE_ID, partition + 1),
             state: ReplicaState::Member,
         };
         let placement =
@@ -63,7 +63,7 @@ impl MirrorControl {
         };
         Catalogue {
             cluster_id: source.cluster_id.clone(),
-            nodes: BTreeMap::from([(ME, self.me.clone())]),
+            nodes: BTreeMap::from([(MIRROR_NODE_ID, self.me.clone())]),
             topics: BTreeMap::from([(source.topic.clone(), topic)]),
             last_topic: source.topic_id,
             last_incarnation: partitions,
@@ -97,7 +97,7 @@ impl ControlApi for MirrorControl {
     }
 
     fn node(&self) -> Option<NodeId> {
-        Some(ME)
+        Some(MIRROR_NODE_ID)
     }
 
     fn leader(&self) -> Option<NodeId> {

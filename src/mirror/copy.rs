@@ -29,14 +29,14 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of a fetched chunk, in bytes.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The timeout for a response from any node of the source.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the local partition is polled until it is ready.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How many consecutive attempts must find the source's end offset below the mirror's before the source counts as
 /// having lost records. One is not enough, because a new leader of the source may not know yet how much is committed.
-const BEHIND_MAX: u32 = 10;
+const SOURCE_BEHIND_ATTEMPTS_MAX: u32 = 10;
 /// The backoff between retries.
-const PAUSES: RetryPolicy = RetryPolicy {
+const RETRY_POLICY: RetryPolicy = RetryPolicy {
     retries_max: u32::MAX,
     initial: Duration::from_millis(100),
     factor: 2.0,
@@ -52,28 +52,28 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
         mirror,
         client,
         target,
-        lives: 0,
-        behind: 0,
+        required_restarts: 0,
+        source_behind_attempts: 0,
         has_new_format: false,
         is_tiered: false,
-        chance: chance_of_machine(),
+        rng: chance_of_machine(),
     };
     let mut failures = 0;
     let mut reached = Offset(0);
     loop {
-        let Err(trouble) = copy.follow().await;
+        let Err(failure) = copy.follow().await;
         let now = copy.copied_offset();
         if now > reached {
             failures = 0;
             reached = now;
         }
-        match trouble {
-            MirrorError::Stop(reason) => {
+        match failure {
+            MirrorError::Fatal(reason) => {
                 let Target { topic, partition } = &copy.target;
                 return format!("{topic}/{partition}: {reason}");
             }
-            MirrorError::Passing(reason) => {
-                let pause = PAUSES.pause(failures, copy.chance.fraction());
+            MirrorError::Transient(reason) => {
+                let pause = RETRY_POLICY.pause(failures, copy.rng.fraction());
                 warn!(copy.mirror.logger, "copying is interrupted"; "partition" => partition,
                     "reason" => reason, "again_in_ms" => pause.as_millis() as u64);
                 tokio::time::sleep(pause).await;
@@ -85,7 +85,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
 
 /// The chunks that are being stored, in order.
 struct InFlightChunks {
-    storing: FuturesOrdered<Pin<Box<dyn Future<Output = ChunkAppendOutcome>>>>,
+    appends: FuturesOrdered<Pin<Box<dyn Future<Output = ChunkAppendOutcome>>>>,
     bytes: usize,
     /// The first offset of the next chunk.
     next: Offset,
@@ -133,25 +133,25 @@ struct PartitionCopier {
     target: Target,
     /// The restart count that the local partition must reach before copying resumes. After a write with an unknown
     /// outcome, the log's end offset cannot be trusted until the partition has restarted.
-    lives: u32,
+    required_restarts: u32,
     /// The number of consecutive attempts that found the source's end offset below the mirror's.
-    behind: u32,
+    source_behind_attempts: u32,
     /// Whether the data directory is known to have the format that transactions need.
     has_new_format: bool,
     /// Whether the source is known to be tiered.
     is_tiered: bool,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl PartitionCopier {
     /// Returns the source's end offset, as last reported in a topic description or with a chunk.
     fn source_end(&self) -> Option<Offset> {
-        let copies = self.mirror.copies.partitions();
+        let copies = self.mirror.progress.partitions();
         copies.get(&self.target.partition).map(|known| known.end)
     }
 
     fn copied_offset(&self) -> Offset {
-        let copies = self.mirror.copies.partitions();
+        let copies = self.mirror.progress.partitions();
         copies.get(&self.target.partition).map_or(Offset(0), |known| known.copied)
     }
 
@@ -161,15 +161,15 @@ impl PartitionCopier {
         loop {
             if let Some(here) = self.mirror.registry.get(topic, *partition) {
                 let status = here.describe();
-                let is_up =
-                    status.state == PartitionState::Serving && status.restarts >= self.lives;
+                let is_up = status.state == PartitionState::Serving
+                    && status.restarts >= self.required_restarts;
                 let view = here.published().view();
                 let end = view.map(|view| view.next_offset());
                 if is_up && here.readable().is_ok() && end == Some(here.high_watermark()) {
                     return here;
                 }
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -179,7 +179,7 @@ impl PartitionCopier {
         if let Some(end) = self.source_end() {
             here.published().source_ends(end);
         }
-        self.mirror.copies.update_offsets(self.target.partition, Some(next), None);
+        self.mirror.progress.update_offsets(self.target.partition, Some(next), None);
         let options = FetchOptions {
             position: Position::Offset(next),
             chunk_bytes_max: self.chunk_bytes_max() as u32,
@@ -187,36 +187,36 @@ impl PartitionCopier {
             follow: true,
             consistency: Consistency::Committed,
         };
-        let mut chunks = match self.client.fetch_uncommitted(&self.target, options, PATIENCE).await
-        {
-            Ok(chunks) => chunks,
-            Err(error) => return Err(self.diagnose_fetch_error(next, error).await),
-        };
-        let mut open = InFlightChunks { storing: FuturesOrdered::new(), bytes: 0, next };
-        let trouble = loop {
+        let mut chunks =
+            match self.client.fetch_uncommitted(&self.target, options, SOURCE_TIMEOUT).await {
+                Ok(chunks) => chunks,
+                Err(error) => return Err(self.diagnose_fetch_error(next, error).await),
+            };
+        let mut open = InFlightChunks { appends: FuturesOrdered::new(), bytes: 0, next };
+        let failure = loop {
             let step = tokio::select! {
                 biased;
-                Some(stored) = open.storing.next() => {
+                Some(stored) = open.appends.next() => {
                     open.bytes -= stored.bytes;
                     self.note_stored(&here, stored)
                 }
                 chunk = chunks.next(), if open.bytes < IN_FLIGHT_BYTES_MAX => match chunk {
                     Ok(Some(chunk)) => self.store(&here, chunk, &mut open).await,
-                    Ok(None) => Err(MirrorError::Passing("the source ended the read".into())),
+                    Ok(None) => Err(MirrorError::Transient("the source ended the read".into())),
                     Err(error) => Err(self.diagnose_fetch_error(open.next, error).await),
                 },
             };
-            if let Err(trouble) = step {
-                break trouble;
+            if let Err(failure) = step {
+                break failure;
             }
         };
         // Wait for all pending writes before reading the end of the local log again.
-        while let Some(ChunkAppendOutcome { acked, .. }) = open.storing.next().await {
+        while let Some(ChunkAppendOutcome { acked, .. }) = open.appends.next().await {
             if let Err(error) = acked {
                 self.handle_append_error(&here, &error);
             }
         }
-        Err(trouble)
+        Err(failure)
     }
 
     /// Hands a chunk of the source to the local partition.
@@ -227,13 +227,17 @@ impl PartitionCopier {
         open: &mut InFlightChunks,
     ) -> Result<(), MirrorError> {
         if chunk.base != open.next {
-            return Err(MirrorError::Stop(format!(
+            return Err(MirrorError::Fatal(format!(
                 "the source sends records from offset {} on where {} was due: its batches are not \
                  those that were copied; move the mirror's data directory away and start again",
                 chunk.base, open.next
             )));
         }
-        self.mirror.copies.update_offsets(self.target.partition, None, Some(chunk.high_watermark));
+        self.mirror.progress.update_offsets(
+            self.target.partition,
+            None,
+            Some(chunk.high_watermark),
+        );
         here.published().source_ends(chunk.high_watermark);
         let ContiguousBatchPrefix { bytes, next, has_transactions } =
             ContiguousBatchPrefix::of(&chunk);
@@ -245,7 +249,7 @@ impl PartitionCopier {
             let may_fill = self.source_is_tiered().await?;
             let part = if may_fill { part } else { None };
             let Some((batches, next)) = part else {
-                return Err(MirrorError::Stop(format!(
+                return Err(MirrorError::Fatal(format!(
                     "the source has removed records at or after offset {}, by compaction or because \
                      they were aborted, and a mirror cannot keep its offsets over such a hole; to \
                      copy the records under new offsets: duramen consume TOPIC --format json | \
@@ -254,7 +258,7 @@ impl PartitionCopier {
                 )));
             };
             while open.bytes >= IN_FLIGHT_BYTES_MAX
-                && let Some(stored) = open.storing.next().await
+                && let Some(stored) = open.appends.next().await
             {
                 open.bytes -= stored.bytes;
                 self.note_stored(here, stored)?;
@@ -274,7 +278,7 @@ impl PartitionCopier {
             let source = described.partitions.iter().find(|one| one.id == self.target.partition);
             // Only a node that has a replica reports `stable_offset` or `compaction`.
             let source = source.filter(|it| it.stable_offset.is_some() || it.compaction.is_some());
-            let unknown = || MirrorError::Passing("no replica of the source describes it".into());
+            let unknown = || MirrorError::Transient("no replica of the source describes it".into());
             self.is_tiered = source.ok_or_else(unknown)?.tiering.is_some();
         }
         Ok(self.is_tiered)
@@ -294,7 +298,7 @@ impl PartitionCopier {
             // the directory. They would serve aborted records.
             let data_dir = Arc::clone(&self.mirror.data_dir);
             let raised = blocking(move || data_dir.raise_format(FORMAT_VERSION)).await;
-            raised.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
+            raised.map_err(|error| MirrorError::Transient(with_causes(&error)))?;
             self.has_new_format = true;
         }
         let base = open.next;
@@ -304,7 +308,7 @@ impl PartitionCopier {
             here.copy_batches(batches).map_err(|error| self.handle_append_error(here, &error))?;
         open.bytes += bytes;
         open.next = next;
-        open.storing.push_back(Box::pin(async move {
+        open.appends.push_back(Box::pin(async move {
             ChunkAppendOutcome { base, bytes, records, acked: pending.await }
         }));
         Ok(())
@@ -319,14 +323,14 @@ impl PartitionCopier {
         let ChunkAppendOutcome { base, records, acked, .. } = stored;
         let ack = acked.map_err(|error| self.handle_append_error(here, &error))?;
         if ack.base_offset != base {
-            return Err(MirrorError::Stop(format!(
+            return Err(MirrorError::Fatal(format!(
                 "records of offset {base} at the source got offset {} here: somebody else has written \
                  to this mirror; move its data directory away and start again",
                 ack.base_offset
             )));
         }
-        self.behind = 0;
-        self.mirror.copies.update_offsets(self.target.partition, Some(base.plus(records)), None);
+        self.source_behind_attempts = 0;
+        self.mirror.progress.update_offsets(self.target.partition, Some(base.plus(records)), None);
         Ok(())
     }
 
@@ -334,7 +338,7 @@ impl PartitionCopier {
     fn handle_append_error(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
         match error {
             ProduceError::Invalid { message } | ProduceError::TooLarge { message } => {
-                MirrorError::Stop(format!(
+                MirrorError::Fatal(format!(
                     "this node rejects a batch of the source ({message}): give it the limits of \
                      the source (log.batch_bytes_max, log.record_bytes_max)"
                 ))
@@ -344,9 +348,9 @@ impl PartitionCopier {
                     // The write's outcome is unknown, and the actor that handled it has stopped or is about to. Resume
                     // copying only after the partition has restarted.
                     let is_up = here.state().0 == PartitionState::Serving;
-                    self.lives = here.describe().restarts + u32::from(is_up);
+                    self.required_restarts = here.describe().restarts + u32::from(is_up);
                 }
-                MirrorError::Passing(error.to_string())
+                MirrorError::Transient(error.to_string())
             }
         }
     }
@@ -354,7 +358,7 @@ impl PartitionCopier {
     /// Finds out why the source did not send the records from `next` on.
     async fn diagnose_fetch_error(&mut self, next: Offset, error: ClientError) -> MirrorError {
         if !error.is_out_of_range() {
-            return MirrorError::Passing(with_causes(&error));
+            return MirrorError::Transient(with_causes(&error));
         }
         let described = match self.client.describe(&self.target.topic).await {
             Ok(described) => described,
@@ -362,25 +366,25 @@ impl PartitionCopier {
         };
         let mut partitions = described.partitions.into_iter();
         let Some(source) = partitions.find(|known| known.id == self.target.partition) else {
-            return MirrorError::Passing("the source does not report this partition".into());
+            return MirrorError::Transient("the source does not report this partition".into());
         };
         let start = source.start_offset;
         let end = source.high_watermark;
         if start > next.0 {
-            return MirrorError::Stop(format!(
+            return MirrorError::Fatal(format!(
                 "the source has dropped the records {next} to {} before they were copied \
                  (retention): a mirror cannot have a gap; move the mirror's data directory away \
                  and start again from offset {start}",
                 start - 1
             ));
         }
-        self.behind += 1;
-        if end < next.0 && self.behind >= BEHIND_MAX {
-            return MirrorError::Stop(format!(
+        self.source_behind_attempts += 1;
+        if end < next.0 && self.source_behind_attempts >= SOURCE_BEHIND_ATTEMPTS_MAX {
+            return MirrorError::Fatal(format!(
                 "the source ends at offset {end}, before what was copied from it ({next}): it has \
                  lost records; what is here may be all that is left of them"
             ));
         }
-        MirrorError::Passing(with_causes(&error))
+        MirrorError::Transient(with_causes(&error))
     }
 }

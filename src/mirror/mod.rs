@@ -37,11 +37,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// A mirror's node id in its own catalogue.
-const ME: NodeId = NodeId(1);
+const MIRROR_NODE_ID: NodeId = NodeId(1);
 /// The interval at which the source is polled for the topic's partitions and end offsets.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout for one poll of the source, including retries.
-const LOOK_MAX: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many consecutive responses of the source must lack the topic before the topic counts as deleted. One is not
 /// enough, because a new node of the source may not know the topic yet.
 const MISSED_MAX: u32 = 3;
@@ -75,17 +75,17 @@ impl MirrorPlan {
 pub(crate) enum MirrorError {
     /// A transient error, which may go away by itself.
     #[error("{0}")]
-    Passing(String),
+    Transient(String),
     /// An error that stops the mirror until an operator acts.
     #[error("{0}")]
-    Stop(String),
+    Fatal(String),
 }
 
 impl Classify for MirrorError {
     fn class(&self) -> ErrorClass {
         match self {
-            Self::Passing(_) => ErrorClass::Retryable,
-            Self::Stop(_) => ErrorClass::Permanent,
+            Self::Transient(_) => ErrorClass::Retryable,
+            Self::Fatal(_) => ErrorClass::Permanent,
         }
     }
 
@@ -96,7 +96,7 @@ impl Classify for MirrorError {
 
 impl From<ClientError> for MirrorError {
     fn from(error: ClientError) -> Self {
-        Self::Passing(with_causes(&error))
+        Self::Transient(with_causes(&error))
     }
 }
 
@@ -108,7 +108,7 @@ struct MirrorPartitionProgress {
     /// The source's high watermark, as last reported.
     end: Offset,
     /// The monotonic time at which the copy last advanced or was up to date.
-    current: Duration,
+    last_progress_at: Duration,
 }
 
 /// The progress of all partitions, for metrics.
@@ -128,13 +128,14 @@ impl MirrorProgressTracker {
     fn update_offsets(&self, partition: u32, copied: Option<Offset>, end: Option<Offset>) {
         let now = self.clock.monotonic();
         let mut partitions = self.partitions();
-        let new = MirrorPartitionProgress { copied: Offset(0), end: Offset(0), current: now };
+        let new =
+            MirrorPartitionProgress { copied: Offset(0), end: Offset(0), last_progress_at: now };
         let known = partitions.entry(partition).or_insert(new);
         let before = known.copied;
         known.copied = copied.unwrap_or(before).max(before);
         known.end = end.unwrap_or(known.end).max(known.copied);
         if known.copied > before || known.copied == known.end {
-            known.current = now;
+            known.last_progress_at = now;
         }
     }
 
@@ -155,7 +156,7 @@ impl MirrorProgressTracker {
             let silence = if known.end == known.copied {
                 Duration::ZERO
             } else {
-                now.saturating_sub(known.current)
+                now.saturating_sub(known.last_progress_at)
             };
             snapshot.number(&of::MIRROR_LAG, &place, lag);
             snapshot.number(&of::MIRROR_SILENCE, &place, silence.as_secs_f64());
@@ -171,7 +172,7 @@ pub(crate) struct Mirror {
     pub data_dir: Arc<DataDir>,
     pub registry: LocalReplicaRegistry,
     pub control: Arc<MirrorControl>,
-    pub copies: Arc<MirrorProgressTracker>,
+    pub progress: Arc<MirrorProgressTracker>,
     pub logger: Logger,
 }
 
@@ -189,7 +190,7 @@ impl Mirror {
             partitions: Mutex::default(),
         });
         let logger = context.logger.new(o!("actor" => format!("node/mirror/{}", plan.topic)));
-        Self { plan, context, data_dir, registry, control, copies, logger }
+        Self { plan, context, data_dir, registry, control, progress: copies, logger }
     }
 
     /// Starts the mirror task under the root supervisor. After an error that needs an operator, the task is
@@ -221,14 +222,14 @@ impl Mirror {
             self.control.publish(self.control.build_catalogue(known, here));
         }
         let mut source = MirrorSourcePoller {
-            guarded: self.source_call_policy(),
+            call_policy: self.source_call_policy(),
             client: None,
-            known,
-            missed: 0,
+            source_topic: known,
+            consecutive_misses: 0,
         };
         let mut copying = JoinSet::new();
         let mut last_logged = (self.context.clock.monotonic(), 0);
-        let mut looks = tokio::time::interval(LOOK_EVERY);
+        let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 Some(stopped) = copying.join_next() => {
@@ -237,20 +238,23 @@ impl Mirror {
                         Err(error) => error.to_string(),
                     });
                 }
-                _ = looks.tick() => {}
+                _ = poll_timer.tick() => {}
             }
             let found = match self.poll_source(&mut source).await {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(reason) => return reason,
             };
-            match self.add_new_partitions(&mut source.known, &found, copying.len() as u32).await {
+            match self
+                .add_new_partitions(&mut source.source_topic, &found, copying.len() as u32)
+                .await
+            {
                 Ok(()) => {
                     self.copy(&found, &mut copying);
                     self.log_progress(&mut last_logged);
                 }
-                Err(MirrorError::Stop(reason)) => return reason,
-                Err(MirrorError::Passing(reason)) => {
+                Err(MirrorError::Fatal(reason)) => return reason,
+                Err(MirrorError::Transient(reason)) => {
                     warn!(self.logger, "not all partitions are copied yet"; "reason" => reason);
                 }
             }
@@ -263,10 +267,15 @@ impl Mirror {
         &self,
         source: &mut MirrorSourcePoller,
     ) -> Result<Option<SourceTopicDescription>, String> {
-        let MirrorSourcePoller { guarded, client, known, missed } = source;
-        let looked =
+        let MirrorSourcePoller {
+            call_policy: guarded,
+            client,
+            source_topic: known,
+            consecutive_misses: missed,
+        } = source;
+        let result =
             guarded.execute(async || self.describe_source_topic(client, known.as_ref()).await);
-        match looked.await.result {
+        match result.await.result {
             Ok(Some(found)) => {
                 *missed = 0;
                 Ok(Some(found))
@@ -282,7 +291,7 @@ impl Mirror {
                     self.plan.source()
                 ))
             }
-            Err(GuardedError::Failed(MirrorError::Stop(reason))) => Err(reason),
+            Err(GuardedError::Failed(MirrorError::Fatal(reason))) => Err(reason),
             Err(GuardedError::Failed(error)) => {
                 warn!(self.logger, "the source does not respond"; "error" => %error);
                 Ok(None)
@@ -298,7 +307,7 @@ impl Mirror {
             copying.spawn_local(copy::run(Arc::clone(self), found.client.clone(), partition));
         }
         for (partition, (_, end)) in (0..).zip(&found.partitions) {
-            self.copies.update_offsets(partition, None, Some(*end));
+            self.progress.update_offsets(partition, None, Some(*end));
             if let Some(copy) = self.registry.get(self.plan.topic.as_str(), partition) {
                 copy.published().source_ends(*end);
             }
@@ -309,7 +318,7 @@ impl Mirror {
     /// previous message.
     fn log_progress(&self, last_logged: &mut (Duration, u64)) {
         let now = self.context.clock.monotonic();
-        let (lag, copied) = self.copies.sums();
+        let (lag, copied) = self.progress.sums();
         if now.saturating_sub(last_logged.0) >= LOG_INTERVAL && (lag > 0 || copied > last_logged.1)
         {
             info!(self.logger, "copies"; "from" => self.plan.source(), "lag_records" => lag,
@@ -328,12 +337,12 @@ impl Mirror {
         Guarded {
             limiter: None,
             breaker: Breaker::on_change(
-                BreakerOptions { open_for: LOOK_EVERY, ..BreakerOptions::default() },
+                BreakerOptions { open_for: POLL_INTERVAL, ..BreakerOptions::default() },
                 Arc::clone(clock),
                 on_change,
             ),
             retry: RetryPolicy { retries_max: 1, ..RetryPolicy::default() },
-            deadline: LOOK_MAX,
+            deadline: POLL_TIMEOUT,
             clock: Arc::clone(clock),
         }
     }
@@ -363,29 +372,29 @@ impl Mirror {
             }
         };
         let topic = &self.plan.topic;
-        let answer = client.any().await?.metadata(vec![topic.to_string()]).await?;
-        if answer.cluster_id.is_empty() {
-            return Err(MirrorError::Passing("the source is not part of a cluster yet".into()));
+        let response = client.any().await?.metadata(vec![topic.to_string()]).await?;
+        if response.cluster_id.is_empty() {
+            return Err(MirrorError::Transient("the source is not part of a cluster yet".into()));
         }
         if let Some(known) = known
-            && known.cluster_id != answer.cluster_id
+            && known.cluster_id != response.cluster_id
         {
-            return Err(MirrorError::Stop(format!(
+            return Err(MirrorError::Fatal(format!(
                 "{} belongs to cluster {}, and what was copied to cluster {}: give the addresses \
                  of the latter, or another --data-dir to copy from this one",
                 self.plan.source(),
-                answer.cluster_id,
+                response.cluster_id,
                 known.cluster_id
             )));
         }
-        let Some(found) = answer.topics.into_iter().find(|found| found.name == topic.as_str())
+        let Some(found) = response.topics.into_iter().find(|found| found.name == topic.as_str())
         else {
             return Ok(None);
         };
         if let Some(known) = known
             && known.topic_id != found.id
         {
-            return Err(MirrorError::Stop(format!(
+            return Err(MirrorError::Fatal(format!(
                 "the topic {topic} was deleted at the source and recreated; the copied records \
                  belong to the old one: stop this mirror, move its data directory away, and start \
                  again"
@@ -399,15 +408,15 @@ impl Mirror {
             .map(|partition| (Offset(partition.start_offset), Offset(partition.high_watermark)));
         let partitions: Vec<_> = partitions.collect();
         if partitions.len() < found.partitions.len() {
-            return Err(MirrorError::Passing(format!(
+            return Err(MirrorError::Transient(format!(
                 "{} of {} partitions of {topic} are available",
                 partitions.len(),
                 found.partitions.len()
             )));
         }
         let of =
-            MirrorOf { cluster_id: answer.cluster_id, topic: topic.clone(), topic_id: found.id };
-        Ok(Some(SourceTopicDescription { client: client.clone(), of, partitions }))
+            MirrorOf { cluster_id: response.cluster_id, topic: topic.clone(), topic_id: found.id };
+        Ok(Some(SourceTopicDescription { client: client.clone(), identity: of, partitions }))
     }
 
     /// Prepares this node for partitions that are new at the source, and publishes the catalogue with them.
@@ -418,17 +427,19 @@ impl Mirror {
         copying: u32,
     ) -> Result<(), MirrorError> {
         let partitions = found.partitions.len() as u32;
-        let catalogue = self.control.build_catalogue(&found.of, partitions);
+        let catalogue = self.control.build_catalogue(&found.identity, partitions);
         if known.is_none() {
             let data_dir = Arc::clone(&self.data_dir);
-            let of = found.of.clone();
+            let of = found.identity.clone();
             let written = blocking(move || data_dir.set_mirror(&of)).await;
-            written.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
-            *known = Some(found.of.clone());
+            written.map_err(|error| MirrorError::Transient(with_causes(&error)))?;
+            *known = Some(found.identity.clone());
             info!(self.logger, "a mirror begins"; "from" => self.plan.source(),
-                "cluster" => &found.of.cluster_id, "partitions" => partitions);
+                "cluster" => &found.identity.cluster_id, "partitions" => partitions);
         }
-        for hosted in catalogue.hosted_by(ME).filter(|hosted| hosted.partition >= copying) {
+        for hosted in
+            catalogue.hosted_by(MIRROR_NODE_ID).filter(|hosted| hosted.partition >= copying)
+        {
             let (start, _) = found.partitions[hosted.partition as usize];
             let is_here = self.registry.local(hosted.topic.as_str(), hosted.partition).is_some();
             // A partition that begins at offset 0 needs no preparation.
@@ -440,7 +451,7 @@ impl Mirror {
             let context = self.context.clone();
             let plan = plan_from(&hosted, &catalogue);
             let begun = blocking(move || begin_at(&context, &plan, start)).await;
-            begun.map_err(MirrorError::Passing)?;
+            begun.map_err(MirrorError::Transient)?;
         }
         self.control.publish(catalogue);
         Ok(())
@@ -449,18 +460,18 @@ impl Mirror {
 
 /// The client for the source, and the state of polling it.
 struct MirrorSourcePoller {
-    guarded: Guarded,
+    call_policy: Guarded,
     client: Option<ClusterClient>,
     /// Identifies the source topic. `None` until the mirror has found that topic for the first time.
-    known: Option<MirrorOf>,
+    source_topic: Option<MirrorOf>,
     /// The number of consecutive responses without the topic.
-    missed: u32,
+    consecutive_misses: u32,
 }
 
 /// The topic as the source describes it.
 struct SourceTopicDescription {
     client: ClusterClient,
-    of: MirrorOf,
+    identity: MirrorOf,
     /// The start and end offset of each partition.
     partitions: Vec<(Offset, Offset)>,
 }
@@ -491,7 +502,7 @@ fn begin_at(
         log.close()
     };
     begun().map_err(|error| failed(&error))?;
-    ReplicaDirectoryMarker::new(plan.group, plan.me)
+    ReplicaDirectoryMarker::new(plan.group, plan.replica_id)
         .write(disk, &directory)
         .map_err(|error| failed(&error))
 }
@@ -518,6 +529,6 @@ fn check_start_offsets_known(
 ) -> Result<(), MirrorError> {
     let mut tiered = described.partitions.iter().filter_map(|one| one.tiering.as_ref());
     tiered.find(|tiering| !tiering.start_known).map_or(Ok(()), |unknown| {
-        Err(MirrorError::Passing(format!("the source's start is not known: {}", unknown.reason)))
+        Err(MirrorError::Transient(format!("the source's start is not known: {}", unknown.reason)))
     })
 }

@@ -24,9 +24,9 @@ pub use start::offline;
 
 use crate::actors::replicator::Peers;
 use crate::clustering::NodeFormationHost;
-use crate::clustering::handover::ShutdownHandOver;
+use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
-use crate::security::certificates::Certificates;
+use crate::security::certificates::NodeCertificates;
 use arc_swap::ArcSwapOption;
 use duramen_api::observe::ObserveApi;
 use duramen_model::{Clock, SystemClock};
@@ -83,14 +83,14 @@ pub struct Node {
     http_addr: SocketAddr,
     pub(crate) ports: ports::Ports,
     pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
-    pub(crate) loaded: Arc<ArcSwapOption<Loaded>>,
+    pub(crate) loaded_settings: Arc<ArcSwapOption<Loaded>>,
     pub(crate) logger: Logger,
     pub(crate) telemetry: Option<Telemetry>,
     pub(crate) view: ClusterView,
     pub(crate) peers: Arc<Peers>,
-    home: Option<Arc<NodeFormationHost>>,
-    pub(crate) certificates: Option<Arc<Certificates>>,
-    hand_over: ShutdownHandOver,
+    formation_host: Option<Arc<NodeFormationHost>>,
+    pub(crate) certificates: Option<Arc<NodeCertificates>>,
+    hand_over: ShutdownLeadershipTransfer,
     pub(crate) audit: AuditLog,
     /// Whether, at startup, the node was not a member of a cluster and was not configured to join one.
     pub(crate) is_new: bool,

@@ -3,7 +3,7 @@
 use super::{ClusterView, Node};
 use crate::actors::replicator::Peers;
 use crate::partition::handle::PartitionHandle;
-use crate::ports::readiness::CATALOGUE_PATIENCE;
+use crate::ports::readiness::CATALOGUE_TIMEOUT;
 use crate::replicas::partition::RunningReplica;
 use crate::replicas::{Partitions, journal};
 use crate::tree::CLOSE_GRACE;
@@ -139,13 +139,13 @@ impl Node {
     /// Waits until the node's replicas have finished recovery. Returns `Serving`, or the state of a replica that is not
     /// serving.
     ///
-    /// In a single-node cluster, this also waits up to `CATALOGUE_PATIENCE` until the node has read the catalogue and
+    /// In a single-node cluster, this also waits up to `CATALOGUE_TIMEOUT` until the node has read the catalogue and
     /// therefore knows all topics.
     pub async fn ready(&self) -> PartitionState {
         let partitions = self.partitions.registry();
         let begun = Instant::now();
         partitions.wait_until_recovered().await;
-        while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_PATIENCE {
+        while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_TIMEOUT {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
         // The catalogue may have added replicas.
@@ -161,7 +161,7 @@ impl Node {
         if self.is_new || is_read || control.joining().is_some() {
             return false;
         }
-        let group = self.home.as_ref().map(|home| home.group());
+        let group = self.formation_host.as_ref().map(|home| home.group());
         group.is_some_and(|group| {
             group.is_none_or(|group| {
                 let (state, reason) = group.handle.state();
@@ -200,8 +200,8 @@ impl Node {
     pub async fn shutdown(self, grace: Duration) {
         self.hand_over.run().await;
         self.ports.close_with_frontends();
-        let patience = grace + 3 * CLOSE_GRACE;
-        let stopped = tokio::time::timeout(patience, self.tree.shutdown());
+        let stop_timeout = grace + 3 * CLOSE_GRACE;
+        let stopped = tokio::time::timeout(stop_timeout, self.tree.shutdown());
         let is_late = tokio::select! {
             stopped = stopped => stopped.is_err(),
             () = self.hand_over.keep_transferring() => false,
@@ -211,7 +211,7 @@ impl Node {
         }
         let is_open = |group: &RunningReplica| !group.plan.is_closed();
         let are_closed = || {
-            let controller = self.home.as_ref().and_then(|home| home.group());
+            let controller = self.formation_host.as_ref().and_then(|home| home.group());
             self.partitions.registry().are_closed() && !controller.as_ref().is_some_and(is_open)
         };
         if !poll_until(grace, are_closed).await {
@@ -235,7 +235,7 @@ impl Node {
     /// Makes `/observe/settings` show these settings and their origins. Until this is called, it shows the settings
     /// that the node was started with.
     pub fn show_settings(&self, loaded: &Loaded) {
-        self.loaded.store(Some(Arc::new(loaded.clone())));
+        self.loaded_settings.store(Some(Arc::new(loaded.clone())));
     }
 }
 

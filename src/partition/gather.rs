@@ -29,7 +29,7 @@ impl Default for GatherOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushDecision {
     /// Build an entry from the pending proposals now.
-    Go,
+    Flush,
     /// Decide again when another proposal arrives, or after `wait_max`.
     Wait,
 }
@@ -53,22 +53,22 @@ impl FlushBatchingPolicy {
         self.options.wait_max
     }
 
-    /// Decides whether to flush `pending` proposals with a total of `bytes`, while `unanswered` earlier proposals are
+    /// Decides whether to flush `pending` proposals with a total of `bytes`, while `unacknowledged` earlier proposals are
     /// in flight. `waited` means that `wait_max` has passed since the first `Wait`.
     pub fn decide(
         &mut self,
         pending: usize,
         bytes: usize,
-        unanswered: usize,
+        unacknowledged: usize,
         waited: bool,
     ) -> FlushDecision {
         const DECAY: f32 = 31.0 / 32.0;
-        let outstanding = (pending + unanswered) as f32;
+        let outstanding = (pending + unacknowledged) as f32;
         self.peak = (self.peak * DECAY).max(outstanding);
         let alone = self.peak <= 1.0;
         let enough = pending as f32 >= self.peak * self.options.fraction;
         if waited || alone || enough || bytes >= self.options.bytes_enough {
-            FlushDecision::Go
+            FlushDecision::Flush
         } else {
             FlushDecision::Wait
         }
@@ -87,25 +87,25 @@ mod tests {
     fn a_lone_producer_never_waits() {
         let mut gather = gather();
         for _ in 0..100 {
-            assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Go);
+            assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Flush);
         }
     }
 
     #[test]
     fn with_64_in_lock_step_it_waits_for_nine_tenths_of_them() {
         let mut gather = gather();
-        assert_eq!(gather.decide(64, 6_400, 0, false), FlushDecision::Go);
+        assert_eq!(gather.decide(64, 6_400, 0, false), FlushDecision::Flush);
         assert_eq!(gather.decide(10, 1_000, 0, false), FlushDecision::Wait);
         assert_eq!(gather.decide(50, 5_000, 0, false), FlushDecision::Wait);
-        assert_eq!(gather.decide(60, 6_000, 0, false), FlushDecision::Go);
+        assert_eq!(gather.decide(60, 6_000, 0, false), FlushDecision::Flush);
     }
 
     #[test]
     fn the_deadline_and_bulk_end_the_wait() {
         let mut gather = gather();
         gather.decide(64, 6_400, 0, false);
-        assert_eq!(gather.decide(2, 200, 0, true), FlushDecision::Go);
-        assert_eq!(gather.decide(2, 40 << 10, 0, false), FlushDecision::Go);
+        assert_eq!(gather.decide(2, 200, 0, true), FlushDecision::Flush);
+        assert_eq!(gather.decide(2, 40 << 10, 0, false), FlushDecision::Flush);
     }
 
     #[test]
@@ -123,6 +123,6 @@ mod tests {
         let mut gather =
             FlushBatchingPolicy::new(GatherOptions { fraction: 0.0, ..GatherOptions::default() });
         gather.decide(64, 6_400, 0, false);
-        assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Go);
+        assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Flush);
     }
 }

@@ -62,7 +62,7 @@ pub struct Published {
     view: ArcSwapOption<LogView>,
     high_watermark: watch::Sender<Offset>,
     /// Whether the high watermark has been set. Until then, the high watermark reads as 0 but is really unknown.
-    is_bounded: AtomicBool,
+    has_high_watermark: AtomicBool,
     // `phase` and `replica` use briefly held locks, because `ArcSwap` is too slow to update. Each store visits one slot
     // per thread, up to the peak thread count, and a node that leads a thousand Raft groups stores values constantly.
     phase: RwLock<Arc<Phase>>,
@@ -102,7 +102,7 @@ impl Default for Published {
         Self {
             view: ArcSwapOption::empty(),
             high_watermark: watch::channel(Offset(0)).0,
-            is_bounded: AtomicBool::new(false),
+            has_high_watermark: AtomicBool::new(false),
             phase: RwLock::new(Arc::new(Phase::Recovering { done_bytes: 0, total_bytes: 0 })),
             term: AtomicU64::new(0),
             committed_index: AtomicU64::new(u64::MAX),
@@ -142,7 +142,7 @@ impl Published {
 
     /// Whether the high watermark was set since the node started.
     pub fn is_bounded(&self) -> bool {
-        self.is_bounded.load(Ordering::Acquire)
+        self.has_high_watermark.load(Ordering::Acquire)
     }
 
     /// Subscribes to the high watermark.
@@ -219,12 +219,12 @@ impl Published {
         self.uses_reserve.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_uses_reserve(&self, does: bool) {
-        self.uses_reserve.store(does, Ordering::Relaxed);
+    pub(crate) fn set_uses_reserve(&self, enabled: bool) {
+        self.uses_reserve.store(enabled, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_shares_syncs(&self, does: bool) {
-        self.shares_syncs.store(does, Ordering::Relaxed);
+    pub(crate) fn set_shares_syncs(&self, enabled: bool) {
+        self.shares_syncs.store(enabled, Ordering::Relaxed);
     }
 
     /// Returns the cell that records what the log's disk I/O is currently waiting for.
@@ -298,7 +298,7 @@ impl Published {
 
     /// Returns whether the log is waiting for disk space, and enough space is now known to be free.
     pub(crate) fn has_awaited_space(&self) -> bool {
-        self.space_wait.load().as_ref().is_some_and(|wait| wait.is_over())
+        self.space_wait.load().as_ref().is_some_and(|wait| wait.is_satisfied())
     }
 
     /// Returns the offset beyond which compaction must not go.
@@ -368,7 +368,7 @@ impl Published {
             *known = upto.max(*known);
             moved
         });
-        self.is_bounded.store(true, Ordering::Release);
+        self.has_high_watermark.store(true, Ordering::Release);
         if has_moved {
             self.readers.changed();
         }

@@ -16,7 +16,7 @@ use duramen_frontends::grpc::{GroupsServiceDeps, PeerService};
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::Authenticator;
 use duramen_frontends::net::listener::ConnectionCounters;
-use duramen_frontends::peers::links::NodeLinks;
+use duramen_frontends::peers::links::PeerConnectionPool;
 use duramen_guards::tls::Tls;
 use duramen_model::Clock;
 use duramen_observe::{Instruments, InvalidRequestLog};
@@ -45,12 +45,12 @@ pub struct FrontendContext {
     pub(crate) limits: SharedLimits,
     pub(crate) faults: RequestedFaults,
     pub(crate) tls: Option<Arc<Tls>>,
-    pub(crate) links: NodeLinks,
+    pub(crate) links: PeerConnectionPool,
     /// The address that is advertised to Kafka clients. With `None`, each client is given the address that it connected
     /// to.
     pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The node's settings and the origin of each value. `None` until `Node::show_settings` is called.
-    pub(crate) loaded: Arc<ArcSwapOption<Loaded>>,
+    pub(crate) loaded_settings: Arc<ArcSwapOption<Loaded>>,
 }
 
 /// The faults that tests have asked the DNS and Kafka ports to inject. All ports share this value, because a fault is

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which the record file is checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of logged warnings about lines of the record file.
 const WARNINGS_MAX: usize = 10;
 /// The maximum number of attempts to find a port that is free for both UDP and TCP.
@@ -87,7 +87,7 @@ async fn watch(
     logger: Logger,
 ) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = FileStamp::of(&path);
         if now == seen {
             continue;

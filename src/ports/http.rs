@@ -34,12 +34,12 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
     let grpc = Some(grpc::frontend(context, backend.clone()));
     let reports = Some(Arc::new(NodeReports {
         settings: Arc::clone(&context.settings),
-        loaded: Arc::clone(&context.loaded),
+        loaded_settings: Arc::clone(&context.loaded_settings),
         directory: directory.clone(),
     }) as _);
     let schemas = context.admin.schemas.clone();
     let admin = Arc::new(HttpRoutes { directory, schemas, reports });
-    HttpFrontend { backend, limits, measure, queue, grpc, admin }
+    HttpFrontend { backend, limits, metrics_source: measure, queue, grpc, admin }
 }
 
 /// Returns every host name for this node that appears in its settings. The join addresses are included, because they

@@ -60,7 +60,16 @@ fn frontend(
     let control = Arc::clone(&context.admin.view.control);
     let groups = Arc::clone(&context.groups.groups);
     let transactions = context.admin.transactions.clone();
-    let ends = Some(Arc::clone(&context.groups.ends));
+    let ends = Some(Arc::clone(&context.groups.end_offsets));
     let admin = duramen_admin::kafka::serve;
-    KafkaFrontend { backend, admin, control, groups, ends, transactions, limits, listeners }
+    KafkaFrontend {
+        backend,
+        admin,
+        control,
+        groups,
+        end_offsets: ends,
+        transactions,
+        limits,
+        listeners,
+    }
 }

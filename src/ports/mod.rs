@@ -21,7 +21,7 @@ use crate::replicas::shards::NodeShardThreads;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;
 use duramen_frontends::net::bound_socket::BoundSocket;
-use duramen_frontends::net::drain::Drain;
+use duramen_frontends::net::drain::DrainWatch;
 use duramen_frontends::net::listener::{self, ConnectionCounters};
 use duramen_guards::OpenFiles;
 use duramen_observe::metrics::Protocol;
@@ -89,7 +89,7 @@ impl Socket {
     pub fn new<F, S>(
         socket: TcpListener,
         build: impl FnOnce(&FrontendContext, NodeBackend) -> F + 'static,
-        serve: fn(F, TcpListener, Drain) -> S,
+        serve: fn(F, TcpListener, DrainWatch) -> S,
     ) -> Self
     where
         F: Clone + Send + Sync + 'static,
@@ -138,7 +138,8 @@ impl Ports {
         let open = |&port: &&'static Port| {
             let socket = (port.open)(settings)?;
             let addr = socket.as_ref().and_then(|socket| socket.addr);
-            let counters = Arc::new(ConnectionCounters::sharing(files, port.serves_probes));
+            let counters =
+                Arc::new(ConnectionCounters::with_file_budget(files, port.serves_probes));
             let listeners = socket.iter().flat_map(|socket| socket.listeners.clone()).collect();
             let bound = socket.iter().flat_map(|socket| socket.bound.clone()).collect();
             Ok((PortState { port, addr, listeners, bound, counters }, socket))
@@ -195,7 +196,7 @@ impl Ports {
             let serve = build(context, context.backend(port.protocol.name, counters));
             let place = if port.serves_probes { ActorThread::Control } else { shards.thread(0) };
             if [grpc::PORT.section, kafka::PORT.section].contains(&port.section) {
-                counters.deal_to(&shards.view.pool);
+                counters.set_shard_pool(&shards.view.pool);
             }
             let spec =
                 task_actor::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
@@ -221,11 +222,11 @@ impl slog::KV for Ports {
 fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
     mut draining: task_actor::DrainSignal,
     bound: Arc<BoundSocket>,
-    serve: impl FnOnce(TcpListener, Drain) -> F + 'static,
+    serve: impl FnOnce(TcpListener, DrainWatch) -> F + 'static,
 ) -> task_actor::ServeFuture {
     Box::pin(async move {
         let mut stopping = draining.clone();
-        let (switch, drain) = Drain::channel();
+        let (switch, drain) = DrainWatch::channel();
         let forward = async move {
             // The wait fails only if the actor is gone, and then this future is dropped too.
             let _ = draining.wait_for(|wanted| *wanted).await;

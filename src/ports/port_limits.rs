@@ -57,14 +57,14 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
         request_bytes_max: request_bytes_max(settings).len(),
         outstanding_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,
-        write_max: rpc.idle_timeout,
+        write_timeout: rpc.idle_timeout,
         rotation_grace: tls.rotation_grace,
         grace: shutdown.grace,
         advertised: Arc::default(),
         creates_topics: kafka.creates_topics(),
         partitions: kafka.num_partitions,
         replication_factor: cluster.replication_factor,
-        rejects_late_ends: kafka.reject_late_end_txn,
+        rejects_late_end_txn: kafka.reject_late_end_txn,
         defaults: TopicDefaults {
             retention_age: log.retention_age,
             retention_bytes: log.retention_bytes.map(ByteSize::bytes),
@@ -82,7 +82,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
         has_tls: tls.dir.is_some() || tls.cert_file.is_some(),
         group_session_timeout: kafka.group_session_timeout,
         group_initial_rebalance_delay: kafka.group_initial_rebalance_delay,
-        anyone_may_act: settings.insecure_listen,
+        allows_anonymous_admin: settings.insecure_listen,
     }
 }
 

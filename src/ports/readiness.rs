@@ -3,7 +3,7 @@
 use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use duramen_api::partition::PartitionState;
-use duramen_api::readiness::{Condition, Readiness, SubsystemStatus};
+use duramen_api::readiness::{Readiness, SubsystemCondition, SubsystemStatus};
 use duramen_metadata::cluster::NodeState;
 use duramen_model::GroupId;
 use duramen_supervision::{State, TreeHandle, TreeStatus};
@@ -13,7 +13,7 @@ use std::time::Duration;
 ///
 /// The time is limited to avoid a deadlock. Getting the catalogue needs a majority of the nodes, but an orchestrator
 /// may start each node only once the previous one is ready.
-pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const CATALOGUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct NodeReadiness {
     partitions: LocalReplicaRegistry,
@@ -36,21 +36,28 @@ impl NodeReadiness {
 
     /// Returns the worst effect that one failing partition may have on the node's readiness, given the `conditions` of
     /// all partitions. This is `NotReady` during startup or if no partition works, and otherwise only `Degraded`.
-    fn worst_allowed(&self, conditions: impl Iterator<Item = Condition>) -> Condition {
+    fn worst_allowed(
+        &self,
+        conditions: impl Iterator<Item = SubsystemCondition>,
+    ) -> SubsystemCondition {
         // With no partition there is nothing to wait for.
-        let best = conditions.min().unwrap_or(Condition::Ready);
-        let serves = best != Condition::NotReady && self.partitions.has_recovered();
-        if serves { Condition::Degraded } else { Condition::NotReady }
+        let best = conditions.min().unwrap_or(SubsystemCondition::Ready);
+        let serves = best != SubsystemCondition::NotReady && self.partitions.has_recovered();
+        if serves { SubsystemCondition::Degraded } else { SubsystemCondition::NotReady }
     }
 
     /// Returns the node's readiness, judged only by whether its catalogue is current.
-    fn catalogue_condition(&self) -> Condition {
+    fn catalogue_condition(&self) -> SubsystemCondition {
         let control = &self.groups.view.control;
         if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
-            return Condition::Ready;
+            return SubsystemCondition::Ready;
         }
         let since = self.groups.clock.monotonic().saturating_sub(self.started);
-        if since < CATALOGUE_PATIENCE { Condition::NotReady } else { Condition::Degraded }
+        if since < CATALOGUE_TIMEOUT {
+            SubsystemCondition::NotReady
+        } else {
+            SubsystemCondition::Degraded
+        }
     }
 
     /// Returns the reason if the node is not a member of its cluster, in which case a load balancer must not send it
@@ -67,16 +74,17 @@ impl NodeReadiness {
 
     /// Returns a partition's condition and the reason for it. A leaderless partition accepts no records, but does not
     /// make its node unready, because no other node could serve it either, and a rolling restart would wait forever.
-    fn of_partition(&self, local: &LocalReplica) -> (Condition, String) {
+    fn of_partition(&self, local: &LocalReplica) -> (SubsystemCondition, String) {
         let (state, reason) = local.state();
         let condition = condition_of(local, state, &reason);
         if !reason.is_empty() {
             return (condition, format!("{}: {reason}", state.name()));
         }
         match self.groups.problem_of(local) {
-            Some(trouble) if condition == Condition::Ready => {
-                (Condition::Degraded, format!("{}: {}", trouble.reason.code(), trouble.sentence))
-            }
+            Some(problem) if condition == SubsystemCondition::Ready => (
+                SubsystemCondition::Degraded,
+                format!("{}: {}", problem.reason.code(), problem.sentence),
+            ),
             _ => (condition, String::new()),
         }
     }
@@ -84,18 +92,18 @@ impl NodeReadiness {
     /// Returns the status of the controller and its catalogue, or `None` if they are healthy.
     fn of_controller(&self) -> Option<SubsystemStatus> {
         let led = self.groups.controller.get();
-        let trouble = led.and_then(|replica| self.groups.problem(GroupId::CONTROLLER, replica));
-        let trouble = trouble.map(|known| format!("{}: {}", known.reason.code(), known.sentence));
+        let problem = led.and_then(|replica| self.groups.problem(GroupId::CONTROLLER, replica));
+        let problem = problem.map(|known| format!("{}: {}", known.reason.code(), known.sentence));
         let subsystem = "controller".into();
-        match (self.catalogue_condition(), trouble) {
-            (Condition::Ready, None) => None,
-            (Condition::Ready, Some(reason)) => {
-                Some(SubsystemStatus { subsystem, condition: Condition::Degraded, reason })
+        match (self.catalogue_condition(), problem) {
+            (SubsystemCondition::Ready, None) => None,
+            (SubsystemCondition::Ready, Some(reason)) => {
+                Some(SubsystemStatus { subsystem, condition: SubsystemCondition::Degraded, reason })
             }
-            (condition, trouble) => {
+            (condition, problem) => {
                 let behind =
                     "catalogue_behind: not all topics and nodes of the cluster are known yet";
-                let because = trouble.map(|trouble| format!("; {trouble}")).unwrap_or_default();
+                let because = problem.map(|problem| format!("; {problem}")).unwrap_or_default();
                 Some(SubsystemStatus { subsystem, condition, reason: format!("{behind}{because}") })
             }
         }
@@ -125,7 +133,7 @@ impl Readiness for NodeReadiness {
         }
         parts.extend(self.non_member_reason().map(|reason| SubsystemStatus {
             subsystem: "membership".into(),
-            condition: Condition::NotReady,
+            condition: SubsystemCondition::NotReady,
             reason: reason.into(),
         }));
         parts
@@ -137,8 +145,8 @@ impl Readiness for NodeReadiness {
             let (state, reason) = local.state();
             condition_of(local, state, &reason)
         });
-        self.worst_allowed(conditions) != Condition::NotReady
-            && self.catalogue_condition() != Condition::NotReady
+        self.worst_allowed(conditions) != SubsystemCondition::NotReady
+            && self.catalogue_condition() != SubsystemCondition::NotReady
             && self.non_member_reason().is_none()
     }
 }
@@ -151,19 +159,19 @@ fn collect_quarantined(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
     let path = part.path.as_str();
     found.push(SubsystemStatus {
         subsystem: path.split_once('/').map_or(path, |(_, below_root)| below_root).into(),
-        condition: Condition::Degraded,
+        condition: SubsystemCondition::Degraded,
         reason: format!("quarantined: {reason}"),
     });
 }
 
-fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> Condition {
+fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> SubsystemCondition {
     match state {
         // A log may stay unopened for a long time, and other partitions keep working meanwhile.
-        _ if local.is_unopened() => Condition::Degraded,
-        PartitionState::Serving if reason.is_empty() => Condition::Ready,
-        PartitionState::Serving | PartitionState::Quarantined => Condition::Degraded,
+        _ if local.is_unopened() => SubsystemCondition::Degraded,
+        PartitionState::Serving if reason.is_empty() => SubsystemCondition::Ready,
+        PartitionState::Serving | PartitionState::Quarantined => SubsystemCondition::Degraded,
         PartitionState::Recovering | PartitionState::Restarting | PartitionState::Stopped => {
-            Condition::NotReady
+            SubsystemCondition::NotReady
         }
     }
 }

@@ -14,13 +14,13 @@ use std::sync::Arc;
 pub(crate) struct NodeReports {
     pub settings: Arc<Settings>,
     /// The current settings with their origins, once `Node::show_settings` has been called.
-    pub loaded: Arc<ArcSwapOption<Loaded>>,
+    pub loaded_settings: Arc<ArcSwapOption<Loaded>>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
 impl NodeReports {
     fn settings(&self) -> Value {
-        let loaded = self.loaded.load_full();
+        let loaded = self.loaded_settings.load_full();
         let defaults = Settings::default();
         let settings = loaded.as_ref().map_or(&*self.settings, |loaded| &loaded.settings);
         let shown = FIELDS.iter().map(|field| {

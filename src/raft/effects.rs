@@ -30,7 +30,7 @@ pub struct RaftConfig {
 pub trait EntrySizes {
     /// Returns how many of the first entries in `low..high` fit into `bytes_max`, but at least one. The range may
     /// include proposed entries that are not written yet.
-    fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64;
+    fn count_fitting(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64;
 }
 
 /// The state that a replica finds on disk when it starts.

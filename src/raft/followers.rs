@@ -15,7 +15,7 @@ const HEARTBEATS_MIN: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct FollowerSendTracker {
     term: u64,
-    each: Vec<FollowerSendState>,
+    followers: Vec<FollowerSendState>,
 }
 
 #[derive(Debug, Default)]
@@ -32,13 +32,13 @@ struct FollowerSendState {
 impl FollowerSendTracker {
     fn of(&mut self, term: u64, id: u64) -> &mut FollowerSendState {
         if std::mem::replace(&mut self.term, term) != term {
-            self.each.clear();
+            self.followers.clear();
         }
-        let place = self.each.iter().position(|known| known.id == id).unwrap_or_else(|| {
-            self.each.push(FollowerSendState { id, ..FollowerSendState::default() });
-            self.each.len() - 1
+        let place = self.followers.iter().position(|known| known.id == id).unwrap_or_else(|| {
+            self.followers.push(FollowerSendState { id, ..FollowerSendState::default() });
+            self.followers.len() - 1
         });
-        &mut self.each[place]
+        &mut self.followers[place]
     }
 
     /// Records an outgoing message.
@@ -102,7 +102,7 @@ impl PartitionRaft {
         }
         let mut messages = std::mem::take(&mut self.engine.raft.msgs);
         let members = self.engine.raft.prs();
-        self.followers.each.retain(|follower| members.get(follower.id).is_some());
+        self.followers.followers.retain(|follower| members.get(follower.id).is_some());
         messages.retain(|message| {
             let is_plain =
                 message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();

@@ -99,7 +99,7 @@ impl HardState {
         while self.pending.first().is_some_and(|pending| pending.index.0 <= before) {
             let pending = self.pending.remove(0);
             let change = MembershipChange::decode(&pending.change).unwrap_or_default();
-            if let Ok(after) = self.membership.after(&change) {
+            if let Ok(after) = self.membership.with_change(&change) {
                 self.membership = after;
             }
             self.membership_index = pending.index;

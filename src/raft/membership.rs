@@ -59,10 +59,10 @@ pub(super) trait RaftMembership: Sized {
     ///
     /// # Errors
     /// [`ChangeError`] if the change is not valid. Every replica then ignores it.
-    fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError>;
+    fn with_change(&self, change: &MembershipChange) -> Result<Self, ChangeError>;
 
     /// Whether the Raft library accepts these members.
-    fn is_sound(&self) -> bool;
+    fn is_valid(&self) -> bool;
 
     /// Appends the big-endian encoding of the membership to `bytes`. The flags come first, then the four sets of
     /// members, each sorted and preceded by its length.
@@ -73,11 +73,11 @@ pub(super) trait RaftMembership: Sized {
 
     fn to_engine(&self) -> ConfState;
 
-    fn of_engine(state: &ConfState) -> Self;
+    fn from_engine(state: &ConfState) -> Self;
 }
 
 impl RaftMembership for Membership {
-    fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError> {
+    fn with_change(&self, change: &MembershipChange) -> Result<Self, ChangeError> {
         if change.steps.is_empty() {
             return if self.is_joint() { Ok(after_joint(self)) } else { Err(ChangeError::Empty) };
         }
@@ -118,7 +118,7 @@ impl RaftMembership for Membership {
         if fits { Ok(after) } else { Err(ChangeError::TooLarge) }
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let votes = |replica: &ReplicaId| self.is_voter(*replica);
         let shape = if self.is_joint() {
             self.learners_next.is_subset(&self.outgoing)
@@ -157,7 +157,7 @@ impl RaftMembership for Membership {
         }
         let [voters, outgoing, learners, learners_next] = sets;
         let read = Self { voters, outgoing, learners, learners_next, auto_leave };
-        (read.is_sound() || read == Self::default()).then_some(read)
+        (read.is_valid() || read == Self::default()).then_some(read)
     }
 
     fn to_engine(&self) -> ConfState {
@@ -169,7 +169,7 @@ impl RaftMembership for Membership {
         state
     }
 
-    fn of_engine(state: &ConfState) -> Self {
+    fn from_engine(state: &ConfState) -> Self {
         let ids = |raw: &[u64]| raw.iter().filter_map(|id| ReplicaId::from_raw(*id)).collect();
         Self {
             voters: ids(state.get_voters()),
@@ -274,7 +274,7 @@ pub(super) fn decode_with_index(bytes: &[u8]) -> Option<(Membership, RaftIndex)>
     let mut reader = bytes;
     let index = RaftIndex(reader.try_get_u64().ok()?);
     let membership = Membership::decode(&mut reader)?;
-    (reader.is_empty() && membership.is_sound()).then_some((membership, index))
+    (reader.is_empty() && membership.is_valid()).then_some((membership, index))
 }
 
 /// Writes a count as four big-endian bytes.
@@ -317,10 +317,10 @@ mod tests {
             let mut ours = Membership::lone(me);
             for change in changes {
                 let theirs = engine.apply_conf_change(&change.to_engine());
-                match ours.after(&change) {
+                match ours.with_change(&change) {
                     Ok(after) => {
-                        prop_assert!(after.is_sound());
-                        let theirs = Membership::of_engine(&theirs.expect("the engine accepts it"));
+                        prop_assert!(after.is_valid());
+                        let theirs = Membership::from_engine(&theirs.expect("the engine accepts it"));
                         prop_assert_eq!(&theirs, &after);
                         let mut bytes = Vec::new();
                         after.encode(&mut bytes);

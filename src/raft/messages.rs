@@ -23,25 +23,25 @@ const CONTEXT_BYTES_MAX: usize = 64;
 pub enum InvalidPeerMessage {
     /// The message is for another replica or group.
     #[error("it is for another replica or group")]
-    Address,
+    WrongRecipient,
     /// The sender of a response, or the receiver of a snapshot, is not a member.
     #[error("it involves a replica that is not a member of the group")]
-    Stranger,
+    NotMember,
     /// A field is set that this kind of message does not have, or a field is out of bounds.
     #[error("a field is out of its bounds for this kind of message")]
-    Field,
+    InvalidField,
     /// Entries with gaps, or with terms that decrease or exceed the message's term.
     #[error("its entries are not contiguous")]
-    Entries,
+    NonContiguousEntries,
     /// Data in the raft module's own encoding, such as a membership change, cannot be decoded.
     #[error("an internal entry, or the members in a snapshot, cannot be read")]
     Unreadable,
     /// The message refers to entries that the local log lacks, or holds with a different term.
     #[error("it contradicts the local log")]
-    Log,
+    LogConflict,
     /// A response to a request that was not sent.
     #[error("it responds to a request that was not sent")]
-    Unasked,
+    Unsolicited,
 }
 
 /// The replica state against which a message is checked.
@@ -51,7 +51,7 @@ pub(super) struct MessageValidationContext<'v> {
     pub term: u64,
     pub is_leader: bool,
     pub commit: u64,
-    pub last: u64,
+    pub last_index: u64,
     /// The members, and the index of the change that led to them.
     pub membership: (&'v Membership, RaftIndex),
     /// The term of an entry in the local log.
@@ -85,35 +85,35 @@ pub(super) fn to_engine_message(
     view: &MessageValidationContext<'_>,
 ) -> Result<Message, InvalidPeerMessage> {
     if message.group != view.group || message.to != view.me || message.from == view.me {
-        return Err(InvalidPeerMessage::Address);
+        return Err(InvalidPeerMessage::WrongRecipient);
     }
     check_fields(message)?;
-    let mut made = Message::default();
+    let mut raft_message = Message::default();
     let kind = KINDS.iter().find(|(kind, _)| *kind == message.kind).expect("all kinds are listed");
-    made.set_msg_type(kind.1);
-    made.from = message.from.raw();
-    made.to = message.to.raw();
-    made.term = message.term.0;
-    made.log_term = message.log_term.0;
-    made.index = message.index.0;
-    made.commit = message.commit.0;
-    made.commit_term = message.commit_term.0;
-    made.reject = message.reject;
-    made.reject_hint = message.reject_hint.0;
+    raft_message.set_msg_type(kind.1);
+    raft_message.from = message.from.raw();
+    raft_message.to = message.to.raw();
+    raft_message.term = message.term.0;
+    raft_message.log_term = message.log_term.0;
+    raft_message.index = message.index.0;
+    raft_message.commit = message.commit.0;
+    raft_message.commit_term = message.commit_term.0;
+    raft_message.reject = message.reject;
+    raft_message.reject_hint = message.reject_hint.0;
     if matches!(message.kind, PeerKind::ReadIndex | PeerKind::ReadIndexAnswer) {
         let named = Entry { data: message.context.to_vec().into(), ..Entry::default() };
-        made.set_entries(vec![named].into());
+        raft_message.set_entries(vec![named].into());
     } else {
-        made.context = message.context.to_vec().into();
-        made.set_entries(entries(message)?.into());
+        raft_message.context = message.context.to_vec().into();
+        raft_message.set_entries(entries(message)?.into());
     }
     if let Some(snapshot) = &message.snapshot {
-        made.set_snapshot(to_engine_snapshot(snapshot, message.term, view)?);
+        raft_message.set_snapshot(to_engine_snapshot(snapshot, message.term, view)?);
     }
     if message.term.0 >= view.term {
         check_against_log(message, view)?;
     }
-    Ok(made)
+    Ok(raft_message)
 }
 
 fn check_fields(message: &PeerMessage) -> Result<(), InvalidPeerMessage> {
@@ -144,12 +144,16 @@ fn check_fields(message: &PeerMessage) -> Result<(), InvalidPeerMessage> {
         PeerKind::Append => log_term <= term && (*log_term == Term(0)) == (index.0 == 0),
         _ => true,
     };
-    if bounded && unused && shape && in_the_past { Ok(()) } else { Err(InvalidPeerMessage::Field) }
+    if bounded && unused && shape && in_the_past {
+        Ok(())
+    } else {
+        Err(InvalidPeerMessage::InvalidField)
+    }
 }
 
 fn is_response(kind: PeerKind) -> bool {
-    let answers = [PeerKind::AppendAnswer, PeerKind::PreVoteAnswer, PeerKind::VoteAnswer];
-    answers.contains(&kind)
+    let responses = [PeerKind::AppendAnswer, PeerKind::PreVoteAnswer, PeerKind::VoteAnswer];
+    responses.contains(&kind)
 }
 
 fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
@@ -162,27 +166,27 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
             || entry.term < term
             || entry.term > message.term
         {
-            return Err(InvalidPeerMessage::Entries);
+            return Err(InvalidPeerMessage::NonContiguousEntries);
         }
         index = entry.index;
         term = entry.term;
-        let mut one = Entry { index: index.0, term: term.0, ..Entry::default() };
+        let mut raft_entry = Entry { index: index.0, term: term.0, ..Entry::default() };
         match &entry.payload {
             PeerPayload::Data(_) => {
                 let handle = PayloadPlaceholder { records: 0, bytes: entry.payload.len_bytes() };
-                one.data = handle.encode().into();
+                raft_entry.data = handle.encode().into();
             }
             PeerPayload::Internal(bytes) if bytes.is_empty() => {}
             PeerPayload::Internal(bytes) => {
                 let change =
                     MembershipChange::decode(bytes).ok_or(InvalidPeerMessage::Unreadable)?;
-                one.set_entry_type(EntryType::EntryConfChangeV2);
+                raft_entry.set_entry_type(EntryType::EntryConfChangeV2);
                 let encoded = change.to_engine().write_to_bytes();
-                one.data = encoded.map_err(|_| InvalidPeerMessage::Unreadable)?.into();
+                raft_entry.data = encoded.map_err(|_| InvalidPeerMessage::Unreadable)?.into();
             }
-            PeerPayload::Stored => return Err(InvalidPeerMessage::Entries),
+            PeerPayload::Stored => return Err(InvalidPeerMessage::NonContiguousEntries),
         }
-        made.push(one);
+        made.push(raft_entry);
     }
     Ok(made)
 }
@@ -196,13 +200,13 @@ fn to_engine_snapshot(
 ) -> Result<Snapshot, InvalidPeerMessage> {
     let bounded = snapshot.index.0 <= NUMBER_MAX && snapshot.term <= term;
     if !bounded || snapshot.index == RaftIndex(0) || snapshot.term == Term(0) {
-        return Err(InvalidPeerMessage::Field);
+        return Err(InvalidPeerMessage::InvalidField);
     }
     let received = decode_with_index(&snapshot.membership).ok_or(InvalidPeerMessage::Unreadable)?;
     let known = view.membership;
     let (members, at) = if known.1 > received.1 { known } else { (&received.0, received.1) };
-    if !members.contains(view.me) || !members.is_sound() {
-        return Err(InvalidPeerMessage::Stranger);
+    if !members.contains(view.me) || !members.is_valid() {
+        return Err(InvalidPeerMessage::NotMember);
     }
     let mut made = Snapshot::default();
     let meta = made.mut_metadata();
@@ -234,36 +238,36 @@ fn check_against_log(
     view: &MessageValidationContext<'_>,
 ) -> Result<(), InvalidPeerMessage> {
     let fits = match message.kind {
-        PeerKind::Heartbeat => message.commit.0 <= view.last,
+        PeerKind::Heartbeat => message.commit.0 <= view.last_index,
         PeerKind::Snapshot => message.snapshot.as_ref().is_none_or(|snapshot| {
             // Replicas agree on committed entries, so a snapshot at the local commit index must have that entry's term.
             let known = (view.term_of)(snapshot.index.0);
             snapshot.index.0 != view.commit || known.is_none_or(|term| term == snapshot.term.0)
         }),
         PeerKind::AppendAnswer if view.is_leader && message.term.0 == view.term => {
-            message.reject || message.index.0 <= view.last
+            message.reject || message.index.0 <= view.last_index
         }
         _ => true,
     };
-    if fits { Ok(()) } else { Err(InvalidPeerMessage::Log) }
+    if fits { Ok(()) } else { Err(InvalidPeerMessage::LogConflict) }
 }
 
 /// Converts an outgoing message from the Raft library's type. Returns `None` if it has no receiver.
-pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<PeerMessage> {
-    let to = ReplicaId::from_raw(made.to)?;
-    let (kind, _) = *KINDS.iter().find(|(_, kind)| *kind == made.get_msg_type())?;
-    let from = ReplicaId::from_raw(made.from).unwrap_or(me);
-    let mut message = PeerMessage::new(group, kind, from, to, Term(made.term));
-    message.log_term = Term(made.log_term);
-    message.index = RaftIndex(made.index);
-    message.commit = RaftIndex(made.commit);
-    message.commit_term = Term(made.commit_term);
-    message.reject = made.reject;
-    message.reject_hint = RaftIndex(made.reject_hint);
-    message.context = made.context.to_vec().into();
+pub(super) fn to_peer(group: GroupId, me: ReplicaId, raft_message: Message) -> Option<PeerMessage> {
+    let to = ReplicaId::from_raw(raft_message.to)?;
+    let (kind, _) = *KINDS.iter().find(|(_, kind)| *kind == raft_message.get_msg_type())?;
+    let from = ReplicaId::from_raw(raft_message.from).unwrap_or(me);
+    let mut message = PeerMessage::new(group, kind, from, to, Term(raft_message.term));
+    message.log_term = Term(raft_message.log_term);
+    message.index = RaftIndex(raft_message.index);
+    message.commit = RaftIndex(raft_message.commit);
+    message.commit_term = Term(raft_message.commit_term);
+    message.reject = raft_message.reject;
+    message.reject_hint = RaftIndex(raft_message.reject_hint);
+    message.context = raft_message.context.to_vec().into();
     match kind {
         PeerKind::ReadIndex | PeerKind::ReadIndexAnswer => {
-            let named = made.entries.first()?;
+            let named = raft_message.entries.first()?;
             message.context = named.data.to_vec().into();
         }
         PeerKind::Append => {
@@ -272,11 +276,11 @@ pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<Pe
                 index: RaftIndex(entry.index),
                 payload: PeerPayload::Stored,
             };
-            message.entries = made.entries.iter().map(stored).collect();
+            message.entries = raft_message.entries.iter().map(stored).collect();
         }
         PeerKind::Snapshot => {
-            let meta = made.get_snapshot().get_metadata();
-            let data = &made.get_snapshot().data;
+            let meta = raft_message.get_snapshot().get_metadata();
+            let data = &raft_message.get_snapshot().data;
             message.snapshot = Some(PeerSnapshot {
                 index: RaftIndex(meta.index),
                 term: Term(meta.term),

@@ -12,15 +12,15 @@ pub(super) struct RaftMessageOutbox {
     /// The number of the state machine's latest step.
     step: u64,
     /// The newest step that writes anything.
-    written: u64,
+    last_write_step: u64,
     /// The newest step that writes a term or a vote, or resets the log.
-    voted: u64,
+    last_vote_step: u64,
     /// All steps up to this one are durable.
-    durable: u64,
+    durable_step: u64,
     /// Messages in order, each with the step that it waits for.
-    held: VecDeque<(u64, PeerMessage)>,
-    free: Vec<PeerMessage>,
-    /// The number of messages that were dropped because `held` was full.
+    awaiting_disk: VecDeque<(u64, PeerMessage)>,
+    sendable: Vec<PeerMessage>,
+    /// The number of messages that were dropped because `awaiting_disk` was full.
     dropped: u64,
 }
 
@@ -30,28 +30,30 @@ impl RaftMessageOutbox {
     pub fn record_step(&mut self, step: u64, writes: bool, votes: bool) {
         self.step = step;
         if writes {
-            self.written = step;
+            self.last_write_step = step;
         }
         if votes {
-            self.voted = step;
+            self.last_vote_step = step;
         }
-        if self.durable >= self.written {
-            self.durable = step;
+        if self.durable_step >= self.last_write_step {
+            self.durable_step = step;
         }
     }
 
     /// Marks all steps up to `step` as durable, and releases the messages that waited for them. If no later step writes
     /// anything, the later steps count as durable too.
     pub fn persisted(&mut self, step: u64) {
-        self.durable = self.durable.max(step.min(self.step));
-        if self.durable >= self.written {
-            self.durable = self.step;
+        self.durable_step = self.durable_step.max(step.min(self.step));
+        if self.durable_step >= self.last_write_step {
+            self.durable_step = self.step;
         }
-        while let Some((_, message)) = self.held.pop_front_if(|(step, _)| *step <= self.durable) {
-            self.free.push(message);
+        while let Some((_, message)) =
+            self.awaiting_disk.pop_front_if(|(step, _)| *step <= self.durable_step)
+        {
+            self.sendable.push(message);
         }
-        if self.held.is_empty() {
-            self.held = VecDeque::new(); // free the queue's memory, so that idle groups hold none
+        if self.awaiting_disk.is_empty() {
+            self.awaiting_disk = VecDeque::new(); // free the queue's memory, so that idle groups hold none
         }
     }
 
@@ -67,12 +69,13 @@ impl RaftMessageOutbox {
         );
         // Other kinds of message wait only for the term and vote to be durable. A leader can therefore send entries
         // while it is still writing them, and a follower with a slow disk still responds to heartbeats.
-        let awaits = if claims_entries { self.written } else { self.voted };
-        if awaits <= self.durable {
-            self.free.push(message);
-        } else if self.held.len() < HELD_MAX {
-            let awaits = self.held.back().map_or(awaits, |(newest, _)| awaits.max(*newest));
-            self.held.push_back((awaits, message));
+        let awaits = if claims_entries { self.last_write_step } else { self.last_vote_step };
+        if awaits <= self.durable_step {
+            self.sendable.push(message);
+        } else if self.awaiting_disk.len() < HELD_MAX {
+            let awaits =
+                self.awaiting_disk.back().map_or(awaits, |(newest, _)| awaits.max(*newest));
+            self.awaiting_disk.push_back((awaits, message));
         } else {
             self.dropped += 1;
         }
@@ -80,16 +83,16 @@ impl RaftMessageOutbox {
 
     /// Sends a message without waiting for any write to become durable.
     pub fn send_now(&mut self, message: PeerMessage) {
-        self.free.push(message);
+        self.sendable.push(message);
     }
 
     /// Removes and returns the messages that are ready to be sent.
     pub fn take(&mut self) -> Vec<PeerMessage> {
-        std::mem::take(&mut self.free)
+        std::mem::take(&mut self.sendable)
     }
 
     pub fn durable(&self) -> u64 {
-        self.durable
+        self.durable_step
     }
 
     pub fn take_dropped(&mut self) -> u64 {
@@ -101,6 +104,8 @@ impl RaftMessageOutbox {
     }
 
     pub fn has_outstanding(&self) -> bool {
-        self.durable < self.written || !self.held.is_empty() || !self.free.is_empty()
+        self.durable_step < self.last_write_step
+            || !self.awaiting_disk.is_empty()
+            || !self.sendable.is_empty()
     }
 }

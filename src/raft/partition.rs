@@ -20,7 +20,7 @@ use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
 use super::messages::{self, InvalidPeerMessage, MessageValidationContext};
 use super::outbox::RaftMessageOutbox;
-use super::storage::{RaftStorageState, Storage};
+use super::storage::{RaftStorageState, SharedRaftStorage};
 use super::suspicion::LeaderFailureSuspicion;
 use bytes::Bytes;
 use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
@@ -37,24 +37,24 @@ const READS_MAX: usize = 1024;
 
 /// One replica of one Raft group. Not `Send`: it lives inside its actor.
 pub struct PartitionRaft {
-    pub(super) engine: RawNode<Storage>,
-    pub(super) storage: Storage,
+    pub(super) engine: RawNode<SharedRaftStorage>,
+    pub(super) storage: SharedRaftStorage,
     pub(super) config: RaftConfig,
     pub(super) outbox: RaftMessageOutbox,
     /// Whether the vote file lists membership changes that are no longer pending. If so, the file is rewritten before
     /// anything else.
-    pub(super) rewrite: bool,
+    pub(super) must_rewrite_hard_state: bool,
     /// The newest step that overwrites entries or resets the log. The Raft library is not told when earlier steps
     /// become durable, because it could conclude that the new entries at the same indexes are durable.
-    pub(super) replaced: u64,
+    pub(super) last_replace_step: u64,
     /// The newest step that appended entries or reset the log.
-    pub(super) appended: u64,
+    pub(super) last_append_step: u64,
     /// The newest step that was reported to the Raft library as durable.
-    reported: u64,
+    last_reported_step: u64,
     /// The step that resets the log to a snapshot, and the snapshot's index. It is set until that step is durable.
     pub(super) installing: Option<(u64, RaftIndex)>,
     /// The number of elections attempted so far. Each attempt draws a new timeout.
-    pub(super) attempts: u64,
+    pub(super) election_attempts: u64,
     pub(super) suspicion: Option<LeaderFailureSuspicion>,
     /// The ticks that were not counted towards the current election timeout, because the node was starved of CPU time.
     pub(super) postponed_ticks: usize,
@@ -99,7 +99,11 @@ impl PartitionRaft {
         hard.raise_to(&terms, config.me);
         let unapplied = hard.pending.first().map_or(u64::MAX, |pending| pending.index.0);
         let applied = hard.commit.0.min(unapplied - 1);
-        let storage = Storage(Rc::new(RefCell::new(RaftStorageState { terms, hard, sizes })));
+        let storage = SharedRaftStorage(Rc::new(RefCell::new(RaftStorageState {
+            terms,
+            hard_state: hard,
+            sizes,
+        })));
         let engine = Config {
             id: config.me.raw(),
             election_tick: config.election_ticks,
@@ -120,12 +124,12 @@ impl PartitionRaft {
             storage,
             config,
             outbox: RaftMessageOutbox::default(),
-            rewrite,
-            replaced: 0,
-            appended: 0,
-            reported: 0,
+            must_rewrite_hard_state: rewrite,
+            last_replace_step: 0,
+            last_append_step: 0,
+            last_reported_step: 0,
             installing: None,
-            attempts: 0,
+            election_attempts: 0,
             suspicion: None,
             postponed_ticks: 0,
             followers: FollowerSendTracker::default(),
@@ -155,7 +159,7 @@ impl PartitionRaft {
         }
         match (self.engine.tick(), leads) {
             (true, true) => self.drop_needless_heartbeats(),
-            (true, false) => self.attempts += 1,
+            (true, false) => self.election_attempts += 1,
             (false, _) => {}
         }
         self.draw_timeout();
@@ -169,13 +173,13 @@ impl PartitionRaft {
     pub fn receive(&mut self, message: &PeerMessage) -> Result<(), RaftError> {
         let from = message.from;
         let fault = |fault| RaftError::Peer { from, fault };
-        let mut made = self.check(message).map_err(fault)?;
+        let mut raft_message = self.check(message).map_err(fault)?;
         let leads = self.role() == Role::Leader;
         match message.kind {
             PeerKind::TransferLeader => {
                 let to = message.context.as_ref().try_into().map(u64::from_be_bytes);
                 let to = to.ok().and_then(ReplicaId::from_raw);
-                let to = to.ok_or(fault(InvalidPeerMessage::Field))?;
+                let to = to.ok_or(fault(InvalidPeerMessage::InvalidField))?;
                 // Only a leader acts on a transfer request. A follower does not forward it, because the sender retries.
                 if leads {
                     self.transfer(to);
@@ -192,19 +196,19 @@ impl PartitionRaft {
             {
                 // A candidate requests votes only once all its entries are durable. This replica's are not, so it
                 // cannot have requested this vote.
-                return Err(fault(InvalidPeerMessage::Unasked));
+                return Err(fault(InvalidPeerMessage::Unsolicited));
             }
             PeerKind::AppendAnswer
-                if message.reject && leads && self.correct_stale_response(&mut made) =>
+                if message.reject && leads && self.correct_stale_response(&mut raft_message) =>
             {
                 return Ok(());
             }
             _ => {}
         }
-        let taken = self.engine.step(made);
+        let result = self.engine.step(raft_message);
         self.draw_timeout();
-        match taken {
-            Err(raft::Error::StepPeerNotFound) => Err(fault(InvalidPeerMessage::Stranger)),
+        match result {
+            Err(raft::Error::StepPeerNotFound) => Err(fault(InvalidPeerMessage::NotMember)),
             other => Ok(other?),
         }
     }
@@ -221,8 +225,8 @@ impl PartitionRaft {
                 term: raft.term,
                 is_leader: raft.state == StateRole::Leader,
                 commit: raft.raft_log.committed,
-                last: raft.raft_log.last_index(),
-                membership: (&state.hard.membership, state.hard.membership_index),
+                last_index: raft.raft_log.last_index(),
+                membership: (&state.hard_state.membership, state.hard_state.membership_index),
                 term_of: &term_of,
             },
         )
@@ -230,27 +234,27 @@ impl PartitionRaft {
 
     /// Returns whether a follower's rejection of an append is stale, meaning that the follower has since acknowledged
     /// that index. Also raises the rejection's hint, so that entries that the follower already holds are not resent.
-    fn correct_stale_response(&self, answer: &mut Message) -> bool {
+    fn correct_stale_response(&self, response: &mut Message) -> bool {
         let raft = &self.engine.raft;
-        let Some(progress) = raft.prs().get(answer.from) else { return false };
-        if answer.term != raft.term {
+        let Some(progress) = raft.prs().get(response.from) else { return false };
+        if response.term != raft.term {
             return false;
         }
         let matched = progress.matched;
-        if answer.reject_hint < matched {
-            answer.reject_hint = matched;
-            answer.log_term = 0;
+        if response.reject_hint < matched {
+            response.reject_hint = matched;
+            response.log_term = 0;
         }
-        answer.index <= matched && matched > 0
+        response.index <= matched && matched > 0
     }
 
     /// Proposes an entry and returns its index. The entry is in the effects of the next step.
     ///
     /// # Errors
     /// [`RaftError::NotLeader`] and [`RaftError::HandingOver`].
-    pub fn propose(&mut self, handle: PayloadPlaceholder) -> Result<RaftIndex, RaftError> {
+    pub fn propose(&mut self, placeholder: PayloadPlaceholder) -> Result<RaftIndex, RaftError> {
         self.check_leads()?;
-        self.engine.propose(Vec::new(), handle.encode())?;
+        self.engine.propose(Vec::new(), placeholder.encode())?;
         Ok(self.last())
     }
 
@@ -265,10 +269,11 @@ impl PartitionRaft {
         if self.engine.raft.has_pending_conf() || self.membership().is_joint() {
             return Err(ChangeError::Joint.into());
         }
-        self.membership().after(change)?;
+        self.membership().with_change(change)?;
         let founder = MembershipChange::one(MemberStep::AddVoter(self.config.me));
-        let founded = self.storage.0.borrow().hard.membership_index > RaftIndex(0);
-        if !founded && self.membership().is_only_voter(self.config.me) && *change != founder {
+        let is_bootstrapped = self.storage.0.borrow().hard_state.membership_index > RaftIndex(0);
+        if !is_bootstrapped && self.membership().is_only_voter(self.config.me) && *change != founder
+        {
             // Record the initial voter in the log first. Otherwise a replica that replays the log from the beginning
             // would mistake the next added member for the only voter.
             self.engine.propose_conf_change(Vec::new(), founder.to_engine())?;
@@ -326,7 +331,7 @@ impl PartitionRaft {
         if self.is_installing() || !self.may_win_now() || !self.engine.raft.promotable() {
             return Ok(());
         }
-        self.attempts += 1;
+        self.election_attempts += 1;
         self.engine.campaign()?;
         self.draw_timeout();
         Ok(())
@@ -383,8 +388,8 @@ impl PartitionRaft {
         for (id, _) in prs.iter().filter(|(id, _)| waiting(id)) {
             *self.snapshot_waits.entry(*id).or_default() += 1;
         }
-        let patience = 2 * self.config.election_ticks;
-        let overdue = self.snapshot_waits.iter().filter(|(_, ticks)| **ticks >= patience);
+        let timeout_ticks = 2 * self.config.election_ticks;
+        let overdue = self.snapshot_waits.iter().filter(|(_, ticks)| **ticks >= timeout_ticks);
         for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.snapshot_waits.remove(&id);
             self.engine.report_snapshot(id, SnapshotStatus::Failure);
@@ -401,10 +406,10 @@ impl PartitionRaft {
     /// Tells the Raft library which steps have become durable.
     pub(super) fn report(&mut self) {
         let number = self.outbox.durable();
-        if number <= self.reported || number < self.replaced {
+        if number <= self.last_reported_step || number < self.last_replace_step {
             return;
         }
-        self.reported = number;
+        self.last_reported_step = number;
         self.engine.on_persist_ready(number);
         if let Some((_, index)) = self.installing.take_if(|(step, _)| *step <= number) {
             self.engine.advance_apply_to(index.0);
@@ -431,7 +436,7 @@ impl PartitionRaft {
         let log = &self.engine.raft.raft_log;
         log.unstable_entries().is_empty()
             && log.persisted == log.last_index()
-            && self.appended <= self.reported
+            && self.last_append_step <= self.last_reported_step
     }
 
     /// Returns whether it is safe to start an election now. The only voter of a Raft group wins at once, so it must

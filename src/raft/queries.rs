@@ -44,7 +44,7 @@ impl PartitionRaft {
 
     /// The members as of the last change applied.
     pub fn membership(&self) -> Ref<'_, Membership> {
-        Ref::map(self.storage.0.borrow(), |state| &state.hard.membership)
+        Ref::map(self.storage.0.borrow(), |state| &state.hard_state.membership)
     }
 
     /// Returns the leader's view of each member's progress, itself included, sorted by replica. Empty if this replica
@@ -95,14 +95,14 @@ impl PartitionRaft {
         self.is_idle_without(|_| false)
     }
 
-    /// Like [`PartitionRaft::is_idle`], but ignores the unreachable replicas, for which `is_away` returns `true`.
-    pub fn is_idle_without(&self, is_away: impl Fn(ReplicaId) -> bool) -> bool {
+    /// Like [`PartitionRaft::is_idle`], but ignores the unreachable replicas, for which `is_unreachable` returns `true`.
+    pub fn is_idle_without(&self, is_unreachable: impl Fn(ReplicaId) -> bool) -> bool {
         let raft = &self.engine.raft;
         let last = raft.raft_log.last_index();
         let knows = |(id, progress): (&u64, &raft::Progress)| {
             *id == raft.id
                 || (progress.matched == last && progress.committed_index == last)
-                || ReplicaId::from_raw(*id).is_some_and(&is_away)
+                || ReplicaId::from_raw(*id).is_some_and(&is_unreachable)
         };
         self.role() == Role::Leader
             && raft.raft_log.committed == last

@@ -46,14 +46,14 @@ pub fn reconcile(
         let near = |p: &ReplicaProgress| p.matched.0.saturating_add(LAG_MAX) >= last.0;
         // Require an acknowledged entry as proof that the replica has responded. The Raft library marks a new member as
         // active from the start, and with a short log even an empty replica is within `LAG_MAX`.
-        let has_answered = |p: &ReplicaProgress| {
+        let has_responded = |p: &ReplicaProgress| {
             p.matched > RaftIndex(0) || is_injected(InjectedBug::PromoteSilentLearners)
         };
         is_active(replica)
-            && of(replica).is_some_and(|p| has_answered(p) && !p.needs_snapshot && near(p))
+            && of(replica).is_some_and(|p| has_responded(p) && !p.needs_snapshot && near(p))
     };
     let is_safe = |change: &MembershipChange| {
-        membership.after(change).is_ok_and(|after| {
+        membership.with_change(change).is_ok_and(|after| {
             let active = |voters: &BTreeSet<ReplicaId>| {
                 voters.iter().filter(|replica| is_active(**replica)).count() * 2 > voters.len()
             };

@@ -29,23 +29,27 @@ impl PartitionRaft {
         let mut ready = self.engine.ready();
         let number = ready.number();
         let mut effects = RaftStepEffects { number, ..RaftStepEffects::default() };
-        let commit_before = self.storage.0.borrow().hard.commit;
+        let commit_before = self.storage.0.borrow().hard_state.commit;
         let votes = self.note_vote(&ready);
         effects.install = self.note_start(&ready);
         let (entries, changes) = self.note_entries(&mut ready);
         effects.entries = entries;
         effects.reads = ready.take_read_states().iter().filter_map(|r| self.read(r)).collect();
-        let mut made = ready.take_messages();
+        let mut raft_messages = ready.take_messages();
         match ready.take_persisted_messages() {
-            persisted if made.is_empty() => made = persisted,
-            persisted => made.extend(persisted),
+            persisted if raft_messages.is_empty() => raft_messages = persisted,
+            persisted => raft_messages.extend(persisted),
         }
         let committed = ready.take_committed_entries();
         self.engine.advance_append_async(ready);
         effects.membership_changed = self.apply(&committed) || effects.install.is_some();
         effects.committed = committed.last().map(|entry| RaftIndex(entry.index));
-        if votes || changes || effects.membership_changed || std::mem::take(&mut self.rewrite) {
-            let mut hard = self.storage.0.borrow().hard.clone();
+        if votes
+            || changes
+            || effects.membership_changed
+            || std::mem::take(&mut self.must_rewrite_hard_state)
+        {
+            let mut hard = self.storage.0.borrow().hard_state.clone();
             if effects.install.is_some() {
                 // Write the commit index from before the snapshot. The old log stays in use until the snapshot is
                 // durably installed, and its entries above that index may differ from the committed ones.
@@ -55,11 +59,11 @@ impl PartitionRaft {
         }
         let log = !effects.entries.is_empty() || effects.install.is_some();
         if log {
-            self.appended = number;
+            self.last_append_step = number;
         }
         let writes = log || effects.hard_state.is_some();
         self.outbox.record_step(number, writes, votes || effects.install.is_some());
-        self.enqueue_messages(made);
+        self.enqueue_messages(raft_messages);
         effects.messages = self.outbox.take();
         self.report();
         Some(effects)
@@ -69,7 +73,7 @@ impl PartitionRaft {
     /// written, which is the case if the term or the vote has changed.
     fn note_vote(&self, ready: &Ready) -> bool {
         let Some(engine) = ready.hs() else { return false };
-        let hard = &mut self.storage.0.borrow_mut().hard;
+        let hard = &mut self.storage.0.borrow_mut().hard_state;
         let vote = ReplicaId::from_raw(engine.vote);
         let changed = (engine.term, vote) != (hard.term.0, hard.vote);
         hard.term = Term(engine.term);
@@ -89,11 +93,11 @@ impl PartitionRaft {
             messages::decode_snapshot_data(ready.snapshot()).expect("checked on arrival");
         let mut state = self.storage.0.borrow_mut();
         state.terms = RunLengthTerms::empty(index.next(), term);
-        state.hard.membership.clone_from(&membership);
-        state.hard.membership_index = at;
-        state.hard.pending.clear();
+        state.hard_state.membership.clone_from(&membership);
+        state.hard_state.membership_index = at;
+        state.hard_state.pending.clear();
         self.installing = Some((ready.number(), index));
-        self.replaced = ready.number();
+        self.last_replace_step = ready.number();
         Some(LogStart { index, term, membership, state: log })
     }
 
@@ -109,19 +113,24 @@ impl PartitionRaft {
             let term = Term(entry.term);
             if index <= state.terms.last() {
                 state.terms.truncate_after(RaftIndex(index.0 - 1));
-                let kept = state.hard.pending.partition_point(|pending| pending.index < index);
-                changes |= kept < state.hard.pending.len();
-                state.hard.pending.truncate(kept);
-                self.replaced = number;
+                let kept =
+                    state.hard_state.pending.partition_point(|pending| pending.index < index);
+                changes |= kept < state.hard_state.pending.len();
+                state.hard_state.pending.truncate(kept);
+                self.last_replace_step = number;
             }
             state.terms.push(index, term);
             let content = messages::content_of(&entry);
             if let RaftEntryContent::Internal(change) = &content
                 && !change.is_empty()
-                && index > state.hard.membership_index
+                && index > state.hard_state.membership_index
             {
                 changes = true;
-                state.hard.pending.push(PendingChange { index, term, change: change.clone() });
+                state.hard_state.pending.push(PendingChange {
+                    index,
+                    term,
+                    change: change.clone(),
+                });
             }
             NewEntry { term, index, content }
         });
@@ -141,18 +150,19 @@ impl PartitionRaft {
         for entry in committed.iter().filter(|e| e.get_entry_type() != EntryType::EntryNormal) {
             let index = RaftIndex(entry.index);
             let mut state = self.storage.0.borrow_mut();
-            if index <= state.hard.membership_index {
+            if index <= state.hard_state.membership_index {
                 continue;
             }
-            assert_eq!(state.hard.pending[0].index, index, "changes are applied in order");
-            let pending = state.hard.pending.remove(0);
-            state.hard.membership_index = index;
+            assert_eq!(state.hard_state.pending[0].index, index, "changes are applied in order");
+            let pending = state.hard_state.pending.remove(0);
+            state.hard_state.membership_index = index;
             changed = true;
             drop(state);
             let change = MembershipChange::decode(&pending.change).expect("encoded by this module");
             // An invalid change is rejected by every replica, and has no effect.
             if let Ok(members) = self.engine.apply_conf_change(&change.to_engine()) {
-                self.storage.0.borrow_mut().hard.membership = Membership::of_engine(&members);
+                self.storage.0.borrow_mut().hard_state.membership =
+                    Membership::from_engine(&members);
             }
         }
         self.engine.advance_apply_to(last.index);
@@ -164,8 +174,8 @@ impl PartitionRaft {
         changed
     }
 
-    fn enqueue_messages(&mut self, made: Vec<Message>) {
-        for message in made {
+    fn enqueue_messages(&mut self, raft_messages: Vec<Message>) {
+        for message in raft_messages {
             self.followers.record_sent(&message);
             let converted = messages::to_peer(self.config.group, self.config.me, message);
             let Some(mut message) = converted else { continue };
@@ -175,7 +185,8 @@ impl PartitionRaft {
             while let [first, .., last] = &message.entries[..] {
                 let low = first.index;
                 let high = last.index.next();
-                let fits = state.sizes.fit(low, high, self.config.message_bytes_max).max(1);
+                let fits =
+                    state.sizes.count_fitting(low, high, self.config.message_bytes_max).max(1);
                 let fits = usize::try_from(fits).unwrap_or(usize::MAX).min(messages::ENTRIES_MAX);
                 if fits >= message.entries.len() {
                     break;

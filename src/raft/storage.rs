@@ -18,24 +18,24 @@ const COMMITTED_PER_STEP_MAX: u64 = 4096;
 
 pub(super) struct RaftStorageState {
     pub terms: RunLengthTerms,
-    pub hard: HardState,
+    pub hard_state: HardState,
     pub sizes: Rc<dyn EntrySizes>,
 }
 
 /// The Raft state that the Raft library reads and [`super::PartitionRaft`] writes.
 #[derive(Clone)]
-pub(super) struct Storage(pub Rc<RefCell<RaftStorageState>>);
+pub(super) struct SharedRaftStorage(pub Rc<RefCell<RaftStorageState>>);
 
-impl raft::Storage for Storage {
+impl raft::Storage for SharedRaftStorage {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let state = self.0.borrow();
         let hard = EngineHardState {
-            term: state.hard.term.0,
-            vote: state.hard.vote.map_or(0, ReplicaId::raw),
-            commit: state.hard.commit.0,
+            term: state.hard_state.term.0,
+            vote: state.hard_state.vote.map_or(0, ReplicaId::raw),
+            commit: state.hard_state.commit.0,
             ..EngineHardState::default()
         };
-        Ok(RaftState::new(hard, state.hard.membership.to_engine()))
+        Ok(RaftState::new(hard, state.hard_state.membership.to_engine()))
     }
 
     fn entries(
@@ -52,13 +52,13 @@ impl raft::Storage for Storage {
         let count_max = match max_size.into() {
             // The byte limit applies only to entries that are fetched to be sent to a follower.
             Some(bytes) if context.can_async() => {
-                state.sizes.fit(RaftIndex(low), RaftIndex(high), bytes).max(1)
+                state.sizes.count_fitting(RaftIndex(low), RaftIndex(high), bytes).max(1)
             }
             Some(_) => COMMITTED_PER_STEP_MAX,
             None => u64::MAX,
         };
         let high = high.min(low.saturating_add(count_max));
-        let mut pending = state.hard.pending.iter().map(|change| change.index.0).peekable();
+        let mut pending = state.hard_state.pending.iter().map(|change| change.index.0).peekable();
         (low..high)
             .map(|index| {
                 let term = state.terms.term(RaftIndex(index));
@@ -105,8 +105,9 @@ impl raft::Storage for Storage {
         let meta = snapshot.mut_metadata();
         meta.index = index;
         meta.term = term.0;
-        meta.set_conf_state(state.hard.membership.to_engine());
-        let membership = encode_with_index(&state.hard.membership, state.hard.membership_index);
+        meta.set_conf_state(state.hard_state.membership.to_engine());
+        let membership =
+            encode_with_index(&state.hard_state.membership, state.hard_state.membership_index);
         snapshot.data = membership.to_vec().into();
         Ok(snapshot)
     }

@@ -13,7 +13,7 @@ use duramen_model::{Chance, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 
 /// The number of ticks that each replica gets to win its election before the next replica starts one. This allows for
 /// two round trips and a slow flush.
-const APART_TICKS: usize = 3;
+const STAGGER_TICKS: usize = 3;
 
 #[derive(Debug, Clone)]
 pub(super) struct LeaderFailureSuspicion {
@@ -22,9 +22,9 @@ pub(super) struct LeaderFailureSuspicion {
     /// The replicas that start elections, in order.
     order: Vec<ReplicaId>,
     /// The number of replicas that come before this one in `order`.
-    ahead: usize,
+    candidates_ahead: usize,
     /// The ticks until the suspicion expires. Without a reachable majority, further early elections would be useless.
-    left: usize,
+    ticks_left: usize,
 }
 
 impl PartitionRaft {
@@ -39,12 +39,14 @@ impl PartitionRaft {
             return;
         }
         raft.election_elapsed = raft.election_elapsed.max(election_ticks);
-        let Some(ahead) = order.iter().position(|one| *one == self.config.me) else { return };
+        let Some(ahead) = order.iter().position(|candidate| *candidate == self.config.me) else {
+            return;
+        };
         self.suspicion = Some(LeaderFailureSuspicion {
             term: raft.term,
             order,
-            ahead,
-            left: 2 * election_ticks,
+            candidates_ahead: ahead,
+            ticks_left: 2 * election_ticks,
         });
         self.draw_timeout();
         if ahead == 0 && at_once {
@@ -55,17 +57,21 @@ impl PartitionRaft {
     /// Sets the election timeout for the current attempt. The timeout is derived from the seed, so that it is
     /// reproducible. The Raft library would use the thread's random generator.
     pub(super) fn draw_timeout(&mut self) {
-        let parts = [self.config.me.raw(), self.engine.raft.term, self.attempts];
+        let parts = [self.config.me.raw(), self.engine.raft.term, self.election_attempts];
         let drawn =
             parts.iter().fold(self.config.seed, |seed, part| Chance::new(seed ^ part).next_u64());
         let ticks = self.config.election_ticks;
-        let by_chance = usize::try_from(drawn % ticks as u64).expect("less than a count of ticks");
-        let in_turn = self.suspicion().map(|s| (s.ahead * APART_TICKS).min(ticks - 1));
-        self.engine.raft.set_randomized_election_timeout(ticks + in_turn.unwrap_or(by_chance));
+        let random_ticks =
+            usize::try_from(drawn % ticks as u64).expect("less than a count of ticks");
+        let staggered_ticks =
+            self.suspicion().map(|s| (s.candidates_ahead * STAGGER_TICKS).min(ticks - 1));
+        self.engine
+            .raft
+            .set_randomized_election_timeout(ticks + staggered_ticks.unwrap_or(random_ticks));
     }
 
     fn suspicion(&self) -> Option<&LeaderFailureSuspicion> {
-        self.suspicion.as_ref().filter(|s| s.term == self.engine.raft.term && s.left > 0)
+        self.suspicion.as_ref().filter(|s| s.term == self.engine.raft.term && s.ticks_left > 0)
     }
 
     /// Advances the suspicion by one tick. A late message from the suspected leader delays the election by one
@@ -75,7 +81,7 @@ impl PartitionRaft {
             self.suspicion = None;
         }
         let Some(suspicion) = &mut self.suspicion else { return };
-        suspicion.left -= 1;
+        suspicion.ticks_left -= 1;
         let raft = &mut self.engine.raft;
         if raft.election_elapsed >= self.config.heartbeat_ticks {
             raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks);
@@ -87,16 +93,16 @@ impl PartitionRaft {
     /// If the candidate's log is behind this replica's, the request is ignored and this replica starts an election at
     /// once. If the logs are equal, the request is ignored if this replica is earlier in the election order. Otherwise
     /// both replicas would pass the pre-vote and split the real vote.
-    pub(super) fn campaigns_instead_of(&mut self, asking: &PeerMessage) -> bool {
-        if asking.kind != PeerKind::PreVote {
+    pub(super) fn campaigns_instead_of(&mut self, request: &PeerMessage) -> bool {
+        if request.kind != PeerKind::PreVote {
             return false;
         }
         let Some(suspicion) = self.suspicion() else { return false };
-        let turn = suspicion.order.iter().position(|one| *one == asking.from);
-        let is_before = turn.is_some_and(|turn| suspicion.ahead < turn);
+        let turn = suspicion.order.iter().position(|candidate| *candidate == request.from);
+        let is_before = turn.is_some_and(|turn| suspicion.candidates_ahead < turn);
         let log = &self.engine.raft.raft_log;
         let mine = (Term(log.last_term()), RaftIndex(log.last_index()));
-        let theirs = (asking.log_term, asking.index);
+        let theirs = (request.log_term, request.index);
         if theirs < mine {
             self.campaign_now();
         }

@@ -12,7 +12,7 @@ pub struct RunLengthTerms {
     first: RaftIndex,
     last: RaftIndex,
     /// The term of the entry just before `first`, or 0 if the log has never had such an entry.
-    before: Term,
+    previous_term: Term,
     runs: Vec<(RaftIndex, Term)>,
 }
 
@@ -27,7 +27,7 @@ impl RunLengthTerms {
     /// preceding entry, or 0 if there never was one.
     pub fn empty(first: RaftIndex, before: Term) -> Self {
         assert!(first.0 > 0, "raft indexes begin at 1");
-        Self { first, last: RaftIndex(first.0 - 1), before, runs: Vec::new() }
+        Self { first, last: RaftIndex(first.0 - 1), previous_term: before, runs: Vec::new() }
     }
 
     /// Creates the terms of a log that was recovered from disk. `runs` gives the first index of each term, and `last`
@@ -39,7 +39,7 @@ impl RunLengthTerms {
         let ordered = runs.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1);
         assert!(ordered, "term runs grow in index and term");
         assert!(runs.last().is_some_and(|run| run.0 <= last), "no run begins after the last entry");
-        Self { first, last, before: Term(0), runs }
+        Self { first, last, previous_term: Term(0), runs }
     }
 
     /// Sets the term of the entry just before the first one, or 0 if there never was such an entry. A leader whose log
@@ -48,7 +48,7 @@ impl RunLengthTerms {
     pub fn with_previous_term(self, before: Term) -> Self {
         let first = self.runs.first().map_or(before, |run| run.1);
         assert!(before <= first, "terms never fall along a log");
-        Self { before, ..self }
+        Self { previous_term: before, ..self }
     }
 
     /// Returns the index of the oldest entry. If the log is empty, returns the index that the next entry will get.
@@ -64,7 +64,7 @@ impl RunLengthTerms {
     /// Returns the term of the entry at `index`, or `None` if `index` is outside `first - 1..=last`.
     pub fn term(&self, index: RaftIndex) -> Option<Term> {
         if index.next() == self.first {
-            return Some(self.before);
+            return Some(self.previous_term);
         }
         if index < self.first || index > self.last {
             return None;
@@ -76,7 +76,7 @@ impl RunLengthTerms {
     /// Appends an entry, whose index must follow the last one. To overwrite entries, call `truncate_after` first.
     pub fn push(&mut self, index: RaftIndex, term: Term) {
         assert_eq!(index, self.last.next(), "entries are contiguous");
-        let newest = self.runs.last().map_or(self.before, |run| run.1);
+        let newest = self.runs.last().map_or(self.previous_term, |run| run.1);
         assert!(term >= newest, "terms never fall along a log");
         if self.runs.last().is_none_or(|run| run.1 != term) {
             self.runs.push((index, term));
@@ -97,7 +97,7 @@ impl RunLengthTerms {
             return;
         }
         assert!(index <= self.last.next(), "only what exists is compacted");
-        self.before = self.term(RaftIndex(index.0 - 1)).expect("lies within the log");
+        self.previous_term = self.term(RaftIndex(index.0 - 1)).expect("lies within the log");
         let covering = self.runs.partition_point(|(start, _)| *start <= index);
         self.runs.drain(..covering.saturating_sub(1));
         if index > self.last {

@@ -20,19 +20,19 @@ const SPARE_BYTES: u64 = 48 << 20;
 
 /// The threshold below which a compaction lag, retention time or segment age counts as short. A compacted replica with
 /// such a setting is checked in every housekeeping round, even while idle.
-const SHORT: Duration = Duration::from_secs(600);
+const SHORT_PERIOD_THRESHOLD: Duration = Duration::from_secs(600);
 
 /// Returns the configuration of a replica's log. In a tiered topic, the log gets the local retention limits. If all
 /// segments become cold files, as in a compacted topic, segments get a maximum age.
 pub(super) fn log_config(
-    wanted: &PartitionPlan,
+    plan: &PartitionPlan,
     settings: &LogSettings,
     context: &SharedReplicaContext,
 ) -> LogConfig {
     let mut options = log_options(settings);
-    let early_roll_bytes = early_roll_bytes(&wanted.settings, &options);
-    let tier = tier(wanted, &mut options, context);
-    let rules = rules(&wanted.settings, &options, early_roll_bytes);
+    let early_roll_bytes = early_roll_bytes(&plan.settings, &options);
+    let tier = tier(plan, &mut options, context);
+    let rules = rules(&plan.settings, &options, early_roll_bytes);
     let has_passes = rules.mode != Mode::DropAborted;
     if has_passes {
         let by_retention = options.retention_age_max.map_or(SEGMENT_AGE, |age| age / 2);
@@ -43,9 +43,10 @@ pub(super) fn log_config(
     let times =
         [lag_min, rules.lag_max, tombstones, options.segment_age_max, rules.retention_age_max];
     let policy = HistoryPolicy {
-        has_passes,
+        is_compaction_enabled: has_passes,
         tombstone_retention: (rules.mode == Mode::ByKey).then_some(rules.tombstone_retention),
-        has_short_times: has_passes && times.into_iter().flatten().any(|time| time < SHORT),
+        has_short_deadlines: has_passes
+            && times.into_iter().flatten().any(|time| time < SHORT_PERIOD_THRESHOLD),
     };
     LogConfig {
         options,
@@ -66,7 +67,7 @@ fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> 
 }
 
 fn tier(
-    PartitionPlan { group, place, settings, .. }: &PartitionPlan,
+    PartitionPlan { group, topic_partition: place, settings, .. }: &PartitionPlan,
     options: &mut LogOptions,
     context: &SharedReplicaContext,
 ) -> Option<Arc<TierConfig>> {

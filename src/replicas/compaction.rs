@@ -4,13 +4,13 @@ use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot, tombstones};
 use crate::actors::log::RunRetention;
 use crate::history::ColdCopySource;
-use crate::history::runner::ColdPeers;
+use crate::history::runner::ColdFileClusterAccess;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::partition::PartitionState;
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::peers::links::NodeLinks;
+use duramen_frontends::peers::links::PeerConnectionPool;
 use duramen_frontends::storage::compaction::{CompactionApi, to_pb};
 use duramen_metadata::cluster::Topic;
 use duramen_model::{GroupId, NodeId, TopicId, TopicName, with_causes};
@@ -27,18 +27,18 @@ const PARTS_MAX: usize = 4;
 #[derive(Debug)]
 pub(crate) struct NodeCompactionService {
     topics: NodeTopics,
-    links: NodeLinks,
-    asking: Semaphore,
-    reading: Semaphore,
+    links: PeerConnectionPool,
+    request_permits: Semaphore,
+    read_permits: Semaphore,
 }
 
 impl NodeCompactionService {
-    pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
+    pub fn new(topics: NodeTopics, links: PeerConnectionPool) -> Self {
         Self {
             topics,
             links,
-            asking: Semaphore::new(PARTS_MAX),
-            reading: Semaphore::new(PARTS_MAX),
+            request_permits: Semaphore::new(PARTS_MAX),
+            read_permits: Semaphore::new(PARTS_MAX),
         }
     }
 
@@ -52,7 +52,7 @@ impl NodeCompactionService {
         start: bool,
     ) -> Result<Vec<pb::ReplicaCompaction>, String> {
         if self.topics.control().node() == Some(node) {
-            return Ok(self.here(name.as_str(), id, start));
+            return Ok(self.local_status(name.as_str(), id, start));
         }
         self.topics.client_for_node(node, &self.links).compaction((name, id), start).await
     }
@@ -81,7 +81,7 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
 }
 
 impl CompactionApi for NodeCompactionService {
-    fn here(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction> {
+    fn local_status(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction> {
         let mut replicas = Vec::new();
         for (partition, local) in self.topics.partitions.of_topic(name) {
             if local.plan.group.partition().is_some_and(|(of, _)| of == topic) {
@@ -89,14 +89,14 @@ impl CompactionApi for NodeCompactionService {
                     Ok(compaction) => (compaction, String::new()),
                     Err(error) => (None, error),
                 };
-                let node = local.plan.me.node().0;
+                let node = local.plan.replica_id.node().0;
                 replicas.push(pb::ReplicaCompaction { partition, node, compaction, error });
             }
         }
         replicas
     }
 
-    fn everywhere<'a>(
+    fn cluster_status<'a>(
         &'a self,
         name: &'a TopicName,
         topic: &'a Topic,
@@ -108,17 +108,17 @@ impl CompactionApi for NodeCompactionService {
                 places.extend(placement.replicas.iter().map(|one| (partition, one.id.node())));
             }
             let nodes: BTreeSet<NodeId> = places.iter().map(|(_, node)| *node).collect();
-            let answers =
+            let responses =
                 join_all(nodes.iter().map(|node| self.query_node(*node, name, topic.id, start)))
                     .await;
-            let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
+            let responses: BTreeMap<_, _> = nodes.into_iter().zip(responses).collect();
             let replicas = places.into_iter().map(|(partition, node)| {
-                let error = match &answers[&node] {
+                let error = match &responses[&node] {
                     Ok(all) => match all.binary_search_by_key(&partition, |one| one.partition) {
                         Ok(at) => return all[at].clone(),
                         Err(_) => "the node has not started this replica yet".into(),
                     },
-                    Err(why) => why.clone(),
+                    Err(reason) => reason.clone(),
                 };
                 pb::ReplicaCompaction { partition, node: node.0, compaction: None, error }
             });
@@ -139,7 +139,7 @@ impl CompactionApi for NodeCompactionService {
             let (started, store) = open.ok_or("it has no open replica of this partition")?;
             let damage = started.handle.published().damage();
             let path = started.plan.directory.join(&file);
-            let _turn = self.reading.acquire().await;
+            let _permit = self.read_permits.acquire().await;
             let part = blocking(move || store.read_raw(&file, position_bytes, PART_BYTES)).await;
             match &part {
                 Ok(_) if position_bytes == ColdCopySource::ARRIVED_DAMAGED => damage.suspect(path),
@@ -151,18 +151,18 @@ impl CompactionApi for NodeCompactionService {
     }
 }
 
-impl ColdPeers for NodeCompactionService {
+impl ColdFileClusterAccess for NodeCompactionService {
     fn is_current(&self) -> bool {
         self.topics.is_current()
     }
 
-    fn is_cut_off(&self) -> bool {
+    fn is_isolated(&self) -> bool {
         // A mirror is not a member of a cluster, so it cannot be cut off from one.
         if self.topics.read_only.is_some() {
             return false;
         }
         let leadership = &self.topics.groups.view.leadership;
-        leadership.leaderless_since(GroupId::CONTROLLER).is_some() || self.topics.is_cut_off()
+        leadership.leaderless_since(GroupId::CONTROLLER).is_some() || self.topics.is_isolated()
     }
 
     fn read(
@@ -173,7 +173,7 @@ impl ColdPeers for NodeCompactionService {
         position_bytes: u64,
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
-            let _turn = self.asking.acquire().await;
+            let _permit = self.request_permits.acquire().await;
             self.topics
                 .client_for_node(node, &self.links)
                 .read_cold(group, file, position_bytes)

@@ -10,10 +10,10 @@ use duramen_api::ends::{
 };
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::{Partition, PartitionApi};
-use duramen_api::topics::{Found, Topics};
+use duramen_api::topics::{PartitionLookup, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
-use duramen_frontends::peers::links::{NodeLinks, OWN};
+use duramen_frontends::peers::links::{ON_OWN_BEHALF, PeerConnectionPool};
 use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
@@ -23,24 +23,24 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The timeout of a call to another node.
-const CALL_MAX: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time that one request spends reading records for their timestamps. A slow disk must not delay the
 /// offsets in the response.
-const READING_MAX: Duration = Duration::from_millis(500);
+const TIMESTAMP_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Looks up partition offsets across the cluster. Clones share the connections to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct PartitionOffsetLookup {
     topics: Topics,
     control: Arc<dyn ControlApi>,
-    links: NodeLinks,
+    links: PeerConnectionPool,
 }
 
 /// The partitions that another node leads, each with its index in the original request.
 type RemoteOffsetQueries = Vec<(usize, ExtentQuery)>;
 
 impl PartitionOffsetLookup {
-    pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
+    pub fn new(topics: NodeTopics, links: PeerConnectionPool) -> Self {
         let control = Arc::clone(&topics.groups.view.control);
         Self { topics: Topics::new(topics), control, links }
     }
@@ -54,8 +54,8 @@ impl PartitionOffsetLookup {
             None => self.topics.partition(name, at.partition).ok()?,
         };
         match found {
-            Found::Here(replica) => Some(replica),
-            Found::Elsewhere(_) => None,
+            PartitionLookup::Here(replica) => Some(replica),
+            PartitionLookup::Elsewhere(_) => None,
         }
     }
 
@@ -87,12 +87,12 @@ impl PartitionOffsetLookup {
 
     /// Returns the offsets of those requested partitions that this node leads. The records whose timestamps are
     /// requested are read one at a time, so that only one batch is in memory.
-    async fn local_leader_offsets(&self, sought: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
+    async fn local_leader_offsets(&self, queries: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
         let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
-        let mut extents: Vec<_> = sought.iter().map(led).collect();
-        let until = Instant::now() + READING_MAX;
+        let mut extents: Vec<_> = queries.iter().map(led).collect();
+        let until = Instant::now() + TIMESTAMP_READ_TIMEOUT;
         let mut reads = 0;
-        for ((at, offset), extent) in sought.iter().zip(&mut extents) {
+        for ((at, offset), extent) in queries.iter().zip(&mut extents) {
             let (Some(offset), Some(extent)) = (*offset, extent) else { continue };
             if offset < extent.end && reads < TIMES_MAX && Instant::now() < until {
                 reads += 1;
@@ -111,13 +111,13 @@ impl PartitionOffsetLookup {
     async fn query_node(
         &self,
         node: NodeId,
-        asked: &RemoteOffsetQueries,
+        remote_queries: &RemoteOffsetQueries,
     ) -> Option<Vec<Option<PartitionExtent>>> {
         let address = self.topics.address_of(node);
-        let mut extents = Vec::with_capacity(asked.len());
-        for some in asked.chunks(ENDS_MAX) {
-            let answer = self.call(&address, some).await?;
-            extents.extend((0..some.len()).map(|index| extent_in(&answer, index)));
+        let mut extents = Vec::with_capacity(remote_queries.len());
+        for chunk in remote_queries.chunks(ENDS_MAX) {
+            let response = self.call(&address, chunk).await?;
+            extents.extend((0..chunk.len()).map(|index| extent_in(&response, index)));
         }
         Some(extents)
     }
@@ -125,58 +125,62 @@ impl PartitionOffsetLookup {
     async fn call(
         &self,
         address: &str,
-        asked: &[(usize, ExtentQuery)],
+        remote_queries: &[(usize, ExtentQuery)],
     ) -> Option<pb::EndsResponse> {
         let cluster_id = self.control.catalogue().cluster_id.clone();
-        let partitions = asked.iter().map(|(_, (at, offset))| pb::PartitionName {
+        let partitions = remote_queries.iter().map(|(_, (at, offset))| pb::PartitionName {
             topic: at.topic.to_string(),
             partition: at.partition,
             time_of: offset.map(|offset| offset.0),
             topic_id: self.topic_id(&at.topic).map_or(0, |id| id.0),
         });
         let request = pb::EndsRequest { cluster_id, partitions: partitions.collect() };
-        let answer = self.links.ask(address, CALL_MAX, OWN, request, |to, request| async {
-            PeerClient::new(to).ends(request).await
-        });
-        answer.await.ok()
+        let response = self.links.call_idempotent(
+            address,
+            CALL_TIMEOUT,
+            ON_OWN_BEHALF,
+            request,
+            |to, request| async { PeerClient::new(to).ends(request).await },
+        );
+        response.await.ok()
     }
 }
 
-fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<PartitionExtent> {
+fn extent_in(response: &pb::EndsResponse, index: usize) -> Option<PartitionExtent> {
     let offset = |all: &[i64]| u64::try_from(*all.get(index)?).ok().map(Offset);
-    let time = answer.times_ms.get(index).copied().filter(|ms| *ms >= 0).map(Timestamp);
+    let time = response.times_ms.get(index).copied().filter(|ms| *ms >= 0).map(Timestamp);
     Some(PartitionExtent {
-        start: offset(&answer.starts),
-        end: offset(&answer.ends)?,
+        start: offset(&response.starts),
+        end: offset(&response.ends)?,
         time,
         is_led: true,
-        uncommitted_end: offset(&answer.uncommitted_ends),
-        unreadable_before: offset(&answer.unreadable_before),
+        uncommitted_end: offset(&response.uncommitted_ends),
+        unreadable_before: offset(&response.unreadable_before),
     })
 }
 
 impl EndOffsetsApi for PartitionOffsetLookup {
-    fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
+    fn local_end_offsets(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
         let led = |at| self.extent_here(at).filter(|extent| extent.is_led);
         partitions.iter().map(|at| led(at).map(|extent| extent.end)).collect()
     }
 
-    fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
+    fn end_offsets(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
         let extents = self.extents(partitions.into_iter().map(|at| (at, None)).collect());
         Box::pin(async move { extents.await.into_iter().map(|one| Some(one?.end)).collect() })
     }
 
-    fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
+    fn local_extents(&self, queries: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let node = self.clone();
-        Box::pin(async move { node.local_leader_offsets(&sought).await })
+        Box::pin(async move { node.local_leader_offsets(&queries).await })
     }
 
-    fn extents(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
+    fn extents(&self, queries: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let node = self.clone();
         Box::pin(async move {
-            let mut extents = node.local_leader_offsets(&sought).await;
+            let mut extents = node.local_leader_offsets(&queries).await;
             let mut elsewhere: BTreeMap<NodeId, RemoteOffsetQueries> = BTreeMap::new();
-            for (position, (at, offset)) in sought.into_iter().enumerate() {
+            for (position, (at, offset)) in queries.into_iter().enumerate() {
                 if extents[position].is_some() {
                     continue;
                 }
@@ -189,13 +193,19 @@ impl EndOffsetsApi for PartitionOffsetLookup {
                     elsewhere.entry(leader.node).or_default().push((position, (at, offset)));
                 }
             }
-            let asking = elsewhere.iter().map(|(leader, asked)| node.query_node(*leader, asked));
-            for (answer, asked) in join_all(asking).await.into_iter().zip(elsewhere.values()) {
+            let requests = elsewhere
+                .iter()
+                .map(|(leader, remote_queries)| node.query_node(*leader, remote_queries));
+            for (response, remote_queries) in
+                join_all(requests).await.into_iter().zip(elsewhere.values())
+            {
                 // If a node is unreachable or its version lacks this request, its partitions keep the local values.
-                for (told, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {
-                    let Some(told) = told else { continue };
-                    let start = told.start.or(extents[*position].and_then(|own| own.start));
-                    extents[*position] = Some(PartitionExtent { start, ..told });
+                for (reported, (position, _)) in
+                    response.unwrap_or_default().into_iter().zip(remote_queries)
+                {
+                    let Some(reported) = reported else { continue };
+                    let start = reported.start.or(extents[*position].and_then(|own| own.start));
+                    extents[*position] = Some(PartitionExtent { start, ..reported });
                 }
             }
             extents

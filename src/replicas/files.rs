@@ -12,12 +12,12 @@ pub const CONTROLLER: &str = "controller";
 /// The subdirectory that holds the topics' logs, each in `TOPIC/NUMBER`.
 pub const PARTITIONS: &str = "partitions";
 
-const MARK: &str = "replica";
-const MARK_NEW: &str = "replica.new";
+const MARKER_FILE: &str = "replica";
+const NEW_MARKER_FILE: &str = "replica.new";
 /// The name that the marker file gets when its replica is removed from this node. The file stays under this name until
 /// `replicas.json` has recorded the removal.
-const MARK_DROPPED: &str = "replica.dropped";
-const MARK_BYTES_MAX: u64 = 4096;
+const DROPPED_MARKER_FILE: &str = "replica.dropped";
+const MARKER_BYTES_MAX: u64 = 4096;
 
 /// The content of a marker file, which names the replica that a directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,12 +34,13 @@ impl ReplicaDirectoryMarker {
 
     /// Reads a directory's marker file, or returns `None` if it is missing or cannot be parsed. Blocks on disk I/O.
     pub fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Self>> {
-        Self::read_file(disk, &directory.join(MARK))
+        Self::read_file(disk, &directory.join(MARKER_FILE))
     }
 
     /// Returns whether [`drop_files`] has begun to remove this replica from the directory. Blocks on disk I/O.
     pub fn is_dropped(self, disk: &dyn Disk, directory: &Path) -> bool {
-        Self::read_file(disk, &directory.join(MARK_DROPPED)).is_ok_and(|mark| mark == Some(self))
+        Self::read_file(disk, &directory.join(DROPPED_MARKER_FILE))
+            .is_ok_and(|mark| mark == Some(self))
     }
 
     fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
@@ -47,7 +48,7 @@ impl ReplicaDirectoryMarker {
             return Ok(None);
         }
         let file = disk.open(path)?;
-        let mut bytes = vec![0; file.len()?.min(MARK_BYTES_MAX) as usize];
+        let mut bytes = vec![0; file.len()?.min(MARKER_BYTES_MAX) as usize];
         file.read_at(&mut bytes, 0)?;
         Ok(serde_json::from_slice(&bytes).ok())
     }
@@ -56,7 +57,7 @@ impl ReplicaDirectoryMarker {
     /// durable when this returns. Blocks on disk I/O.
     pub fn write(self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         disk.create_dir_all(directory)?;
-        let new = directory.join(MARK_NEW);
+        let new = directory.join(NEW_MARKER_FILE);
         if disk.exists(&new)? {
             disk.remove(&new)?;
         }
@@ -64,7 +65,7 @@ impl ReplicaDirectoryMarker {
         let bytes = serde_json::to_vec(&self).expect("two numbers");
         file.write_at(&[&bytes], 0)?;
         file.sync_data()?;
-        disk.rename(&new, &directory.join(MARK))?;
+        disk.rename(&new, &directory.join(MARKER_FILE))?;
         disk.sync_dir(directory)
     }
 }
@@ -101,10 +102,10 @@ pub(crate) fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>
 /// first, so that startup can distinguish an interrupted removal from lost files. Blocks on disk I/O.
 pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let mut names = names(disk, directory)?;
-    if names.iter().any(|name| name == MARK) {
-        disk.rename(&directory.join(MARK), &directory.join(MARK_DROPPED))?;
+    if names.iter().any(|name| name == MARKER_FILE) {
+        disk.rename(&directory.join(MARKER_FILE), &directory.join(DROPPED_MARKER_FILE))?;
     }
-    names.retain(|name| name != MARK && name != MARK_DROPPED);
+    names.retain(|name| name != MARKER_FILE && name != DROPPED_MARKER_FILE);
     if names.is_empty() {
         return Ok(());
     }
@@ -123,8 +124,8 @@ pub(crate) fn wipe(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    names.sort_by_key(|name| name != MARK);
-    if names[0] == MARK {
+    names.sort_by_key(|name| name != MARKER_FILE);
+    if names[0] == MARKER_FILE {
         disk.remove(&directory.join(names.remove(0)))?;
         disk.sync_dir(directory)?;
     }

@@ -47,7 +47,7 @@ pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
     let find: FindLogs = Arc::new(move |sorted| {
         let all = partitions.all();
         let named = all.iter().filter(|(_, _, local)| {
-            sorted.binary_search(&LogKey::new(local.plan.group, local.plan.me)).is_ok()
+            sorted.binary_search(&LogKey::new(local.plan.group, local.plan.replica_id)).is_ok()
         });
         named.filter_map(|(_, _, local)| Some(local.started()?.log.clone())).collect()
     });

@@ -57,14 +57,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The timeout for a replica to close its log. After the timeout, the replica's removal is left to a later attempt.
-const CLOSE_MAX: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of replica directories that are created or removed in parallel.
-const CHANGED_AT_ONCE: usize = 16;
+const CONCURRENT_DIRECTORY_CHANGES_MAX: usize = 16;
 /// The maximum number of replicas that are stopped in parallel.
-const REMOVED_AT_ONCE: usize = 256;
+const CONCURRENT_REMOVALS_MAX: usize = 256;
 /// The approximate size of a replica's files before it has records.
 const NEW_REPLICA_BYTES: u64 = 16 << 10;
-const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(2);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// An error that keeps the node's replicas from matching the catalogue.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ pub enum ReconcileError {
     #[error(transparent)]
     Tree(#[from] TreeError),
     /// A log was not closed in time. The remaining changes wait until it is closed.
-    #[error("{replica} did not close its log within {}s", CLOSE_MAX.as_secs())]
+    #[error("{replica} did not close its log within {}s", CLOSE_TIMEOUT.as_secs())]
     Closing {
         /// The name of the partition.
         replica: String,
@@ -100,10 +100,10 @@ impl ReconcileError {
 
 /// The replicas of a node. Cheap to clone; callable from any thread.
 #[derive(Debug, Clone)]
-pub struct Partitions(Arc<Inner>);
+pub struct Partitions(Arc<PartitionsInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct PartitionsInner {
     context: SharedReplicaContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
@@ -151,7 +151,14 @@ impl Partitions {
         }
         let registry = LocalReplicaRegistry::new(&recovered);
         let seen_incarnation = tokio::sync::Mutex::new(record.seen_incarnation);
-        Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, seen_incarnation, logger })))
+        Ok(Self(Arc::new(PartitionsInner {
+            context,
+            data_dir,
+            parent,
+            registry,
+            seen_incarnation,
+            logger,
+        })))
     }
 
     /// Creates the first partition of a node that bootstraps a cluster, or adopts the log that a release without
@@ -172,7 +179,7 @@ impl Partitions {
             founders: vec![ReplicaId::FIRST],
             settings: BTreeMap::new(),
         };
-        let Inner { context, parent, .. } = &*self.0;
+        let PartitionsInner { context, parent, .. } = &*self.0;
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)
@@ -198,7 +205,9 @@ impl Partitions {
     /// Returns the topic, partition and id of each replica that is assigned to this node.
     pub fn list(&self) -> Vec<(TopicName, u32, ReplicaId)> {
         let all = self.0.registry.all();
-        all.into_iter().map(|(topic, partition, local)| (topic, partition, local.plan.me)).collect()
+        all.into_iter()
+            .map(|(topic, partition, local)| (topic, partition, local.plan.replica_id))
+            .collect()
     }
 
     /// Returns the read-only registry of the replicas.
@@ -244,8 +253,8 @@ impl Partitions {
         let mut changed = Vec::new();
         for here in self.0.registry.of_topics(&names) {
             let (_, _, local) = &here;
-            match wanted.get(&local.plan.me) {
-                None if local.plan.me.incarnation() > catalogue.last_incarnation => {}
+            match wanted.get(&local.plan.replica_id) {
+                None if local.plan.replica_id.incarnation() > catalogue.last_incarnation => {}
                 None => {
                     readers::end(local, Some(catalogue));
                     unlisted.push(here);
@@ -276,7 +285,7 @@ impl Partitions {
         // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
         // would never be created.
         let is_taken = |plan: &PartitionPlan| {
-            let place = plan.place.as_ref();
+            let place = plan.topic_partition.as_ref();
             place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
         };
         if !new.is_empty() && !new.iter().any(is_taken) {
@@ -326,12 +335,12 @@ impl Partitions {
         *seen = seen_incarnation.max(*seen);
         let mut started = Vec::with_capacity(new.len());
         let mut names = self.0.registry.topics();
-        names.extend(new.iter().filter_map(|plan| Some(plan.place.as_ref()?.0.clone())));
+        names.extend(new.iter().filter_map(|plan| Some(plan.topic_partition.as_ref()?.0.clone())));
         names.dedup();
         for plan in new {
             info!(self.0.logger, "a replica was assigned to this node"; "partition" => plan.name(),
-                "replica" => %plan.me);
-            let Some((topic, partition)) = plan.place.clone() else { continue };
+                "replica" => %plan.replica_id);
+            let Some((topic, partition)) = plan.topic_partition.clone() else { continue };
             let inner = Arc::clone(&self.0);
             let local =
                 if plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
@@ -355,7 +364,7 @@ impl Partitions {
     ) -> Result<(), ReconcileError> {
         for (_, _, local) in &unlisted {
             info!(self.0.logger, "a replica leaves this node"; "partition" => local.plan.name(),
-                "replica" => %local.plan.me);
+                "replica" => %local.plan.replica_id);
         }
         let (closed, removed) = self.remove(unlisted).await;
         if closed.is_empty() {
@@ -417,12 +426,12 @@ impl Partitions {
         let mut outcome = Ok(());
         let mut left = all.into_iter();
         loop {
-            let some: Vec<_> = left.by_ref().take(REMOVED_AT_ONCE).collect();
-            if some.is_empty() {
+            let chunk: Vec<_> = left.by_ref().take(CONCURRENT_REMOVALS_MAX).collect();
+            if chunk.is_empty() {
                 return (closed, outcome);
             }
-            let ended = join_all(some.iter().map(|one| self.remove_one(one))).await;
-            for (one, ended) in some.into_iter().zip(ended) {
+            let ended = join_all(chunk.iter().map(|one| self.remove_one(one))).await;
+            for (one, ended) in chunk.into_iter().zip(ended) {
                 match ended {
                     Ok(()) => closed.push(one),
                     Err(error) => outcome = outcome.and(Err(error)),
@@ -435,7 +444,7 @@ impl Partitions {
         &self,
         (topic, partition, local): &RegistryEntry,
     ) -> Result<(), ReconcileError> {
-        let Inner { context, parent, .. } = &*self.0;
+        let PartitionsInner { context, parent, .. } = &*self.0;
         let (path, plan) = match &local.slot {
             ReplicaSlot::Started(started) => (&started.path, Some(&started.plan)),
             ReplicaSlot::Absent(path, _) => (path, None),
@@ -449,10 +458,10 @@ impl Partitions {
         }
         let closed = async {
             while plan.is_some_and(|plan| !plan.is_closed()) {
-                tokio::time::sleep(CLOSE_LOOK_INTERVAL).await;
+                tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
             }
         };
-        let in_time = tokio::time::timeout(CLOSE_MAX, closed).await;
+        let in_time = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
         in_time.map_err(|_| ReconcileError::Closing { replica: format!("{topic}/{partition}") })
     }
 
@@ -485,7 +494,7 @@ fn delete(
     change_in_parallel(&with_files, |plan| {
         space.using_ballast(Priority::Freeing, || plan.drop_files(context))
     })?;
-    let removed = plans.iter().map(|plan| plan.me).collect();
+    let removed = plans.iter().map(|plan| plan.replica_id).collect();
     let change = ReplicasChange { removed, ..ReplicasChange::default() };
     space.using_ballast(Priority::Freeing, || data_dir.change_replicas(change.clone()))?;
     change_in_parallel(&with_files, |plan| {
@@ -503,7 +512,7 @@ fn change_in_parallel(
     let change = |plan: &PartitionPlan| {
         change(plan).map_err(|source| ReconcileError::Directory { replica: plan.name(), source })
     };
-    let share = plans.len().div_ceil(CHANGED_AT_ONCE).max(1);
+    let share = plans.len().div_ceil(CONCURRENT_DIRECTORY_CHANGES_MAX).max(1);
     std::thread::scope(|scope| {
         let parts = plans.chunks(share);
         let threads: Vec<_> =

@@ -11,13 +11,13 @@ use crate::actors::log::{
 use crate::actors::plugins::Plugins;
 use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
 use crate::actors::tiering::StoreAccess;
-use crate::backup::restore::uploads::Uploads;
+use crate::backup::restore::uploads::RestoreUploads;
 use crate::history::HistoryStateMachine;
 use crate::history::runner::HistoryContext;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
-use crate::log::scrub::Suspects;
+use crate::log::scrub::SuspectFiles;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::partition::gather::GatherOptions;
 use crate::partition::groups::{Groups, LocalReplica, Wanted};
@@ -75,11 +75,11 @@ pub(crate) struct SharedReplicaContext {
     pub index_memory: Arc<IndexMemory>,
     /// The node's access to the object store, or `None` if it has no store.
     pub store: Option<Arc<StoreAccess>>,
-    pub suspects: Arc<Suspects>,
-    pub(crate) uploads: Arc<Uploads>,
+    pub suspect_files: Arc<SuspectFiles>,
+    pub(crate) uploads: Arc<RestoreUploads>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
-    pub post: Arc<dyn PeerPost>,
+    pub peer_sender: Arc<dyn PeerPost>,
     pub plugins: Arc<Plugins>,
     /// The TLS configuration for connections to other nodes.
     pub tls: Option<ClientTls>,
@@ -91,10 +91,10 @@ pub(crate) struct SharedReplicaContext {
 pub(crate) struct PartitionPlan {
     pub group: GroupId,
     /// The topic and partition number, or `None` for the controller's Raft group.
-    pub place: Option<(TopicName, u32)>,
-    pub me: ReplicaId,
+    pub topic_partition: Option<(TopicName, u32)>,
+    pub replica_id: ReplicaId,
     /// The Raft group's initial voters. Empty if the replica learns them from the Raft log.
-    pub founders: Vec<ReplicaId>,
+    pub initial_voters: Vec<ReplicaId>,
     /// The topic's settings, which override the node's own.
     pub settings: TopicSettings,
 }
@@ -102,7 +102,7 @@ pub(crate) struct PartitionPlan {
 impl PartitionPlan {
     /// Returns the replica's name under its parent in the supervision tree.
     pub fn name(&self) -> String {
-        match &self.place {
+        match &self.topic_partition {
             Some((topic, partition)) => format!("{topic}/{partition}"),
             None => "group".into(),
         }
@@ -110,7 +110,7 @@ impl PartitionPlan {
 
     /// Returns the directory that holds the replica's files.
     pub fn directory(&self, settings: &Settings) -> PathBuf {
-        match &self.place {
+        match &self.topic_partition {
             Some((topic, partition)) => {
                 let topic = settings.data_dir.join("partitions").join(topic.as_str());
                 topic.join(partition.to_string())
@@ -123,7 +123,7 @@ impl PartitionPlan {
     /// working on a full disk. The controller's log stores the commands that free space, and the transaction
     /// coordinator's log is needed to end transactions that block retention.
     fn priority(&self) -> Priority {
-        match (&self.place, self.settings.0.get(INTERNAL)) {
+        match (&self.topic_partition, self.settings.0.get(INTERNAL)) {
             (None, _) => Priority::Freeing,
             (_, Some(service)) if service == transactions::SERVICE => Priority::Commit,
             _ => Priority::Records,
@@ -133,12 +133,12 @@ impl PartitionPlan {
     /// Returns the log's key in the journal. The controller's log never uses the journal, because the cluster must keep
     /// working while the journal hangs.
     fn journal_key(&self) -> Option<LogKey> {
-        self.place.as_ref().map(|_| LogKey::new(self.group, self.me))
+        self.topic_partition.as_ref().map(|_| LogKey::new(self.group, self.replica_id))
     }
 
     fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
         let settings = overridden(own, &self.settings, logger);
-        match self.place {
+        match self.topic_partition {
             None => controller_log_settings(settings),
             Some(_) if self.settings.0.contains_key(INTERNAL) => {
                 internal_topic_log_settings(settings)
@@ -150,7 +150,7 @@ impl PartitionPlan {
     /// Returns whether this replica starts from files that a restore has uploaded. Only the first replica of a
     /// partition that is being restored does so.
     pub fn starts_from_uploaded_files(&self) -> bool {
-        self.settings.restoring().is_some() && self.founders == [self.me]
+        self.settings.restoring().is_some() && self.initial_voters == [self.replica_id]
     }
 
     /// Writes a new replica's marker file into its directory, after deleting any files that another replica left there.
@@ -160,9 +160,9 @@ impl PartitionPlan {
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
         if self.starts_from_uploaded_files() {
-            return context.uploads.lock_partition(self.group).adopt(self.me, &directory);
+            return context.uploads.lock_partition(self.group).adopt(self.replica_id, &directory);
         }
-        let mark = ReplicaDirectoryMarker::new(self.group, self.me);
+        let mark = ReplicaDirectoryMarker::new(self.group, self.replica_id);
         if ReplicaDirectoryMarker::read(disk, &directory)? != Some(mark) {
             files::wipe(disk, &directory)?;
             mark.write(disk, &directory)?;
@@ -176,7 +176,7 @@ impl PartitionPlan {
         let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
         files::drop_files(&*context.disk, &directory)?;
-        let key = LogKey::new(self.group, self.me);
+        let key = LogKey::new(self.group, self.replica_id);
         context.io_pool.journal().inspect(|journal| journal.release(key));
         Ok(())
     }
@@ -192,7 +192,8 @@ impl PartitionPlan {
     /// Returns whether [`PartitionPlan::drop_files`] was begun before the node's last restart. Blocks on disk I/O.
     pub fn is_dropped(&self, context: &SharedReplicaContext) -> bool {
         let directory = self.directory(&context.settings);
-        ReplicaDirectoryMarker::new(self.group, self.me).is_dropped(&*context.disk, &directory)
+        ReplicaDirectoryMarker::new(self.group, self.replica_id)
+            .is_dropped(&*context.disk, &directory)
     }
 }
 
@@ -217,18 +218,18 @@ impl RunningReplica {
     pub fn start(
         parent: &Supervisor,
         context: &SharedReplicaContext,
-        wanted: &PartitionPlan,
+        partition_plan: &PartitionPlan,
     ) -> Result<Self, TreeError> {
         let SharedReplicaContext { settings, disk, clock, logger, instruments, shards, .. } =
             context;
         // Restart all of the replica's actors together (one-for-all), because the Raft state machine must never restart
         // on a log that was not recovered with it.
         let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, settings);
-        let supervisor = parent.try_supervisor(spec.named(wanted.name()))?;
+        let supervisor = parent.try_supervisor(spec.named(partition_plan.name()))?;
         let path = supervisor.path().clone();
         let partition_logger = logger.new(o!("actor" => path.clone()));
-        let log_settings = wanted.log_settings(settings, &partition_logger);
-        let config = log_config(wanted, &log_settings, context);
+        let log_settings = partition_plan.log_settings(settings, &partition_logger);
+        let config = log_config(partition_plan, &log_settings, context);
         let limits = config.options.batch;
         let published = Arc::new(Published::default());
         let tier = config.tier_settings().map(|it| TierState::new(it.retention, it.has_store));
@@ -236,14 +237,14 @@ impl RunningReplica {
         if let Some(tier) = &config.tier {
             published.set_tier(tier);
         }
-        published.set_uses_reserve(wanted.priority() != Priority::Records);
-        published.damage().connect(&context.suspects);
+        published.set_uses_reserve(partition_plan.priority() != Priority::Records);
+        published.damage().connect(&context.suspect_files);
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {
             disk: Arc::clone(disk),
             clock: Arc::clone(clock),
-            me: wanted.me,
-            directory: wanted.directory(settings),
+            me: partition_plan.replica_id,
+            directory: partition_plan.directory(settings),
             options: config.options.clone(),
             durability: log_settings.durability,
             sync_interval: log_settings.sync_interval,
@@ -252,23 +253,23 @@ impl RunningReplica {
             instruments: instruments.clone(),
             metrics: Arc::clone(&metrics),
             io_pool: Arc::clone(&context.io_pool),
-            is_urgent: wanted.place.is_none(),
-            shared: SharedLogState::new(Arc::clone(&context.history), wanted.journal_key())
-                .with_space(&context.space, wanted.priority()),
+            is_urgent: partition_plan.topic_partition.is_none(),
+            shared: SharedLogState::new(Arc::clone(&context.history), partition_plan.journal_key())
+                .with_space(&context.space, partition_plan.priority()),
         });
         plan.set_config(config);
         let members = Wanted::default();
-        let shard = shards.of_replica(wanted);
+        let shard = shards.of_replica(partition_plan);
         let log = spawn_log(&supervisor, context, &plan, shard.clone())?;
         let raft_plan = Arc::new(RaftPlan {
-            group: wanted.group,
-            me: wanted.me,
-            founders: wanted.founders.clone(),
+            group: partition_plan.group,
+            me: partition_plan.replica_id,
+            founders: partition_plan.initial_voters.clone(),
             published: Arc::clone(&published),
             leadership: Arc::clone(&context.leadership),
             wanted: Arc::clone(&members),
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
-            post: Arc::clone(&context.post),
+            post: Arc::clone(&context.peer_sender),
             options: raft_options(settings, &log_settings, context.seed),
             instruments: instruments.clone(),
             metrics: Arc::clone(&metrics),
@@ -277,8 +278,12 @@ impl RunningReplica {
         let raft = supervisor.try_child(raft_spec(settings), shard, move |_, env| {
             RaftActor::new(env, its_log.clone(), Arc::clone(&raft_plan))
         })?;
-        let here = LocalReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
-        context.groups.add(wanted.group, here);
+        let here = LocalReplica {
+            replica: partition_plan.replica_id,
+            raft: raft.clone(),
+            wanted: members,
+        };
+        context.groups.add(partition_plan.group, here);
         let handle = PartitionHandle::new(
             raft.clone(),
             published,
@@ -288,10 +293,10 @@ impl RunningReplica {
             partition_logger,
             instruments.clone(),
         );
-        let settings = Arc::new(Mutex::new(wanted.settings.clone()));
+        let settings = Arc::new(Mutex::new(partition_plan.settings.clone()));
         let object = PartitionObject::new(handle.clone());
         let partition = Self { path, handle, object, log, plan, metrics, supervisor, settings };
-        partition.configure_appends(context, wanted, &log_settings)?;
+        partition.configure_appends(context, partition_plan, &log_settings)?;
         Ok(partition)
     }
 
@@ -309,19 +314,19 @@ impl RunningReplica {
     pub async fn reconfigure(
         &self,
         context: &SharedReplicaContext,
-        wanted: &PartitionPlan,
+        partition_plan: &PartitionPlan,
     ) -> Result<(), TreeError> {
-        let log_settings = wanted.log_settings(&context.settings, &self.plan.logger);
-        let config = log_config(wanted, &log_settings, context);
+        let log_settings = partition_plan.log_settings(&context.settings, &self.plan.logger);
+        let config = log_config(partition_plan, &log_settings, context);
         let needs_housekeeping = config.needs_housekeeping_after(&self.plan.config());
         self.plan.set_config(config);
         if needs_housekeeping {
             // A log actor that is down reads the configuration at its next start.
             let _ = self.log.complete(RunRetention);
         }
-        tables::end(&self.handle, &self.supervisor, wanted).await?;
-        self.configure_appends(context, wanted, &log_settings)?;
-        self.settings.lock().clone_from(&wanted.settings);
+        tables::end(&self.handle, &self.supervisor, partition_plan).await?;
+        self.configure_appends(context, partition_plan, &log_settings)?;
+        self.settings.lock().clone_from(&partition_plan.settings);
         Ok(())
     }
 
@@ -330,14 +335,15 @@ impl RunningReplica {
     fn configure_appends(
         &self,
         context: &SharedReplicaContext,
-        wanted: &PartitionPlan,
+        partition_plan: &PartitionPlan,
         log: &LogSettings,
     ) -> Result<(), TreeError> {
         let options = raft_options(&context.settings, log, context.seed);
         self.handle.published().set_entry_limits(EntryLimits::of(&options));
-        self.handle.set_record_rules(wanted.settings.record_rules(), log.retention_age.is_some());
-        plugins::attach_plugins(&self.handle, &self.supervisor, context, wanted, log)?;
-        tables::begin(&self.handle, &self.supervisor, context, wanted)
+        self.handle
+            .set_record_rules(partition_plan.settings.record_rules(), log.retention_age.is_some());
+        plugins::attach_plugins(&self.handle, &self.supervisor, context, partition_plan, log)?;
+        tables::begin(&self.handle, &self.supervisor, context, partition_plan)
     }
 }
 

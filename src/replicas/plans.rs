@@ -8,21 +8,21 @@ use duramen_ops::data_dir::ReplicaRecord;
 pub(super) fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
     PartitionPlan {
         group: known.group,
-        place: Some((known.topic.clone(), known.partition)),
-        me: known.replica,
-        founders: known.founders.clone(),
+        topic_partition: Some((known.topic.clone(), known.partition)),
+        replica_id: known.replica,
+        initial_voters: known.founders.clone(),
         settings: TopicSettings(known.settings.clone()),
     }
 }
 
 pub(super) fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
-    let (topic, partition) = plan.place.clone()?;
+    let (topic, partition) = plan.topic_partition.clone()?;
     Some(ReplicaRecord {
         group: plan.group,
         topic,
         partition,
-        replica: plan.me,
-        founders: plan.founders.clone(),
+        replica: plan.replica_id,
+        founders: plan.initial_voters.clone(),
         settings: plan.settings.0.clone(),
     })
 }
@@ -43,9 +43,9 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> Partition
     };
     PartitionPlan {
         group: hosted.group,
-        place: Some((hosted.topic.clone(), hosted.partition)),
-        me: id,
-        founders,
+        topic_partition: Some((hosted.topic.clone(), hosted.partition)),
+        replica_id: id,
+        initial_voters: founders,
         settings: hosted.settings.for_replica(catalogue.protocol),
     }
 }

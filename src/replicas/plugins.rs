@@ -64,7 +64,7 @@ pub(crate) fn attach_plugins(
     plan: &PartitionPlan,
     log: &LogSettings,
 ) -> Result<(), TreeError> {
-    let place = plan.place.as_ref().filter(|(topic, _)| topic.as_str() != AUDIT_TOPIC);
+    let place = plan.topic_partition.as_ref().filter(|(topic, _)| topic.as_str() != AUDIT_TOPIC);
     let Some(place) = place else { return Ok(()) };
     let chain = Chain {
         plugins: Arc::clone(&context.plugins),

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause before failed changes are retried.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for the controller to confirm that the node's catalogue is current, before asking again.
-const CONFIRM_MAX: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns the task that reconciles the node's replicas with the catalogue, as a child of `root`.
 pub(crate) fn spawn(
@@ -67,7 +67,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
                 Err(error) => {
                     warn!(logger, "the node's replicas do not match the catalogue yet";
                         "error" => with_causes(error));
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         };
@@ -86,7 +86,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
 /// Resolves once the node's catalogue has all changes that were made before the call.
 async fn until_confirmed(control: &dyn ControlApi) {
     until_catalogue(control, |_| control.is_current()).await;
-    while tokio::time::timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
-        tokio::time::sleep(AGAIN_AFTER).await;
+    while tokio::time::timeout(CONFIRM_TIMEOUT, control.confirm()).await != Ok(Ok(())) {
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

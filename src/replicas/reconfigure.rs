@@ -42,7 +42,7 @@ impl ReplicaSettingsChange {
     }
 
     fn into_entry(self) -> Option<RegistryEntry> {
-        let (topic, partition) = self.plan.place.clone()?;
+        let (topic, partition) = self.plan.topic_partition.clone()?;
         let local = LocalReplica { plan: self.plan, slot: ReplicaSlot::Started(self.replica) };
         Some((topic, partition, Arc::new(local)))
     }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-const STATE_LOOK_INTERVAL: Duration = Duration::from_micros(500);
+const STATE_POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The replicas on this node. Code on a shard thread must hold this instead of `Partitions`, which owns the shard
 /// threads and would therefore keep the thread alive.
@@ -227,7 +227,7 @@ impl LocalReplicaRegistry {
             }
             for here in under_way {
                 while is_under_way(&here) {
-                    tokio::time::sleep(STATE_LOOK_INTERVAL).await;
+                    tokio::time::sleep(STATE_POLL_INTERVAL).await;
                 }
             }
         }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// How many times a shard thread's actor wakes within `supervision.hang_after`, so that a hung thread is noticed in
 /// time. The watchdog seldom checks an idle actor, and this actor may be the only one on its thread.
-const RUNS_PER_HANG: u32 = 8;
+const WAKEUPS_PER_HANG_TIMEOUT: u32 = 8;
 
 /// The shard threads of a node. Code that runs on a shard must not hold this value, or the thread would keep itself
 /// alive.
@@ -87,11 +87,11 @@ impl NodeShardThreads {
         let pool = Arc::clone(&self.view.pool);
         let hang_after = self.hang_after;
         let serve = TaskFactory::new(move |draining| {
-            let lent = pool.lend(number);
+            let runtime_lease = pool.register_runtime(number);
             until_stopped(draining, async move {
-                let _lent = lent;
+                let _runtime_lease = runtime_lease;
                 loop {
-                    tokio::time::sleep(hang_after / RUNS_PER_HANG).await;
+                    tokio::time::sleep(hang_after / WAKEUPS_PER_HANG_TIMEOUT).await;
                 }
             })
         });
@@ -130,7 +130,8 @@ fn thread_name(number: usize) -> String {
 /// topic starts one thread later than the previous topic. The controller and the internal topics stay on thread 0, with
 /// the services that use them. So does `log/0`, which every node has.
 fn shard_of(plan: &PartitionPlan, count: usize) -> usize {
-    let is_audit = plan.place.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
+    let is_audit =
+        plan.topic_partition.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
     let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);
     let place = if is_own { None } else { plan.group.partition() };
     place.map_or(0, |(topic, partition)| {

@@ -9,7 +9,8 @@ use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Superviso
 use slog::warn;
 use std::sync::Arc;
 
-const DROPPED: &str = "it has left this node, which records that as soon as the disk has room";
+const DROPPED_REASON: &str =
+    "it has left this node, which records that as soon as the disk has room";
 
 /// Starts a replica that `replicas.json` lists, or a placeholder if its files are missing. Blocks on disk I/O.
 pub(super) fn recover(
@@ -18,7 +19,7 @@ pub(super) fn recover(
     plan: PartitionPlan,
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
-    let wanted = ReplicaDirectoryMarker::new(plan.group, plan.me);
+    let wanted = ReplicaDirectoryMarker::new(plan.group, plan.replica_id);
     let links = files::reject_symlinks(&context.settings.data_dir, &directory);
     let reason = match links.and_then(|()| ReplicaDirectoryMarker::read(&*context.disk, &directory))
     {
@@ -30,7 +31,7 @@ pub(super) fn recover(
         ),
         Ok(None) if plan.is_dropped(context) => {
             let path = parent.path().child(&plan.name());
-            let reason = DROPPED.into();
+            let reason = DROPPED_REASON.into();
             return Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan });
         }
         Ok(None) => format!("its files are gone ({})", directory.display()),

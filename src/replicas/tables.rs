@@ -47,6 +47,6 @@ pub(super) async fn end(
 }
 
 fn placement_of(plan: &PartitionPlan) -> Option<Placement> {
-    let partition = plan.place.as_ref()?.1;
+    let partition = plan.topic_partition.as_ref()?.1;
     Some(Placement { partition, partitions: plan.settings.table_partitions()? })
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// How long the replicas' requests for a tombstone expiry limit are collected, so that one call to each other node
 /// covers all partitions of a topic.
-const GATHER: Duration = Duration::from_millis(20);
+const BATCHING_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of topics that are queried concurrently.
 const TOPICS_MAX: usize = 8;
 
@@ -61,9 +61,9 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
             .await;
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
-            () = history.expiry_asked.notified() => {}
+            () = history.expiry_limit_requested.notified() => {}
         }
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(BATCHING_DELAY).await;
     }
 }
 
@@ -75,31 +75,31 @@ async fn send_expiry_limits(
     name: &TopicName,
     topic: &Topic,
 ) {
-    let mut asking = Vec::new();
+    let mut requesters = Vec::new();
     for (number, local) in topics.partitions.of_topic(name.as_str()) {
         let placement = topic.partitions.get(number as usize);
         let (Some(placement), Some(started)) = (placement, local.started()) else { continue };
         let replicas: Vec<_> = placement.replicas.iter().map(|replica| replica.id).collect();
         // Skip a replica that the placement does not list: it belongs to an earlier topic of this name, or has left
         // this node.
-        if replicas.contains(&local.plan.me) {
+        if replicas.contains(&local.plan.replica_id) {
             let history = started.handle.published().history();
             let state = history.state();
             if state.expiry().replicas() != replicas {
                 history.send_event(Event::ReplicasAre(replicas.clone()));
             }
-            asking.extend(
+            requesters.extend(
                 state.expiry().is_awaiting_response().then(|| (number, started.clone(), replicas)),
             );
         }
     }
-    if asking.is_empty() {
+    if requesters.is_empty() {
         return;
     }
     let step = TaskStep::begin("AskReplicas", || format!("AskReplicas({name})"));
-    let reports = compaction.everywhere(name, topic, false).await;
+    let reports = compaction.cluster_status(name, topic, false).await;
     step.end(true);
-    for (number, replica, replicas) in asking {
+    for (number, replica, replicas) in requesters {
         let first = reports.partition_point(|one| one.partition < number);
         let same = reports[first..].iter().take_while(|one| one.partition == number);
         let limit =

@@ -40,7 +40,7 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
         [(LOCAL_RETENTION, "retention_age"), (LOCAL_RETENTION_BYTES, "retention_bytes")]
     {
         if name == local {
-            return to_catalogue_value(all, value).map_err(|why| why.replacen(all, local, 1));
+            return to_catalogue_value(all, value).map_err(|reason| reason.replacen(all, local, 1));
         }
     }
     if value.is_empty() {

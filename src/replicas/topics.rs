@@ -12,10 +12,11 @@ use duramen_api::partition::{
 };
 use duramen_api::presence::Seen;
 use duramen_api::topics::{
-    ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
+    ClusterTopology, NodeEndpoint, PartitionLookup, PartitionView, RemotePartitionLocation,
+    TopicError, TopicView, TopicsApi,
 };
 use duramen_frontends::peers::RemoteNodeClient;
-use duramen_frontends::peers::links::NodeLinks;
+use duramen_frontends::peers::links::PeerConnectionPool;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
@@ -39,7 +40,7 @@ impl NodeTopics {
     pub(crate) fn client_for_node<'l>(
         &self,
         node: NodeId,
-        links: &'l NodeLinks,
+        links: &'l PeerConnectionPool,
     ) -> RemoteNodeClient<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
         RemoteNodeClient { links, address: self.address_of(node), cluster_id }
@@ -65,7 +66,7 @@ impl NodeTopics {
             let here = self.partitions.of_group(group)?;
             let published = here.started()?.handle.published();
             let leads = published.replica().role == ReplicaRole::Leader;
-            leads.then(|| (here.plan.me.node(), published.term()))
+            leads.then(|| (here.plan.replica_id.node(), published.term()))
         })
     }
 
@@ -73,7 +74,7 @@ impl NodeTopics {
         &self,
         topic: &str,
         partition: u32,
-    ) -> Result<Elsewhere, TopicError> {
+    ) -> Result<RemotePartitionLocation, TopicError> {
         let name = TopicName::new(topic)?;
         // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
         let is_current = self.is_current();
@@ -102,17 +103,17 @@ impl NodeTopics {
         let me = self.control().node();
         let others = placement.replicas.iter().map(|replica| replica.id.node());
         let nodes = others.filter(|node| Some(*node) != me);
-        Ok(Elsewhere {
+        Ok(RemotePartitionLocation {
             place: (topic.to_owned(), partition),
             leader: self.leader_of(GroupId::partition_of(known.id, partition)),
             nodes: nodes.filter_map(|node| self.node_at(&catalogue, node)).collect(),
         })
     }
 
-    fn node_at(&self, catalogue: &Catalogue, id: NodeId) -> Option<NodeAt> {
+    fn node_at(&self, catalogue: &Catalogue, id: NodeId) -> Option<NodeEndpoint> {
         let name = catalogue.nodes.get(&id)?.name.clone();
         let is_there = self.groups.view.is_there(id);
-        Some(NodeAt { id, name, rpc_addr: self.address_of(id), is_there })
+        Some(NodeEndpoint { id, name, rpc_addr: self.address_of(id), is_there })
     }
 
     fn view_of(&self, name: &TopicName, topic: &Topic) -> TopicView {
@@ -154,14 +155,14 @@ pub(crate) fn status_of(local: &LocalReplica) -> PartitionStatus {
 }
 
 impl TopicsApi for NodeTopics {
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
+    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError> {
         match self.partitions.get_for_clients(topic, partition, self.read_only.as_ref()) {
-            Some(here) => Ok(Found::Here(here)),
-            None => self.locate_remote_partition(topic, partition).map(Found::Elsewhere),
+            Some(here) => Ok(PartitionLookup::Here(here)),
+            None => self.locate_remote_partition(topic, partition).map(PartitionLookup::Elsewhere),
         }
     }
 
-    fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
+    fn local_partitions(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
         let mut here = self.partitions.of_topic(topic);
         here.retain(|(_, local)| !local.is_hidden());
         if here.is_empty() {
@@ -170,8 +171,8 @@ impl TopicsApi for NodeTopics {
         let status = |local: &LocalReplica| {
             let mut status = status_of(local);
             if status.state == PartitionState::Serving && status.reason.is_empty() {
-                let trouble = self.groups.problem_of(local);
-                status.reason = trouble.map(|trouble| trouble.sentence).unwrap_or_default();
+                let problem = self.groups.problem_of(local);
+                status.reason = problem.map(|problem| problem.sentence).unwrap_or_default();
             }
             status
         };
@@ -186,7 +187,7 @@ impl TopicsApi for NodeTopics {
         self.leader_of(self.group(topic, partition)?)
     }
 
-    fn until_elected(&self, topic: &str, partition: u32) -> BoxFuture<'_, ()> {
+    fn wait_for_election(&self, topic: &str, partition: u32) -> BoxFuture<'_, ()> {
         let group = self.group(topic, partition);
         Box::pin(async move {
             if let Some(group) = group {
@@ -217,7 +218,7 @@ impl TopicsApi for NodeTopics {
         announced.or_else(listed).unwrap_or_default()
     }
 
-    fn may_lack(&self, topic: &str, partition: u32) -> bool {
+    fn may_be_stale_for(&self, topic: &str, partition: u32) -> bool {
         let lacks = || {
             let catalogue = self.control().catalogue();
             catalogue.topics.get(topic).is_none_or(|it| it.partitions.len() <= partition as usize)
@@ -240,13 +241,13 @@ impl TopicsApi for NodeTopics {
         })
     }
 
-    fn nodes(&self) -> Vec<NodeAt> {
+    fn nodes(&self) -> Vec<NodeEndpoint> {
         let catalogue = self.control().catalogue();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         members.filter_map(|(id, _)| self.node_at(&catalogue, *id)).collect()
     }
 
-    fn absent_for(&self, node: NodeId) -> Option<Duration> {
+    fn unreachable_for(&self, node: NodeId) -> Option<Duration> {
         let since = match self.groups.view.presence.of(node) {
             // The node is alive, and only the connection to it is lost.
             Some(present) if present.seen == Seen::Alive => return Some(Duration::ZERO),
@@ -267,7 +268,7 @@ impl TopicsApi for NodeTopics {
         Some(self.view_of(name, topic))
     }
 
-    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic> {
         let catalogue = self.control().catalogue();
         let Topic { id, partitions, settings, .. } = catalogue.topics.get(name)?;
         let count = partitions.len() as u32;
@@ -275,9 +276,9 @@ impl TopicsApi for NodeTopics {
         Some(KeyedTopic::new(&catalogue.cluster_id, id.0, count, is_table))
     }
 
-    fn cluster(&self) -> ClusterView {
+    fn cluster(&self) -> ClusterTopology {
         let catalogue = self.control().catalogue();
-        ClusterView {
+        ClusterTopology {
             cluster_id: catalogue.cluster_id.clone(),
             nodes: self.nodes(),
             topics: catalogue

@@ -9,7 +9,7 @@ use duramen_model::TopicName;
 
 /// Returns whether one of `names` differs from the name of the replica's topic only in case.
 pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> bool {
-    plan.place
+    plan.topic_partition
         .as_ref()
         .is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
 }
@@ -23,14 +23,14 @@ pub(super) fn with_own_directory(
 ) -> Vec<PartitionPlan> {
     let names = registry.topics();
     let belongs_to_twin = |plan: &PartitionPlan| {
-        let Some((own, partition)) = &plan.place else { return false };
+        let Some((own, partition)) = &plan.topic_partition else { return false };
         let twins = names.iter().filter(|name| differ_only_in_case(own, name));
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {
             let mark =
                 ReplicaDirectoryMarker::read(&*context.disk, &plan.directory(&context.settings));
             // Keep away from a directory whose marker file cannot be read, because it may belong to the other topic.
             mark.map_or(true, |mark| {
-                mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.me))
+                mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.replica_id))
             })
         })
     };

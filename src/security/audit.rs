@@ -22,7 +22,7 @@ use std::time::Duration;
 const COPY_BYTES: usize = 64 << 10;
 const COPY_EVERY: Duration = Duration::from_millis(200);
 /// The backoff between retries.
-const PAUSES: RetryPolicy =
+const RETRY_POLICY: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(200), Duration::from_secs(10));
 /// The number of consecutive failures after which the next failure is logged.
 const LOG_AFTER_FAILURES: u32 = 5;
@@ -80,7 +80,7 @@ impl AuditLogCopier {
                         warn!(self.logger, "the audit log is not copied to its topic; its lines \
                             are in the node's own file"; "topic" => AUDIT_TOPIC, "reason" => reason);
                     }
-                    tokio::time::sleep(PAUSES.pause(failures, 0.0)).await;
+                    tokio::time::sleep(RETRY_POLICY.pause(failures, 0.0)).await;
                     failures = failures.saturating_add(1);
                     // Reset the reader, so that the retry rereads the lines that were not stored in the topic.
                     tail = None;
@@ -117,13 +117,13 @@ impl AuditLogCopier {
 
     async fn make_topic(&self) -> Result<(), String> {
         let name = TopicName::new(AUDIT_TOPIC).map_err(|error| error.to_string())?;
-        let made = self.control.change(Command::CreateTopic {
+        let created = self.control.change(Command::CreateTopic {
             name,
             partitions: 1,
             replication_factor: self.control.catalogue().shared_replication_factor(),
             settings: TopicSettings::default(),
         });
-        made.await.map(drop).map_err(|error| error.to_string())
+        created.await.map(drop).map_err(|error| error.to_string())
     }
 }
 
@@ -142,7 +142,7 @@ pub(crate) fn report_truncated_log(audit: &AuditLog, data_dir: &Path, logger: &L
         error!(logger, "the audit log ends before its last copied line: lines were removed, or an \
             older copy was restored; `duramen audit verify --cluster --data-dir {}` compares",
             data_dir.display(); "last_line" => end, "copied_line" => copied);
-        audit.note(AuditNote {
+        audit.record_event(AuditNote {
             kind: "lost",
             what: format!("lines behind {end} are missing: line {copied} was copied before"),
             ..AuditNote::default()
@@ -172,7 +172,7 @@ mod tests {
     }
 
     fn note(audit: &AuditLog, what: &str) {
-        audit.note(AuditNote { kind: "act", what: what.into(), ..AuditNote::default() });
+        audit.record_event(AuditNote { kind: "act", what: what.into(), ..AuditNote::default() });
     }
 
     fn whats(audit: &AuditLog) -> Vec<String> {

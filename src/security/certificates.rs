@@ -1,7 +1,7 @@
 //! The node's certificates. They are read at startup, checked every second, and reloaded when they change or on
 //! request.
 
-use crate::diagnosis::explain::CERTIFICATE_NOTICE;
+use crate::diagnosis::explain::CERTIFICATE_WARNING_PERIOD;
 use crate::tree::{NodeError, task};
 use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
 /// The interval at which the files are checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of check intervals after which the node retries loading rejected files, or saving the revocation lists.
 /// Even unchanged files are retried, because a certificate that was not valid yet may have become valid.
 const RETRY_EVERY_TICKS: u64 = 10;
@@ -31,7 +31,7 @@ const RETRY_EVERY_TICKS: u64 = 10;
 const SAVED_CRL: &str = "REVOKED";
 
 #[derive(Debug)]
-pub(crate) struct Certificates {
+pub(crate) struct NodeCertificates {
     pub tls: Arc<Tls>,
     settings: Settings,
     clock: Arc<dyn Clock>,
@@ -44,7 +44,7 @@ pub(crate) struct Certificates {
     logger: Logger,
 }
 
-impl Certificates {
+impl NodeCertificates {
     /// Returns the reason why the node has not applied the latest change to its certificate files, or `None` if it has.
     pub fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
@@ -80,14 +80,14 @@ impl Certificates {
         }
     }
 
-    /// Checks the certificate files without starting a node. Reads them like [`Certificates::open`], but logs only
+    /// Checks the certificate files without starting a node. Reads them like [`NodeCertificates::open`], but logs only
     /// warnings. Blocks briefly on disk I/O.
     ///
     /// Returns the reasons why clients or other nodes would reject this node's server certificate or, if it has one,
     /// its separate peer certificate.
     ///
     /// # Errors
-    /// See [`Certificates::open`].
+    /// See [`NodeCertificates::open`].
     pub fn dry_run(
         settings: &Settings,
         clock: &Arc<dyn Clock>,
@@ -163,24 +163,24 @@ impl Certificates {
         let Some(Described { not_after, .. }) = client_facing_certificate(&now) else {
             return faults;
         };
-        if (0..CERTIFICATE_NOTICE.as_millis() as i64).contains(&(not_after.0 - wall.0)) {
+        if (0..CERTIFICATE_WARNING_PERIOD.as_millis() as i64).contains(&(not_after.0 - wall.0)) {
             warn!(logger, "this node's certificate expires soon: nobody will connect then";
                 "expires" => not_after.rfc3339(), "advice" => "replace it: duramen tls node NAME");
         }
         let name = self.settings.node.shown_name();
-        let said = now.dialed().identity().peer.clone();
-        if said.as_deref() != Some(name.as_str()) {
+        let certified_name = now.dialed().identity().peer.clone();
+        if certified_name.as_deref() != Some(name.as_str()) {
             warn!(logger, "other nodes will not talk to this one: its certificate does not say \
-                that it is this node"; "node_name" => &name, "certificate_says" => said.as_deref(),
+                that it is this node"; "node_name" => &name, "certificate_says" => certified_name.as_deref(),
                 "advice" => format!("duramen tls node {name}, or --node-name"));
         }
         faults
     }
 
-    /// Reloads the files if they have changed, or unconditionally if `anyway` is set. If they cannot be used, logs an
+    /// Reloads the files if they have changed, or unconditionally if `force` is set. If they cannot be used, logs an
     /// error and keeps the current certificates. Blocks briefly.
-    pub fn reload(&self, anyway: bool) {
-        let problem = match self.apply(anyway) {
+    pub fn reload(&self, force: bool) {
+        let problem = match self.apply(force) {
             Ok(Reloaded::Unchanged) => return,
             Ok(Reloaded::Changed) => None,
             Err(problem) => Some(problem),
@@ -194,10 +194,10 @@ impl Certificates {
     }
 
     /// Applies the usable files, logs the resulting status, and records any error in `problem`.
-    fn apply(&self, anyway: bool) -> Result<Reloaded, String> {
+    fn apply(&self, force: bool) -> Result<Reloaded, String> {
         let before = self.tls.now();
         let peers = self.peer_identity();
-        let outcome = self.tls.reload_node(anyway, self.clock.wall(), peers.as_ref());
+        let outcome = self.tls.reload_node(force, self.clock.wall(), peers.as_ref());
         let outcome = outcome.map_err(|error| error.to_string());
         if outcome != Ok(Reloaded::Unchanged) {
             *self.problem.lock() = outcome.clone().err();
@@ -231,7 +231,7 @@ impl Certificates {
     }
 
     async fn watch(self: Arc<Self>) {
-        let mut every = tokio::time::interval(LOOK_EVERY);
+        let mut every = tokio::time::interval(POLL_INTERVAL);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut saver = CrlSaver::default();
         for tick in 0_u64.. {
@@ -253,13 +253,13 @@ impl Certificates {
 struct CrlSaver {
     /// The certificate generation whose revocation lists were last written, successfully or not.
     attempted: Option<Arc<Generation>>,
-    writing: Option<JoinHandle<io::Result<()>>>,
+    write_task: Option<JoinHandle<io::Result<()>>>,
     has_failed: bool,
 }
 
 impl CrlSaver {
-    async fn advance(&mut self, certificates: &Certificates, may_retry: bool) {
-        if let Some(finished) = self.writing.take_if(|writing| writing.is_finished()) {
+    async fn advance(&mut self, certificates: &NodeCertificates, may_retry: bool) {
+        if let Some(finished) = self.write_task.take_if(|writing| writing.is_finished()) {
             let outcome = finished.await.unwrap_or_else(|error| Err(io::Error::other(error)));
             if let Err(error) = &outcome
                 && !self.has_failed
@@ -271,10 +271,10 @@ impl CrlSaver {
         }
         let current = certificates.tls.now();
         let is_new = self.attempted.as_ref().is_none_or(|last| !Arc::ptr_eq(last, &current));
-        if self.writing.is_none() && (is_new || self.has_failed && may_retry) {
+        if self.write_task.is_none() && (is_new || self.has_failed && may_retry) {
             let directory = certificates.settings.data_dir.clone();
             let pem = current.crl_pem();
-            self.writing = Some(tokio::task::spawn_blocking(move || save_crl(&directory, &pem)));
+            self.write_task = Some(tokio::task::spawn_blocking(move || save_crl(&directory, &pem)));
             self.attempted = Some(current);
         }
     }

@@ -10,46 +10,48 @@ use tokio::sync::watch;
 
 /// How many times per `stale_after` period the node asks the controller to confirm that its catalogue is current. It
 /// is more than two, so that one controller election does not make the catalogue count as stale.
-const CONFIRMED_TIMES: u32 = 3;
+const CONFIRMATIONS_PER_PERIOD: u32 = 3;
 /// The delay before a failed confirmation is retried.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Checks whether the catalogue is still current.
 pub(crate) struct CatalogueFreshnessMonitor<F> {
     /// The time for which a confirmation is valid.
     pub stale_after: Duration,
     /// Returns whether staleness matters for the given catalogue. While it does not, no confirmation is requested.
-    pub matters: F,
+    pub must_be_current: F,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
 }
 
 impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
-    /// Keeps `doubts` set to whether the catalogue may be stale, until the controller stops. The catalogue may be stale
+    /// Keeps `staleness` set to whether the catalogue may be stale, until the controller stops. The catalogue may be stale
     /// once `stale_after` has passed since the last successful confirmation was requested.
-    pub async fn watch(self, doubts: watch::Sender<bool>) {
+    pub async fn watch(self, staleness: watch::Sender<bool>) {
         let mut catalogues = self.control.watch();
         let mut sure = self.clock.monotonic();
         loop {
-            if !(self.matters)(&catalogues.borrow_and_update()) {
-                doubts.send_if_modified(std::mem::take);
+            if !(self.must_be_current)(&catalogues.borrow_and_update()) {
+                staleness.send_if_modified(std::mem::take);
                 if catalogues.changed().await.is_err() {
                     return;
                 }
                 sure = self.clock.monotonic();
                 continue;
             }
-            let asked = self.clock.monotonic();
-            let left = self.stale_after.saturating_sub(asked.saturating_sub(sure));
-            let patience = if left.is_zero() { self.stale_after } else { left };
-            let answer = tokio::time::timeout(patience, self.control.confirm()).await;
-            let is_sure = matches!(answer, Ok(Ok(())));
+            let requested_at = self.clock.monotonic();
+            let left = self.stale_after.saturating_sub(requested_at.saturating_sub(sure));
+            let confirm_timeout = if left.is_zero() { self.stale_after } else { left };
+            let response = tokio::time::timeout(confirm_timeout, self.control.confirm()).await;
+            let is_sure = matches!(response, Ok(Ok(())));
             if is_sure {
-                sure = asked;
+                sure = requested_at;
             }
             let is_stale = self.clock.monotonic().saturating_sub(sure) >= self.stale_after;
-            doubts.send_if_modified(|doubts| std::mem::replace(doubts, is_stale) != is_stale);
-            let pause = if is_sure { self.stale_after / CONFIRMED_TIMES } else { ASK_AGAIN };
+            staleness
+                .send_if_modified(|staleness| std::mem::replace(staleness, is_stale) != is_stale);
+            let pause =
+                if is_sure { self.stale_after / CONFIRMATIONS_PER_PERIOD } else { RETRY_DELAY };
             tokio::time::sleep(pause).await;
         }
     }
@@ -95,14 +97,14 @@ mod tests {
 
         fn confirm(&self) -> Answering<()> {
             self.asked.fetch_add(1, Ordering::AcqRel);
-            self.clock.advance(STALE_AFTER / CONFIRMED_TIMES);
+            self.clock.advance(STALE_AFTER / CONFIRMATIONS_PER_PERIOD);
             let message = "nobody leads".into();
-            let answer = if self.is_there.load(Ordering::Acquire) {
+            let response = if self.is_there.load(Ordering::Acquire) {
                 Ok(())
             } else {
-                Err(ControlError::Unavailable { message, retry_after: ASK_AGAIN })
+                Err(ControlError::Unavailable { message, retry_after: RETRY_DELAY })
             };
-            Box::pin(std::future::ready(answer))
+            Box::pin(std::future::ready(response))
         }
 
         fn change_for(&self, _: Option<OnBehalf>, _: Command) -> Answering<Outcome> {
@@ -142,11 +144,11 @@ mod tests {
         });
         let freshness = CatalogueFreshnessMonitor {
             stale_after: STALE_AFTER,
-            matters: |catalogue: &Catalogue| catalogue.access.is_on,
+            must_be_current: |catalogue: &Catalogue| catalogue.access.is_on,
             control: Arc::clone(&leader) as Arc<dyn ControlApi>,
             clock: Arc::clone(&leader.clock) as Arc<dyn Clock>,
         };
-        let (sender, mut doubts) = watch::channel(false);
+        let (sender, mut staleness) = watch::channel(false);
         let story = async {
             // No confirmation is requested while access control is off, however long that lasts.
             leader.clock.advance(100 * STALE_AFTER);
@@ -154,15 +156,15 @@ mod tests {
             assert_eq!(leader.asked.load(Ordering::Acquire), 0);
             leader.switch(true);
             leader.until_asked(50).await;
-            assert!(!doubts.has_changed().unwrap(), "all is well, and was never said not to be");
+            assert!(!staleness.has_changed().unwrap(), "all is well, and was never said not to be");
             leader.is_there.store(false, Ordering::Release);
-            doubts.wait_for(|doubts| *doubts).await.unwrap();
+            staleness.wait_for(|staleness| *staleness).await.unwrap();
             leader.is_there.store(true, Ordering::Release);
-            doubts.wait_for(|doubts| !*doubts).await.unwrap();
+            staleness.wait_for(|staleness| !*staleness).await.unwrap();
             leader.is_there.store(false, Ordering::Release);
-            doubts.wait_for(|doubts| *doubts).await.unwrap();
+            staleness.wait_for(|staleness| *staleness).await.unwrap();
             leader.switch(false);
-            doubts.wait_for(|doubts| !*doubts).await.unwrap();
+            staleness.wait_for(|staleness| !*staleness).await.unwrap();
         };
         runtime.block_on(async {
             tokio::select! {

@@ -20,11 +20,11 @@ pub(crate) mod freshness;
 use crate::clustering::peer_proof;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
-use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
+use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, SharedTokenKeys};
 use duramen_frontends::net::quota::Quotas;
 use duramen_guards::tls::FileStamp;
 use duramen_metadata::access::{
-    AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, TokenKeys, TokenTerms,
+    AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, RequiredTokenClaims, TokenKeys,
 };
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::Clock;
@@ -44,20 +44,20 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The interval at which the node checks whether its policy and key files have changed and its catalogue is current.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The poll interval while requests are denied because the catalogue is not current.
-const LOOK_EVERY_UNKNOWN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_WHILE_DENYING: Duration = Duration::from_millis(10);
 /// The poll interval while clients are waiting for the catalogue.
-const LOOK_EVERY_HELD: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(1);
 /// The name of the marker file that exists in the data directory while access control is on.
-pub(crate) const MARK: &str = "ACCESS";
+pub(crate) const ACCESS_MARKER_FILE: &str = "ACCESS";
 
 /// The authenticator, and the state that keeps its policy up to date.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeAccessControl {
     pub authenticator: Arc<Authenticator>,
     pub gate: Gate,
-    tokens: TokenShelf,
+    tokens: SharedTokenKeys,
     settings: AccessSettings,
     directory: PathBuf,
     clock: Arc<dyn Clock>,
@@ -65,7 +65,7 @@ pub(crate) struct NodeAccessControl {
     starts_unknown: bool,
     /// The deadline until which clients must wait for a current catalogue. It is set if access control was last known
     /// to be off, because it may have been turned on while the node was down.
-    held_until: Option<Instant>,
+    clients_wait_until: Option<Instant>,
     logger: Logger,
 }
 
@@ -97,11 +97,11 @@ impl NodeAccessControl {
         let directory = data_dir.path().to_owned();
         let is_new = settings.gossip.joins() && data_dir.cluster().is_none();
         let enabled = is_enabled(settings);
-        let starts_unknown = enabled || is_new || directory.join(MARK).exists();
-        let is_held = !starts_unknown && data_dir.cluster().is_some();
-        let held_until = is_held.then(|| Instant::now() + START_HOLD_MAX);
+        let starts_unknown = enabled || is_new || directory.join(ACCESS_MARKER_FILE).exists();
+        let clients_wait = !starts_unknown && data_dir.cluster().is_some();
+        let clients_wait_until = clients_wait.then(|| Instant::now() + START_HOLD_MAX);
         let gate = Gate::default();
-        let tokens = TokenShelf::default();
+        let tokens = SharedTokenKeys::default();
         let proof = peer_proof(settings);
         warn_of_unauthenticated_peers(settings, &logger);
         let audit = Some(Arc::new(audit.clone()) as Arc<dyn AuditSink>);
@@ -115,7 +115,7 @@ impl NodeAccessControl {
             audit,
             logger.clone(),
         );
-        if !is_held {
+        if !clients_wait {
             authenticator.release_clients();
         }
         authenticator.set_users(None);
@@ -129,7 +129,7 @@ impl NodeAccessControl {
             directory,
             clock,
             starts_unknown,
-            held_until,
+            clients_wait_until,
             logger,
         };
         let _read_again_soon = access.read_tokens();
@@ -165,13 +165,13 @@ impl NodeAccessControl {
         is_on: bool,
         is_doubtful: bool,
     ) -> AccessPolicyStatus {
-        let is_held = || self.held_until.is_some_and(|until| Instant::now() < until);
+        let clients_wait = || self.clients_wait_until.is_some_and(|until| Instant::now() < until);
         match (is_current, is_on) {
             (true, true) if is_doubtful => AccessPolicyStatus::Doubtful,
             (true, true) => AccessPolicyStatus::On,
             (true, false) => AccessPolicyStatus::Off,
             (false, is_on) if is_on || self.starts_unknown => AccessPolicyStatus::Unknown,
-            (false, _) if is_held() => AccessPolicyStatus::Awaited,
+            (false, _) if clients_wait() => AccessPolicyStatus::Awaited,
             (false, _) => AccessPolicyStatus::Off,
         }
     }
@@ -182,7 +182,7 @@ impl NodeAccessControl {
         match self.settings.stale_after {
             Some(stale_after) => {
                 let matters = |catalogue: &Catalogue| self.is_on(catalogue);
-                CatalogueFreshnessMonitor { stale_after, matters, control, clock }
+                CatalogueFreshnessMonitor { stale_after, must_be_current: matters, control, clock }
                     .watch(sender)
                     .await;
             }
@@ -232,7 +232,7 @@ impl NodeAccessControl {
                 // control is on even if it restarts right afterwards.
                 if is_current && let Err(error) = set_mark(&self.directory, is_on) {
                     warn!(self.logger, "cannot save for the next start whether access control is \
-                        on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
+                        on"; "file" => %self.directory.join(ACCESS_MARKER_FILE).display(), "error" => %error);
                 }
                 self.apply(state, &catalogue, &*control);
                 let is_open_start = known
@@ -262,9 +262,9 @@ impl NodeAccessControl {
 
     async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
         match state {
-            AccessPolicyStatus::Awaited => tokio::time::sleep(LOOK_EVERY_HELD).await,
-            AccessPolicyStatus::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
-            _ if !is_current || self.names_files() => tokio::time::sleep(LOOK_EVERY).await,
+            AccessPolicyStatus::Awaited => tokio::time::sleep(POLL_INTERVAL_WHILE_WAITING).await,
+            AccessPolicyStatus::Unknown => tokio::time::sleep(POLL_INTERVAL_WHILE_DENYING).await,
+            _ if !is_current || self.names_files() => tokio::time::sleep(POLL_INTERVAL).await,
             _ => std::future::pending().await,
         }
     }
@@ -342,7 +342,7 @@ impl NodeAccessControl {
 /// Records in a data directory whether access control is on. Blocks on disk I/O.
 #[allow(clippy::disallowed_methods, reason = "the edge where the mark in the directory is kept")]
 pub(crate) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
-    let mark = directory.join(MARK);
+    let mark = directory.join(ACCESS_MARKER_FILE);
     if is_on == mark.exists() {
         return Ok(());
     }
@@ -422,7 +422,7 @@ fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, Str
 /// Reads the keys that verify tokens. Returns `None` if the settings name no file.
 fn keys_of_tokens(settings: &AccessSettings) -> Option<Result<TokenKeys, String>> {
     let file = settings.token_keys_file.as_deref()?;
-    let terms = TokenTerms {
+    let terms = RequiredTokenClaims {
         issuer: settings.token_issuer.clone(),
         audience: settings.token_audience.clone(),
         leeway: settings.token_leeway,

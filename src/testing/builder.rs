@@ -27,8 +27,8 @@ pub struct TestNodeBuilder {
     logger: Logger,
     log_control: Option<LogControl>,
     seed: u64,
-    patience: Duration,
-    settles: bool,
+    timeout: Duration,
+    waits_until_settled: bool,
 }
 
 impl TestNodeBuilder {
@@ -47,8 +47,8 @@ impl TestNodeBuilder {
             logger: Logger::root(slog::Discard, o!()),
             log_control: None,
             seed: seed(),
-            patience: PATIENCE,
-            settles: true,
+            timeout: PATIENCE,
+            waits_until_settled: true,
         }
     }
 
@@ -85,15 +85,15 @@ impl TestNodeBuilder {
 
     /// Sets the timeout for waiting on conditions. The default is 30 seconds.
     #[must_use]
-    pub fn patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub fn patience(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Makes `start` return as soon as recovery has finished, without waiting for the node to settle. Use this to test
     /// a node's behaviour right after startup.
     #[must_use]
     pub fn unsettled(self) -> Self {
-        Self { settles: false, ..self }
+        Self { waits_until_settled: false, ..self }
     }
 
     /// Starts the node and waits until recovery has finished, successfully or not. Then calls
@@ -110,7 +110,15 @@ impl TestNodeBuilder {
     /// # Errors
     /// Returns the error that prevented the node from starting.
     pub fn try_start(self) -> Result<TestNode, NodeError> {
-        let Self { mut settings, sim_disk, logger, log_control, seed, patience, settles } = self;
+        let Self {
+            mut settings,
+            sim_disk,
+            logger,
+            log_control,
+            seed,
+            timeout,
+            waits_until_settled: settles,
+        } = self;
         let directory = TempDir::with_prefix("duramen-test-")
             .expect("a test needs a directory for temporary files");
         settings.data_dir = directory.path().join("data");
@@ -123,8 +131,8 @@ impl TestNodeBuilder {
             logger,
             log_control,
             seed,
-            patience,
-            story,
+            timeout,
+            message_log: story,
             is_alone,
         }
         .start(settles)
@@ -140,8 +148,8 @@ pub(super) struct TestNodeInstallation {
     pub(super) logger: Logger,
     log_control: Option<LogControl>,
     pub(super) seed: u64,
-    pub(super) patience: Duration,
-    pub(super) story: Arc<NodeMessageLog>,
+    pub(super) timeout: Duration,
+    pub(super) message_log: Arc<NodeMessageLog>,
     /// Whether the node is a single-node cluster: it has no join addresses, and was the only member whenever it
     /// stopped.
     pub(super) is_alone: bool,
@@ -169,10 +177,10 @@ impl TestNodeInstallation {
                 started => break started?,
             }
         };
-        self.story.attach_hub(&handles.hub);
+        self.message_log.attach_hub(&handles.hub);
         let node = TestNode {
-            live: Some(TestNodeIncarnation { thread, handles, machine }),
-            kept: Some(self),
+            incarnation: Some(TestNodeIncarnation { thread, handles, disk: machine }),
+            installation: Some(self),
         };
         // Use the default timeout, because a shorter configured one is meant only for the test's own conditions.
         let is_over = || {

@@ -29,10 +29,10 @@ const GOSSIP_PORT: u16 = 8401;
 pub struct Cluster {
     members: Vec<TestClusterMember>,
     subnet: Subnet,
-    aims: Arc<RwLock<Vec<String>>>,
+    load_addresses: Arc<RwLock<Vec<String>>>,
     settings: Box<dyn Fn(&mut Settings)>,
     /// The pairs of nodes whose link is cut, the lower number first.
-    cuts: RefCell<BTreeSet<(usize, usize)>>,
+    cut_links: RefCell<BTreeSet<(usize, usize)>>,
 }
 
 enum TestClusterMember {
@@ -58,9 +58,9 @@ impl Cluster {
         let mut cluster = Self {
             members: Vec::new(),
             subnet: Subnet::allocate(),
-            aims: Arc::default(),
+            load_addresses: Arc::default(),
             settings: Box::new(settings),
-            cuts: RefCell::default(),
+            cut_links: RefCell::default(),
         };
         for _ in 0..nodes {
             cluster.add();
@@ -179,7 +179,7 @@ impl Cluster {
     /// no majority of the nodes is running.
     pub fn until_settled(&self) {
         let running: Vec<_> = self.nodes().map(|(_, node)| node).collect();
-        if self.cuts.borrow().is_empty() && 2 * running.len() > self.members.len() {
+        if self.cut_links.borrow().is_empty() && 2 * running.len() > self.members.len() {
             settle::until_settled(&running);
         }
     }
@@ -250,13 +250,13 @@ impl Cluster {
     /// Panics if the request is rejected, or the topic is not ready in time.
     pub fn create_topic(&self, name: &str, partitions: u32, replication_factor: u32) {
         let (number, _) = self.nodes().next().expect("a node runs");
-        let asked = pb::CreateTopicRequest {
+        let request = pb::CreateTopicRequest {
             name: name.into(),
             partitions,
             replication_factor,
             settings: None,
         };
-        block_on(self.admin(number).create_topic(asked)).expect("the topic is created");
+        block_on(self.admin(number).create_topic(request)).expect("the topic is created");
         let name = TopicName::new(name).expect("it was created");
         self.until("every node knows the topic, and has its replicas", |cluster| {
             cluster.nodes().all(|(_, node)| {
@@ -272,14 +272,14 @@ impl Cluster {
 
     /// Starts producing to and consuming from partition 0 of a topic, rotating through the nodes.
     pub fn load(&self, topic: &str, plan: LoadPlan) -> Load {
-        let aim = LoadTarget { addresses: Arc::clone(&self.aims), topic: topic.into() };
+        let aim = LoadTarget { addresses: Arc::clone(&self.load_addresses), topic: topic.into() };
         Load::start(aim, plan, PATIENCE)
     }
 
     /// Updates the addresses that load clients use to those of the running nodes.
     fn update_load_addresses(&self) {
         let all = self.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-        *self.aims.write().unwrap_or_else(PoisonError::into_inner) = all;
+        *self.load_addresses.write().unwrap_or_else(PoisonError::into_inner) = all;
     }
 
     // Fault injection
@@ -378,9 +378,9 @@ impl Cluster {
     fn set_link_cut(&self, one: usize, other: usize, is_cut: bool) {
         let pair = (one.min(other), one.max(other));
         if is_cut {
-            self.cuts.borrow_mut().insert(pair);
+            self.cut_links.borrow_mut().insert(pair);
         } else {
-            self.cuts.borrow_mut().remove(&pair);
+            self.cut_links.borrow_mut().remove(&pair);
         }
         self.node(one).peers().cut(id(self.node(other)), is_cut);
         self.node(other).peers().cut(id(self.node(one)), is_cut);

@@ -40,7 +40,7 @@ pub(super) struct TestNodeHandles {
 #[derive(Debug)]
 pub(super) struct ControlThread {
     /// Sends the grace period for a shutdown. If the sender is dropped instead, the node is dropped without a shutdown.
-    end: Option<oneshot::Sender<Duration>>,
+    shutdown_sender: Option<oneshot::Sender<Duration>>,
     thread: JoinHandle<()>,
 }
 
@@ -81,17 +81,17 @@ impl ControlThread {
             .spawn(body)
             .expect("a test process can have a thread for a node");
         let handles = receiver.recv().expect("a node starts or says why not")?;
-        Ok((Self { end: Some(end), thread }, handles))
+        Ok((Self { shutdown_sender: Some(end), thread }, handles))
     }
 
     /// Stops the node, gracefully if `grace` is given and abruptly otherwise. Returns `false` if its thread panicked or
-    /// is still running after `patience`.
-    pub(super) fn end(mut self, grace: Option<Duration>, patience: Duration) -> bool {
-        if let (Some(end), Some(grace)) = (self.end.take(), grace) {
+    /// is still running after `timeout`.
+    pub(super) fn end(mut self, grace: Option<Duration>, timeout: Duration) -> bool {
+        if let (Some(end), Some(grace)) = (self.shutdown_sender.take(), grace) {
             // Sending fails only if the node's thread has already exited.
             end.send(grace).ok();
         }
-        let is_over = eventually(patience, || self.thread.is_finished().then_some(())).is_some();
+        let is_over = eventually(timeout, || self.thread.is_finished().then_some(())).is_some();
         // A panic on the node's thread has already been printed, so let the test continue and inspect what is left.
         is_over && self.thread.join().is_ok()
     }

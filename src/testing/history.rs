@@ -62,7 +62,7 @@ pub(super) struct SupervisionEventHistory {
 struct SupervisionEventBuffer {
     /// The subscription to the tree's events. It is drained on every access, so that each access sees all events
     /// emitted before it.
-    news: broadcast::Receiver<Event>,
+    subscription: broadcast::Receiver<Event>,
     events: Vec<Event>,
     missed: u64,
 }
@@ -70,7 +70,7 @@ struct SupervisionEventBuffer {
 impl SupervisionEventBuffer {
     fn catch_up(&mut self) {
         loop {
-            match self.news.try_recv() {
+            match self.subscription.try_recv() {
                 Ok(event) if self.events.len() < EVENTS_MAX => self.events.push(event),
                 Ok(_) => self.missed += 1,
                 Err(TryRecvError::Lagged(missed)) => self.missed += missed,
@@ -81,15 +81,19 @@ impl SupervisionEventBuffer {
 }
 
 impl SupervisionEventHistory {
-    pub(super) fn of(news: broadcast::Receiver<Event>) -> Self {
+    pub(super) fn of(subscription: broadcast::Receiver<Event>) -> Self {
         Self {
-            recorded: Mutex::new(SupervisionEventBuffer { news, events: Vec::new(), missed: 0 }),
+            recorded: Mutex::new(SupervisionEventBuffer {
+                subscription,
+                events: Vec::new(),
+                missed: 0,
+            }),
         }
     }
 
-    /// Records events until the tree is dropped. `bell` is a second subscription that serves only as a wake-up.
-    pub(super) async fn follow(&self, mut bell: broadcast::Receiver<Event>) {
-        while !matches!(bell.recv().await, Err(broadcast::error::RecvError::Closed)) {
+    /// Records events until the tree is dropped. `wakeups` is a second subscription that serves only as a wake-up.
+    pub(super) async fn follow(&self, mut wakeups: broadcast::Receiver<Event>) {
+        while !matches!(wakeups.recv().await, Err(broadcast::error::RecvError::Closed)) {
             drop(self.recorded());
         }
     }
@@ -159,8 +163,8 @@ mod tests {
 
     #[test]
     fn a_look_sees_what_was_emitted_before_it() {
-        let (tree, news) = broadcast::channel(8);
-        let history = SupervisionEventHistory::of(news);
+        let (tree, subscription) = broadcast::channel(8);
+        let history = SupervisionEventHistory::of(subscription);
         tree.send(event(1)).unwrap();
         let mark = history.mark();
         assert_eq!(mark, Mark(1), "nobody had to follow first");
@@ -170,8 +174,8 @@ mod tests {
 
     #[test]
     fn where_events_were_missed_nothing_is_ruled_out() {
-        let (tree, news) = broadcast::channel(2);
-        let history = SupervisionEventHistory::of(news);
+        let (tree, subscription) = broadcast::channel(2);
+        let history = SupervisionEventHistory::of(subscription);
         for generation in 0..5 {
             tree.send(event(generation)).unwrap();
         }

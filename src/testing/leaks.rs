@@ -82,7 +82,7 @@ impl fmt::Display for Leak {
 pub(super) struct NodeLeakChecker {
     hub: Arc<Hub>,
     shard: ShardThreads,
-    parts: Vec<(&'static str, Weak<dyn Any + Send + Sync>)>,
+    components: Vec<(&'static str, Weak<dyn Any + Send + Sync>)>,
     data_dir: PathBuf,
     sim_disk: Option<SimDisk>,
     ports: Vec<u16>,
@@ -112,7 +112,7 @@ impl NodeLeakChecker {
         Self {
             hub: Arc::clone(&handles.hub),
             shard: handles.shard.clone(),
-            parts,
+            components: parts,
             data_dir: data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()),
             sim_disk,
             ports,
@@ -127,7 +127,7 @@ impl NodeLeakChecker {
             0 => {}
             count => leaks.push(Leak::Threads { count }),
         }
-        let flush = self.parts.iter().filter(|(name, _)| name.ends_with("thread of the pool"));
+        let flush = self.components.iter().filter(|(name, _)| name.ends_with("thread of the pool"));
         let held = flush.filter(|(_, plan)| plan.strong_count() > 0);
         leaks.extend(held.map(|(name, _)| Leak::Part { name }));
         leaks
@@ -141,7 +141,7 @@ impl NodeLeakChecker {
             recorders.iter().map(|recorder| Leak::Actor { path: recorder.path_text().to_string() }),
         );
         drop(recorders);
-        let held = self.parts.iter().filter(|(_, part)| part.strong_count() > 0);
+        let held = self.components.iter().filter(|(_, part)| part.strong_count() > 0);
         leaks.extend(held.map(|(name, _)| Leak::Part { name }));
         match self.shard.alive() {
             0 => {}

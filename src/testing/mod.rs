@@ -53,7 +53,7 @@ mod tests;
 /// Makes the examples in `docs/testing.md` run as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/testing.md")]
-struct Guide;
+struct TestingGuideDoctests;
 
 pub use address::{Subnet, free_port};
 pub use builder::TestNodeBuilder;

@@ -35,15 +35,15 @@ const EVENTS_SHOWN: usize = 40;
 pub(super) struct TestNodeIncarnation {
     pub(super) thread: ControlThread,
     pub(super) handles: TestNodeHandles,
-    pub(super) machine: SwitchableDisk,
+    pub(super) disk: SwitchableDisk,
 }
 
 /// A running node under test. Dropping it stops the node without further checks, and prints its messages if the test is
 /// panicking.
 pub struct TestNode {
     /// The running node, which is `None` only while it is being stopped.
-    pub(super) live: Option<TestNodeIncarnation>,
-    pub(super) kept: Option<TestNodeInstallation>,
+    pub(super) incarnation: Option<TestNodeIncarnation>,
+    pub(super) installation: Option<TestNodeInstallation>,
 }
 
 impl TestNode {
@@ -155,8 +155,8 @@ impl TestNode {
     /// # Panics
     /// See [`TestNode::until`].
     pub fn until_some<T>(&self, what: &str, mut find: impl FnMut(&Self) -> Option<T>) -> T {
-        let patience = self.installation().patience;
-        until_or(patience, || find(self), || format!("{what}\n{}", self.sight()))
+        let timeout = self.installation().timeout;
+        until_or(timeout, || find(self), || format!("{what}\n{}", self.sight()))
     }
 
     /// Waits until the node has settled after startup: it has read the catalogue and recorded its version there, all
@@ -351,8 +351,8 @@ impl TestNode {
         if let Some(status) = self.handles().log().map(PartitionApi::describe) {
             text += &format!("log/0: {} {}\n", status.state.name(), status.reason);
         }
-        for trouble in self.cluster().status().troubles {
-            text += &format!("  {trouble}\n");
+        for problem in self.cluster().status().troubles {
+            text += &format!("  {problem}\n");
         }
         for place in flatten_tree(&self.tree().status()) {
             let TreeStatus { path, state, generation, in_flight, refused, .. } = place;
@@ -389,12 +389,12 @@ impl TestNode {
     }
 
     /// Injects a fault into the handling of the actor's `n`-th message with this name, counted from now. The actor
-    /// panics, delays the message or drops it, as `mishap` specifies.
+    /// panics, delays the message or drops it, as `fault` specifies.
     ///
     /// # Panics
     /// Panics if there is no such actor.
-    pub fn on_message(&self, path: &str, message: &str, n: u32, mishap: MessageFault) {
-        self.recorder(path).plan_nth(Some(message), mishap, n);
+    pub fn on_message(&self, path: &str, message: &str, n: u32, fault: MessageFault) {
+        self.recorder(path).plan_nth(Some(message), fault, n);
     }
 
     /// Returns the simulated disk that holds the node's log.
@@ -446,7 +446,7 @@ impl TestNode {
 
     /// Begins to produce and consume through gRPC clients.
     pub fn load(&self, plan: LoadPlan) -> Load {
-        Load::start(LoadTarget::at(self.rpc_addr()), plan, self.installation().patience)
+        Load::start(LoadTarget::at(self.rpc_addr()), plan, self.installation().timeout)
     }
 
     // Stopping
@@ -466,7 +466,7 @@ impl TestNode {
     /// # Panics
     /// Panics if the node's threads do not exit in time.
     pub fn crash(mut self) -> Stopped {
-        self.incarnation().machine.switch_off();
+        self.incarnation().disk.switch_off();
         let stopped = self.end(None);
         stopped.await_threads();
         stopped
@@ -492,16 +492,16 @@ impl TestNode {
 
     fn end(&mut self, grace: Option<Duration>) -> Stopped {
         let remains = self.leak_checker();
-        let life = self.live.take().expect("a node ends once");
-        let mut kept = self.kept.take().expect("taken together");
-        let TestNodeIncarnation { thread, handles, machine: _ } = life;
-        kept.is_alone &= handles.view.control.catalogue().nodes.len() <= 1;
-        let patience = kept.patience + 2 * grace.unwrap_or_default();
-        let is_over = thread.end(grace, patience);
-        kept.story.save_entries();
+        let incarnation = self.incarnation.take().expect("a node ends once");
+        let mut installation = self.installation.take().expect("taken together");
+        let TestNodeIncarnation { thread, handles, disk: _ } = incarnation;
+        installation.is_alone &= handles.view.control.catalogue().nodes.len() <= 1;
+        let timeout = installation.timeout + 2 * grace.unwrap_or_default();
+        let is_over = thread.end(grace, timeout);
+        installation.message_log.save_entries();
         drop(handles);
-        let stopped = Stopped { kept: Some(kept), remains };
-        assert!(is_over, "the node did not end within {patience:?}");
+        let stopped = Stopped { installation: Some(installation), leak_checker: remains };
+        assert!(is_over, "the node did not end within {timeout:?}");
         stopped
     }
 
@@ -510,7 +510,7 @@ impl TestNode {
     }
 
     fn incarnation(&self) -> &TestNodeIncarnation {
-        self.live.as_ref().expect("a node that is stopped is consumed")
+        self.incarnation.as_ref().expect("a node that is stopped is consumed")
     }
 
     fn handles(&self) -> &TestNodeHandles {
@@ -518,14 +518,14 @@ impl TestNode {
     }
 
     fn installation(&self) -> &TestNodeInstallation {
-        self.kept.as_ref().expect("a node that is stopped is consumed")
+        self.installation.as_ref().expect("a node that is stopped is consumed")
     }
 }
 
 impl Drop for TestNode {
     fn drop(&mut self) {
         story::print_if_panicking();
-        if let Some(TestNodeIncarnation { thread, .. }) = self.live.take() {
+        if let Some(TestNodeIncarnation { thread, .. }) = self.incarnation.take() {
             // Ignore whether the node stops in time. Only `stop`, `crash` and `power_cut` check that.
             thread.end(Some(Duration::ZERO), Duration::from_secs(10));
         }

@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long users' tests wait for a node to settle before they continue anyway.
-const SETTLE_MAX: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for a node to settle in duramen's own tests, which fail when it expires. It must be long enough for a
 /// heavily loaded machine.
-const STRICT_SETTLE_MAX: Duration = Duration::from_secs(60);
+const STRICT_SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the given nodes have settled, skipping whatever depends on nodes that are not running. Users' tests
 /// continue after a timeout, because they may deliberately start nodes that cannot work.
@@ -24,7 +24,7 @@ const STRICT_SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Panics in duramen's own tests if a node does not settle. A test that expects this must use `unsettled`.
 pub(super) fn until_settled(nodes: &[&TestNode]) {
     let mut last = Ok(());
-    let time_max = if IS_OWN_TEST_BUILD { STRICT_SETTLE_MAX } else { SETTLE_MAX };
+    let time_max = if IS_OWN_TEST_BUILD { STRICT_SETTLE_TIMEOUT } else { SETTLE_TIMEOUT };
     eventually(time_max, || {
         let running = nodes.iter().filter_map(|node| node.cluster().control.node()).collect();
         let mut expected = nodes.iter().filter(|node| can_settle(node, nodes, &running));

@@ -12,25 +12,25 @@ use std::path::Path;
 /// A node that has stopped. Its data directory or simulated disk still exists.
 #[derive(Debug)]
 pub struct Stopped {
-    pub(super) kept: Option<TestNodeInstallation>,
-    pub(super) remains: NodeLeakChecker,
+    pub(super) installation: Option<TestNodeInstallation>,
+    pub(super) leak_checker: NodeLeakChecker,
 }
 
 impl Stopped {
     /// Returns the actors, threads, files and sockets that the node leaked in this process, after waiting a while for
     /// them to be released.
     pub fn leaks(&self) -> Vec<Leak> {
-        let patience = self.installation().patience;
-        let gone = eventually(patience, || self.remains.find_leaks().is_empty().then_some(()));
-        if gone.is_some() { Vec::new() } else { self.remains.find_leaks() }
+        let timeout = self.installation().timeout;
+        let gone = eventually(timeout, || self.leak_checker.find_leaks().is_empty().then_some(()));
+        if gone.is_some() { Vec::new() } else { self.leak_checker.find_leaks() }
     }
 
     /// Waits until the node's shard threads and log pool threads have exited. A simulated crash cannot kill threads, so
     /// they could otherwise still be running when the node is restarted.
     pub(super) fn await_threads(&self) {
-        let find = || self.remains.threads().is_empty().then_some(());
-        until_or(self.installation().patience, find, || {
-            let left = self.remains.threads();
+        let find = || self.leak_checker.threads().is_empty().then_some(());
+        until_or(self.installation().timeout, find, || {
+            let left = self.leak_checker.threads();
             let listed: String = left.iter().map(|leak| format!("  {leak}\n")).collect();
             format!("the threads of a node that counts as killed to end:\n{listed}")
         });
@@ -53,7 +53,7 @@ impl Stopped {
 
     /// Replaces the simulated disk, for example by a damaged one.
     pub fn sim_disk(&mut self, disk: SimDisk) {
-        if let Some(kept) = &mut self.kept {
+        if let Some(kept) = &mut self.installation {
             kept.sim_disk = Some(disk);
         }
     }
@@ -71,7 +71,7 @@ impl Stopped {
     /// # Errors
     /// Returns the error that prevented the node from starting.
     pub fn try_start(mut self) -> Result<TestNode, NodeError> {
-        self.kept.take().expect("started once").start(true)
+        self.installation.take().expect("started once").start(true)
     }
 
     /// Like [`Stopped::start`], but returns as soon as recovery has finished. Use this to test a node's behaviour right
@@ -80,12 +80,12 @@ impl Stopped {
     /// # Panics
     /// Panics if the node does not start.
     pub fn start_unsettled(mut self) -> TestNode {
-        let started = self.kept.take().expect("started once").start(false);
+        let started = self.installation.take().expect("started once").start(false);
         started.unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
     fn installation(&self) -> &TestNodeInstallation {
-        self.kept.as_ref().expect("a node that is started again is consumed")
+        self.installation.as_ref().expect("a node that is started again is consumed")
     }
 }
 

@@ -228,7 +228,7 @@ fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     node.await_message(FLUSH, "Write", Outcome::Handling);
     drop(pending);
     let stopped = node.crash();
-    assert_eq!(stopped.remains.threads(), []);
+    assert_eq!(stopped.leak_checker.threads(), []);
     let node = stopped.start();
     assert_eq!(node.values().unwrap()[0], b"kept");
 }

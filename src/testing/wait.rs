@@ -63,45 +63,45 @@ pub async fn until_ok_async<T, E: Debug>(
 
 struct Deadline {
     clock: SystemClock,
-    begun: Duration,
-    patience: Duration,
+    started_at: Duration,
+    timeout: Duration,
 }
 
 impl Deadline {
-    fn after(patience: Duration) -> Self {
+    fn after(timeout: Duration) -> Self {
         let clock = SystemClock::new();
-        Self { begun: clock.monotonic(), clock, patience }
+        Self { started_at: clock.monotonic(), clock, timeout }
     }
 
     fn pause(&self) -> Duration {
-        ((self.clock.monotonic() - self.begun) / 8).clamp(PAUSE_MIN, PAUSE_MAX)
+        ((self.clock.monotonic() - self.started_at) / 8).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
     fn has_passed(&self) -> bool {
-        self.clock.monotonic() - self.begun >= self.patience
+        self.clock.monotonic() - self.started_at >= self.timeout
     }
 
     fn assert_not_passed(&self, what: &str, last: &dyn Debug) {
-        let patience = self.patience;
-        assert!(!self.has_passed(), "waited for {patience:?} in vain: {what}; last: {last:?}");
+        let timeout = self.timeout;
+        assert!(!self.has_passed(), "waited for {timeout:?} in vain: {what}; last: {last:?}");
     }
 }
 
 /// Like [`until`], but waits for a value. On timeout, `seen` provides the panic message.
 pub(super) fn until_or<T>(
-    patience: Duration,
+    timeout: Duration,
     mut find: impl FnMut() -> Option<T>,
     seen: impl FnOnce() -> String,
 ) -> T {
-    match eventually(patience, &mut find) {
+    match eventually(timeout, &mut find) {
         Some(found) => found,
-        None => panic!("waited for {patience:?} in vain: {}", seen()),
+        None => panic!("waited for {timeout:?} in vain: {}", seen()),
     }
 }
 
 /// Like [`until`], but waits for a value and takes a timeout. Returns `None` if the timeout expires.
-pub fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Deadline::after(patience);
+pub fn eventually<T>(timeout: Duration, mut find: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Deadline::after(timeout);
     loop {
         if let Some(found) = find() {
             return Some(found);

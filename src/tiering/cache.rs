@@ -1,7 +1,7 @@
 //! The node-wide cache of byte ranges (parts) of tiered objects, and the queue of the parts that readers are waiting
 //! for.
 
-use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
+use crate::log::cold::{ColdBlockRange, ColdIndex, ColdReader};
 use crate::partition::published::Published;
 use crate::tiering::TieredObject;
 use duramen_api::partition::ReadError;
@@ -23,9 +23,9 @@ const PART_BYTES_MIN: u64 = 256 << 10;
 const WAITING_MAX: usize = 256;
 /// How long a cached range is protected from eviction while it has not been read to its end. Without this protection,
 /// concurrent readers would evict each other's ranges before reading them.
-const GRACE: Duration = Duration::from_secs(1);
+const EVICTION_GRACE: Duration = Duration::from_secs(1);
 /// The time for which readers get the error of a failed load, before the load is retried.
-const FAILURE_KEPT: Duration = Duration::from_secs(1);
+const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// The time after which an unused object range is dropped from the cache.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
@@ -33,7 +33,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct CachedObjectRange {
     pub index: Arc<ColdIndex>,
-    pub part: ColdPart,
+    pub part: ColdBlockRange,
     pub reader: ColdReader,
 }
 
@@ -69,15 +69,15 @@ type ObjectCacheKey = (GroupId, TieredObject);
 #[derive(Debug)]
 struct ObjectCacheEntry {
     key: ObjectCacheKey,
-    piece: Arc<CachedObjectRange>,
+    range: Arc<CachedObjectRange>,
     used_at: Instant,
     /// Whether the most recent reader has reached the end of this range, so that the range may be evicted.
-    is_spent: bool,
+    is_consumed: bool,
 }
 
 impl ObjectCacheEntry {
     fn bytes(&self) -> u64 {
-        (self.piece.part.bytes.end - self.piece.part.bytes.start).max(PART_BYTES_MIN)
+        (self.range.part.bytes.end - self.range.part.bytes.start).max(PART_BYTES_MIN)
     }
 }
 
@@ -94,9 +94,9 @@ struct ObjectCacheState {
 pub(crate) struct TieredObjectCache {
     content: Mutex<ObjectCacheState>,
     /// Wakes the tiering actor when a reader has queued a load.
-    pub asked: Notify,
+    pub load_requested: Notify,
     /// Wakes all waiting readers when a load has completed.
-    pub loaded: Notify,
+    pub load_completed: Notify,
 }
 
 impl TieredObjectCache {
@@ -109,31 +109,31 @@ impl TieredObjectCache {
         let key = wanted.key();
         let now = Instant::now();
         for entry in content.entries.iter_mut().filter(|entry| entry.key == key) {
-            let offset = wanted.offset(&entry.piece.index);
-            let held = &entry.piece.part.offsets;
-            if held.contains(&offset) || offset >= wanted.object.end {
+            let offset = wanted.offset(&entry.range.index);
+            let cached_offsets = &entry.range.part.offsets;
+            if cached_offsets.contains(&offset) || offset >= wanted.object.end {
                 entry.used_at = now;
-                entry.is_spent = false;
-                return Ok(Some((Arc::clone(&entry.piece), offset)));
+                entry.is_consumed = false;
+                return Ok(Some((Arc::clone(&entry.range), offset)));
             }
         }
-        content.failures.retain(|(_, at, _)| now - *at < FAILURE_KEPT);
+        content.failures.retain(|(_, at, _)| now - *at < FAILURE_TTL);
         if let Some((_, _, error)) = content.failures.iter().find(|(of, ..)| *of == key) {
             return Err(error.clone());
         }
-        let is_asked = content.waiting.iter().chain(&content.running).any(|it| it.key() == key);
-        if !is_asked && content.waiting.len() < WAITING_MAX {
+        let is_requested = content.waiting.iter().chain(&content.running).any(|it| it.key() == key);
+        if !is_requested && content.waiting.len() < WAITING_MAX {
             content.waiting.push_back(wanted);
-            self.asked.notify_one();
+            self.load_requested.notify_one();
         }
         Ok(None)
     }
 
     /// Records that a reader has reached the end of a cached range, which may now be evicted.
-    pub fn mark_consumed(&self, piece: &Arc<CachedObjectRange>) {
+    pub fn mark_consumed(&self, range: &Arc<CachedObjectRange>) {
         let mut content = self.content.lock();
-        let entry = content.entries.iter_mut().find(|entry| Arc::ptr_eq(&entry.piece, piece));
-        entry.into_iter().for_each(|entry| entry.is_spent = true);
+        let entry = content.entries.iter_mut().find(|entry| Arc::ptr_eq(&entry.range, range));
+        entry.into_iter().for_each(|entry| entry.is_consumed = true);
     }
 
     /// Drops the cached ranges of a damaged object, so that a repaired object is fetched again.
@@ -151,14 +151,15 @@ impl TieredObjectCache {
         content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);
         let load = content.waiting.front()?.clone();
         let same = content.entries.iter().find(|entry| entry.key == load.key());
-        let index = same.map(|entry| Arc::clone(&entry.piece.index));
+        let index = same.map(|entry| Arc::clone(&entry.range.index));
         let reserved =
             load.bytes() + content.running.iter().map(ObjectRangeLoad::bytes).sum::<u64>();
         while reserved + content.entries.iter().map(ObjectCacheEntry::bytes).sum::<u64>()
             > CACHE_BYTES_MAX
         {
             let all = content.entries.iter().enumerate();
-            let free = all.filter(|(_, entry)| entry.is_spent || now - entry.used_at >= GRACE);
+            let free =
+                all.filter(|(_, entry)| entry.is_consumed || now - entry.used_at >= EVICTION_GRACE);
             let (oldest, _) = free.min_by_key(|(_, entry)| entry.used_at)?;
             content.entries.swap_remove(oldest);
         }
@@ -173,18 +174,18 @@ impl TieredObjectCache {
         let key = load.key();
         content.running.retain(|running| running.key() != key);
         match outcome.map(Arc::new) {
-            Ok(piece) => {
+            Ok(range) => {
                 content.entries.push(ObjectCacheEntry {
                     key,
-                    piece,
+                    range,
                     used_at: Instant::now(),
-                    is_spent: false,
+                    is_consumed: false,
                 });
             }
             Err(error) => content.fail(key, error),
         }
         drop(content);
-        self.loaded.notify_waiters();
+        self.load_completed.notify_waiters();
         if let Some(published) = load.published.upgrade() {
             published.readers().changed();
         }

@@ -5,7 +5,7 @@ use crate::diagnosis::explain::{Explanation, NodeObservations, PartitionFacts, R
 use duramen_api::tiering::TieringState as State;
 use duramen_supervision::State as ActorState;
 
-const MEANWHILE: &str = "appends and reads of local records continue, and no local record is removed; \
+const OUTAGE_IMPACT: &str = "appends and reads of local records continue, and no local record is removed; \
                          readers of older ones are told to try again";
 
 /// Returns an explanation for a tiered partition if the node's tiering actor is quarantined. This affects even a
@@ -20,7 +20,7 @@ pub(crate) fn explain_quarantined(
     let ActorState::Quarantined { reason, .. } = &actor.state else { return None };
     Some(Explanation {
         sentence: format!("tiering: {path} is quarantined: {reason}"),
-        next: MEANWHILE.into(),
+        next: OUTAGE_IMPACT.into(),
         advice: format!("fix the cause, then run `duramen actor release {path}`"),
         ..blank_explanation(known.path(), Reason::ServiceFailing)
     })
@@ -30,8 +30,12 @@ pub(crate) fn explain_quarantined(
 pub(crate) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.tiering.as_ref()?;
     let (next, advice) = match status.state {
-        State::NoStore => (MEANWHILE, "give it the store.url of the others, and start it again"),
-        State::Failing => (MEANWHILE, "check the store, and this node's settings in section store"),
+        State::NoStore => {
+            (OUTAGE_IMPACT, "give it the store.url of the others, and start it again")
+        }
+        State::Failing => {
+            (OUTAGE_IMPACT, "check the store, and this node's settings in section store")
+        }
         State::Damaged => (
             "reads of these records fail; while an object is missing, no local record is removed",
             "put the object back, or delete the records up to the end of the damage",

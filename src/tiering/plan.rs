@@ -2,7 +2,7 @@
 
 use super::TierState;
 use super::state::PAUSE_MIN;
-use crate::history::{Command, HistoryInputs};
+use crate::history::{HistoryCommand, HistoryInputs};
 use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
@@ -15,55 +15,65 @@ const REFRESH_WITH_GAP: Duration = Duration::from_secs(15);
 /// objects, with one full listing per `REFRESH`.
 const PAGE_OBJECTS: usize = 1000;
 /// The interval at which an idle replica checks for work.
-const LOOK_AT_REST: Duration = Duration::from_secs(5);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The tiering work that is due for a replica. The objects are listed first, and the result may change the remaining
 /// work. Followers only list objects, because only the leader modifies the object store.
 #[derive(Debug, Default)]
 pub(super) struct DueTieringWork {
-    pub lists: bool,
+    pub needs_listing: bool,
     /// The initial start offset to record in the object store, if earlier records were deleted before tiering began.
-    pub begins_at: Option<Offset>,
+    pub initial_start: Option<Offset>,
     /// The new start offset to record in the object store, if retention or a client's deletion has advanced it.
-    pub starts_at: Option<Offset>,
+    pub required_start: Option<Offset>,
     /// Whether objects below the start offset must be deleted.
-    pub deletes: bool,
+    pub needs_deletion: bool,
     /// The offsets to upload. They are in closed segments, below the last stable offset, and not in any object yet.
-    pub uploads: Option<Range<Offset>>,
+    pub upload_range: Option<Range<Offset>>,
     /// Whether the replica can check for work less often, because only an append or a read could make work due soon.
-    is_at_rest: bool,
+    is_idle: bool,
 }
 
 impl DueTieringWork {
     /// Returns whether any work other than an upload is due.
     pub fn has_upkeep(&self) -> bool {
-        self.lists || self.deletes || self.begins_at.or(self.starts_at).is_some()
+        self.needs_listing
+            || self.needs_deletion
+            || self.initial_start.or(self.required_start).is_some()
     }
 }
 
 impl TierState {
     /// The delay after an append before a replica checks for work, and the interval between checks while work is
     /// imminent.
-    pub const LOOK_SOON: Duration = Duration::from_millis(500);
+    pub const ACTIVE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
     /// Checks whether the replica has tiering work to do, and if so, asks for permission to run a sync cycle with the
     /// object store. Also schedules the next check.
-    pub(crate) fn check_for_work(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
+    pub(crate) fn check_for_work(
+        &mut self,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
+    ) {
         if !self.has_store || !self.is_open {
             return;
         }
-        let due = self.due_work(facts);
-        let needs = [due.has_upkeep(), due.uploads.is_some()];
-        if self.turn.is_none() {
+        let due = self.due_work(inputs);
+        let needs = [due.has_upkeep(), due.upload_range.is_some()];
+        if self.cycle.is_none() {
             for may_upload in [false, true] {
                 let kind = usize::from(may_upload);
-                if needs[kind] && !std::mem::replace(&mut self.awaited[kind], true) {
-                    out.push(Command::AwaitTurn { may_upload });
+                if needs[kind] && !std::mem::replace(&mut self.requested_cycles[kind], true) {
+                    out.push(HistoryCommand::AcquireStorePermit { may_upload });
                 }
             }
         }
-        let is_at_rest = due.is_at_rest && needs == [false; 2];
-        out.push(Command::LookIn(if is_at_rest { LOOK_AT_REST } else { Self::LOOK_SOON }));
+        let is_at_rest = due.is_idle && needs == [false; 2];
+        out.push(HistoryCommand::ScheduleCheck(if is_at_rest {
+            IDLE_CHECK_INTERVAL
+        } else {
+            Self::ACTIVE_CHECK_INTERVAL
+        }));
     }
 
     /// Chooses the offset from which to list the partition's objects, or returns `None` to list them all. A partial
@@ -71,37 +81,37 @@ impl TierState {
     pub(super) fn begin_listing(
         &mut self,
         local: Offset,
-        facts: &HistoryInputs<'_>,
+        inputs: &HistoryInputs<'_>,
     ) -> Option<Offset> {
-        let is_routine = self.listed_whole.is_some_and(|at| facts.instant - at < REFRESH)
-            && self.listed.is_some_and(|(_, listed_as)| listed_as == facts.led)
-            && !self.is_doubted
-            && self.suspected.is_none()
+        let is_routine = self.last_full_listing_at.is_some_and(|at| inputs.instant - at < REFRESH)
+            && self.last_listing.is_some_and(|(_, listed_as)| listed_as == inputs.leader_term)
+            && !self.is_listing_stale
+            && self.suspected_gap.is_none()
             && self.failure.is_none();
         let long = Some(&self.listing).filter(|it| is_routine && it.objects().len() > PAGE_OBJECTS);
         let first =
             long.and_then(|it| it.object_containing(local).or(it.objects().last().copied()));
         if first.is_none() {
-            self.listed_whole = Some(facts.instant);
+            self.last_full_listing_at = Some(inputs.instant);
         }
         first.map(|object| object.base)
     }
 
-    pub(super) fn due_work(&self, facts: &HistoryInputs<'_>) -> DueTieringWork {
-        let HistoryInputs { instant: now, deleted, led, .. } = *facts;
+    pub(super) fn due_work(&self, inputs: &HistoryInputs<'_>) -> DueTieringWork {
+        let HistoryInputs { instant: now, deleted_before: deleted, leader_term: led, .. } = *inputs;
         let listing = &self.listing;
         if self.retry_at.is_some_and(|at| at > now) {
             return DueTieringWork::default();
         }
-        let Some(local) = facts.local else {
+        let Some(local) = inputs.local else {
             return DueTieringWork::default();
         };
-        let (Some((listed_at, listed_as)), Some(start)) = (self.listed, self.start) else {
-            return DueTieringWork { lists: true, ..DueTieringWork::default() };
+        let (Some((listed_at, listed_as)), Some(start)) = (self.last_listing, self.start) else {
+            return DueTieringWork { needs_listing: true, ..DueTieringWork::default() };
         };
         if listing.conflict().is_some() {
             return DueTieringWork {
-                lists: now - listed_at >= REFRESH_WITH_GAP,
+                needs_listing: now - listed_at >= REFRESH_WITH_GAP,
                 ..DueTieringWork::default()
             };
         }
@@ -113,24 +123,28 @@ impl TierState {
         // may still exist, and its records may have newer timestamps than those after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
         let retained =
-            listing.retention_start(self.retention, pending, facts.wall).min(seen).max(deleted);
-        let awaits_leader = led.is_none() && (self.wanted > covered || retained > first);
+            listing.retention_start(self.retention, pending, inputs.wall).min(seen).max(deleted);
+        let awaits_leader = led.is_none() && (self.retention_target > covered || retained > first);
         let pause = self.listing_interval(covered, local.start(), awaits_leader);
-        let lists =
-            now - listed_at >= pause || self.listed_whole.is_some_and(|at| now - at >= REFRESH);
+        let lists = now - listed_at >= pause
+            || self.last_full_listing_at.is_some_and(|at| now - at >= REFRESH);
         let is_at_rest = pause == REFRESH && self.retention.age_max.is_none_or(|age| age > REFRESH);
         if led.is_none() {
-            return DueTieringWork { lists, is_at_rest, ..DueTieringWork::default() };
+            return DueTieringWork {
+                needs_listing: lists,
+                is_idle: is_at_rest,
+                ..DueTieringWork::default()
+            };
         }
-        let until = local.closed_end().min(facts.stable);
-        let reached = from.max(self.searched);
+        let until = local.closed_end().min(inputs.stable);
+        let reached = from.max(self.aborted_until);
         DueTieringWork {
-            lists: lists || listed_as != led,
-            begins_at: Some(start).filter(|start| *start > listing.start()),
-            starts_at: Some(retained).filter(|retained| *retained > start),
-            deletes: !listing.obsolete_names(1).is_empty(),
-            uploads: (until > reached).then_some(from..until),
-            is_at_rest: is_at_rest && local.closed_end() <= reached,
+            needs_listing: lists || listed_as != led,
+            initial_start: Some(start).filter(|start| *start > listing.start()),
+            required_start: Some(retained).filter(|retained| *retained > start),
+            needs_deletion: !listing.obsolete_names(1).is_empty(),
+            upload_range: (until > reached).then_some(from..until),
+            is_idle: is_at_rest && local.closed_end() <= reached,
         }
     }
 
@@ -143,14 +157,15 @@ impl TierState {
     ) -> Duration {
         // List again soon if local records are waiting to be removed. Their removal requires a fresh listing, which
         // ensures that none is removed while the object store is unreachable.
-        let may_release = self.wanted.min(covered) > self.granted.max(local_start);
+        let may_release =
+            self.retention_target.min(covered) > self.removable_before.max(local_start);
         let is_behind = covered < local_start && self.gap.is_none();
-        if may_release || is_behind || self.is_doubted || self.failure.is_some() {
+        if may_release || is_behind || self.is_listing_stale || self.failure.is_some() {
             PAUSE_MIN
         } else if self.gap.is_some() {
             REFRESH_WITH_GAP
         } else if awaits_leader {
-            self.poll.max(PAUSE_MIN)
+            self.poll_interval.max(PAUSE_MIN)
         } else {
             REFRESH
         }

@@ -160,18 +160,18 @@ async fn wait_for_cached_range(
     let cache = cache_of(tier)?;
     let until = Instant::now() + WAIT_MAX;
     loop {
-        let mut loaded = pin!(cache.loaded.notified());
+        let mut loaded = pin!(cache.load_completed.notified());
         loaded.as_mut().enable();
         if let Some(found) = cache.get(wanted.clone())? {
             return Ok(found);
         }
         if timeout_at(until, loaded).await.is_err() {
-            return Err(TieredReplica::retriable_error(why_not_loaded(tier)));
+            return Err(TieredReplica::retriable_error(not_loaded_reason(tier)));
         }
     }
 }
 
-fn why_not_loaded(tier: &TieredReplica) -> &'static str {
+fn not_loaded_reason(tier: &TieredReplica) -> &'static str {
     let actor = tier.access.as_ref().and_then(|access| access.actor());
     match actor.map(ActorRef::state) {
         Some(State::Quarantined { .. }) => {

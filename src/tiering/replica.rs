@@ -79,8 +79,8 @@ impl TieredReplica {
     }
 
     /// Returns the retriable error for old records that cannot be read now.
-    pub fn retriable_error(why: &str) -> ReadError {
-        let message = format!("{IN_OBJECT_STORE}, and {why}");
+    pub fn retriable_error(reason: &str) -> ReadError {
+        let message = format!("{IN_OBJECT_STORE}, and {reason}");
         ReadError::Unavailable { message, retry_after: RETRY_AFTER }
     }
 }
@@ -114,7 +114,7 @@ impl Published {
     /// Returns the error for a reader of old records whose object is not listed.
     pub(crate) fn not_listed(&self) -> ReadError {
         TieredReplica::retriable_error(
-            self.history().state().tier().map_or("", |tier| tier.why_unlisted()),
+            self.history().state().tier().map_or("", |tier| tier.unlisted_reason()),
         )
     }
 

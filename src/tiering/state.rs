@@ -2,7 +2,7 @@
 //! are due, and `turn.rs` issues them one after another.
 
 use super::turn::TieringSyncCycle;
-use crate::history::{Command, HistoryInputs};
+use crate::history::{HistoryCommand, HistoryInputs};
 use crate::tiering::{PartitionObjectListing, TieredRetentionLimits};
 use duramen_model::{Offset, Term};
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub enum TieringLogEvent {
     LoadFailed(String),
     ObjectDamaged(String),
     /// The records in the store now start at this offset.
-    Starts(Offset),
+    StartAdvanced(Offset),
 }
 
 /// The tiering settings of a topic and its node.
@@ -48,30 +48,30 @@ pub struct TierState {
     pub(super) listing: Arc<PartitionObjectListing>,
     /// The time at which the last listing completed. The term is set if the replica was the leader when that listing
     /// began.
-    pub(super) listed: Option<(Instant, Option<Term>)>,
+    pub(super) last_listing: Option<(Instant, Option<Term>)>,
     /// The time at which the last full listing began.
-    pub(super) listed_whole: Option<Instant>,
+    pub(super) last_full_listing_at: Option<Instant>,
     /// The interval at which a follower lists the objects. It doubles each time that a listing shows no change.
-    pub(super) poll: Duration,
+    pub(super) poll_interval: Duration,
     /// Whether a reader has found the listing outdated.
-    pub(super) is_doubted: bool,
+    pub(super) is_listing_stale: bool,
     /// The offset below which local retention wants to remove records.
-    pub(super) wanted: Offset,
+    pub(super) retention_target: Offset,
     /// The offset below which local retention may remove records, because a listing has shown them to be uploaded.
-    pub(super) granted: Offset,
+    pub(super) removable_before: Offset,
     /// The offset up to which the last upload attempt found only aborted records, and therefore uploaded nothing.
-    pub(super) searched: Offset,
+    pub(super) aborted_until: Offset,
     /// The first range of offsets that is neither on the local disk nor in the last listing, and so may be lost.
-    pub(super) suspected: Option<Range<Offset>>,
+    pub(super) suspected_gap: Option<Range<Offset>>,
     /// The range of offsets that counts as lost, because two listings in a row have lacked it. One listing is not
     /// proof, because it may have raced with retention.
     pub(super) gap: Option<Range<Offset>>,
     /// The local start offset when the last listing began. Once `gap` is set, any further gap below this offset also
     /// counts as lost.
-    pub(super) judged_end: Offset,
+    pub(super) checked_until: Offset,
     /// Whether the replica has requested a sync cycle without an upload (index 0), and one with an upload (index 1).
-    pub(super) awaited: [bool; 2],
-    pub(super) turn: Option<TieringSyncCycle>,
+    pub(super) requested_cycles: [bool; 2],
+    pub(super) cycle: Option<TieringSyncCycle>,
     /// The error of the last sync cycle, if it failed.
     pub(super) failure: Option<String>,
     /// The number of consecutive failed sync cycles.
@@ -90,13 +90,13 @@ impl TierState {
 
     pub(crate) fn set_retention(&mut self, retention: TieredRetentionLimits) {
         self.retention = retention;
-        if let Some(turn) = &mut self.turn {
+        if let Some(turn) = &mut self.cycle {
             turn.has_new_settings = true;
         }
     }
 
     pub(crate) fn restarted(&self) -> Self {
-        Self { is_open: false, awaited: [false; 2], turn: None, ..self.clone() }
+        Self { is_open: false, requested_cycles: [false; 2], cycle: None, ..self.clone() }
     }
 
     pub fn is_open(&self) -> bool {
@@ -114,32 +114,32 @@ impl TierState {
         self.floor.max(deleted) < local_start
     }
 
-    pub(crate) fn granted(&self) -> Offset {
-        self.granted
+    pub(crate) fn removable_before(&self) -> Offset {
+        self.removable_before
     }
 
     pub(crate) fn on_log_opened(
         &mut self,
         floor: Option<Offset>,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         self.is_open = true;
         self.floor = floor.unwrap_or(self.floor);
-        self.check_for_work(facts, out);
+        self.check_for_work(inputs, out);
     }
 
     pub(crate) fn on_housekeeping_done(
         &mut self,
         wanted: Option<Offset>,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
-        if wanted > Some(self.wanted) {
-            self.poll = Duration::ZERO;
+        if wanted > Some(self.retention_target) {
+            self.poll_interval = Duration::ZERO;
         }
-        self.wanted = wanted.unwrap_or(self.wanted);
-        self.check_for_work(facts, out);
+        self.retention_target = wanted.unwrap_or(self.retention_target);
+        self.check_for_work(inputs, out);
     }
 
     /// Updates the state from a new listing of the objects. `local_start` is the local start offset at the time when
@@ -148,22 +148,24 @@ impl TierState {
         &mut self,
         listing: PartitionObjectListing,
         local_start: Offset,
-        led: Option<Term>,
-        facts: &HistoryInputs<'_>,
+        leader_term: Option<Term>,
+        inputs: &HistoryInputs<'_>,
     ) -> bool {
-        let is_same = self.listed.is_some() && *self.listing == listing;
-        self.poll = if is_same { (2 * self.poll).clamp(PAUSE_MIN, POLL_MAX) } else { PAUSE_MIN };
-        self.listed = Some((facts.instant, led));
-        self.is_doubted = false;
-        let start = self.set_listing(listing).max(facts.deleted);
+        let is_same = self.last_listing.is_some() && *self.listing == listing;
+        self.poll_interval =
+            if is_same { (2 * self.poll_interval).clamp(PAUSE_MIN, POLL_MAX) } else { PAUSE_MIN };
+        self.last_listing = Some((inputs.instant, leader_term));
+        self.is_listing_stale = false;
+        let start = self.set_listing(listing).max(inputs.deleted_before);
         let gap = self.listing.gap(start..local_start);
-        self.judged_end = local_start;
-        let before = std::mem::replace(&mut self.suspected, gap.clone());
+        self.checked_until = local_start;
+        let before = std::mem::replace(&mut self.suspected_gap, gap.clone());
         self.gap = gap.filter(|gap| before.is_some_and(|before| before.contains(&gap.start)));
-        let before = self.granted;
+        let before = self.removable_before;
         let covered = self.listing.contiguous_end(start);
-        self.granted = self.listing.conflict().map_or(self.wanted.min(covered), |_| Offset(0));
-        self.granted > before.max(local_start)
+        self.removable_before =
+            self.listing.conflict().map_or(self.retention_target.min(covered), |_| Offset(0));
+        self.removable_before > before.max(local_start)
     }
 
     /// Replaces the listing, and returns the partition's start offset.
@@ -179,41 +181,41 @@ impl TierState {
 
     pub(crate) fn mark_listing_suspect(
         &mut self,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
-        self.is_doubted = true;
-        self.check_for_work(facts, out);
+        self.is_listing_stale = true;
+        self.check_for_work(inputs, out);
     }
 
     pub(crate) fn on_load_finished(
         &mut self,
         failure: Option<String>,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         if self.load_failure.is_none()
-            && let Some(why) = &failure
+            && let Some(reason) = &failure
         {
-            out.push(Command::Note(TieringLogEvent::LoadFailed(why.clone())));
+            out.push(HistoryCommand::Log(TieringLogEvent::LoadFailed(reason.clone())));
         }
-        self.is_doubted |= failure.is_some();
-        self.load_failure = failure.map(|failure| (facts.instant, failure));
-        self.check_for_work(facts, out);
+        self.is_listing_stale |= failure.is_some();
+        self.load_failure = failure.map(|failure| (inputs.instant, failure));
+        self.check_for_work(inputs, out);
     }
 
     pub(crate) fn on_object_checked(
         &mut self,
         at: Offset,
         damage: Option<String>,
-        out: &mut Vec<Command>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         let Some(damage) = damage else {
             self.damage.take_if(|(known, _)| *known == at);
             return;
         };
         if self.damage.replace((at, damage.clone())).is_none() {
-            out.push(Command::Note(TieringLogEvent::ObjectDamaged(damage)));
+            out.push(HistoryCommand::Log(TieringLogEvent::ObjectDamaged(damage)));
         }
     }
 }

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 /// How long the status reports a failed download, unless another download completes in the meantime.
 const LOAD_FAILURE_SHOWN: Duration = Duration::from_secs(30);
-const REPAIR: &str = "docs/runbooks.md (\"An object is missing or damaged\") says what to do";
+const REPAIR_ADVICE: &str =
+    "docs/runbooks.md (\"An object is missing or damaged\") says what to do";
 
 fn describe_gap(gap: &Range<Offset>) -> String {
     format!(
         "the object store lacks the records {} to {}: an object was lost or is not listed, or \
-         store.url differs between the nodes; {REPAIR}",
+         store.url differs between the nodes; {REPAIR_ADVICE}",
         gap.start,
         gap.end.0 - 1
     )
@@ -35,11 +36,11 @@ impl TierState {
         if !is_sure {
             return None;
         }
-        self.listing.gap(offset..self.judged_end).map(|gap| describe_gap(&gap))
+        self.listing.gap(offset..self.checked_until).map(|gap| describe_gap(&gap))
     }
 
     /// Returns the reason why this node has no listing of the objects that hold the old records.
-    pub fn why_unlisted(&self) -> &str {
+    pub fn unlisted_reason(&self) -> &str {
         match &self.failure {
             _ if !self.has_store => "this node has no store.url",
             Some(failure) => failure,
@@ -51,7 +52,7 @@ impl TierState {
     pub fn would_change_state(&self, report: &Event) -> bool {
         let damaged_at = self.damage.as_ref().map(|(at, _)| *at);
         match report {
-            Event::ObjectUnlisted => !self.is_doubted,
+            Event::ObjectUnlisted => !self.is_listing_stale,
             Event::ObjectLoaded(None) => self.load_failure.is_some(),
             Event::ObjectRead(at, damage) => damage.is_some() != (damaged_at == Some(*at)),
             _ => true,
@@ -88,7 +89,7 @@ impl TierState {
         } else if let Some(damage) = self.damage_in_store(deleted) {
             (State::Damaged, damage)
         } else if let Some((_, damage)) = damage {
-            (State::Damaged, format!("{damage}; {REPAIR}"))
+            (State::Damaged, format!("{damage}; {REPAIR_ADVICE}"))
         } else if let Some(failure) = self.failure.as_ref().or(load.map(|(_, why)| why)) {
             (State::Failing, failure.clone())
         } else if self.start.is_none() {

@@ -3,7 +3,7 @@
 
 use super::TierState;
 use super::state::{PAUSE_MIN, TieringLogEvent};
-use crate::history::{Command, HistoryInputs};
+use crate::history::{HistoryCommand, HistoryInputs};
 use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
 use duramen_model::{Offset, Term};
@@ -20,7 +20,7 @@ const RETRIES: RetryPolicy = RetryPolicy::doubling(PAUSE_MIN, Duration::from_sec
 pub(super) struct TieringSyncCycle {
     may_upload: bool,
     /// The replica's local start offset when the cycle's listing began, and the term in which the replica led then.
-    before: (Offset, Option<Term>),
+    at_listing_start: (Offset, Option<Term>),
     /// Whether the topic's settings changed during the cycle, in which case the controller may have confirmed outdated
     /// settings.
     pub has_new_settings: bool,
@@ -116,7 +116,7 @@ impl fmt::Debug for ObjectStoreResponse {
             Self::Started(at) | Self::Searched(at) => write!(f, "({at})"),
             Self::Deleted(names) => write!(f, "({})", names.len()),
             Self::Uploaded(it) => write!(f, "(offsets {}..{}, {}B)", it.base, it.end, it.bytes),
-            Self::Failed(why) => write!(f, "({why})"),
+            Self::Failed(reason) => write!(f, "({reason})"),
         }
     }
 }
@@ -125,180 +125,195 @@ impl TierState {
     pub(crate) fn begin_cycle(
         &mut self,
         may_upload: bool,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
-        self.awaited[usize::from(may_upload)] = false;
-        let due = self.due_work(facts);
-        if let Some(turn) = &mut self.turn {
-            turn.may_upload |= may_upload;
-        } else if due.has_upkeep() || may_upload && due.uploads.is_some() {
-            self.turn = Some(TieringSyncCycle {
+        self.requested_cycles[usize::from(may_upload)] = false;
+        let due = self.due_work(inputs);
+        if let Some(cycle) = &mut self.cycle {
+            cycle.may_upload |= may_upload;
+        } else if due.has_upkeep() || may_upload && due.upload_range.is_some() {
+            self.cycle = Some(TieringSyncCycle {
                 may_upload,
-                before: (Offset(0), None),
+                at_listing_start: (Offset(0), None),
                 has_new_settings: false,
             });
-            out.push(Command::Store(StoreRequest::Check));
+            out.push(HistoryCommand::Store(StoreRequest::Check));
         } else {
-            out.push(Command::EndTurn);
+            out.push(HistoryCommand::ReleaseStorePermit);
         }
     }
 
     pub(crate) fn on_store_response(
         &mut self,
-        answer: ObjectStoreResponse,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        response: ObjectStoreResponse,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
-        let Some(turn) = self.turn else { return };
+        let Some(cycle) = self.cycle else { return };
         let has_uploaded =
-            matches!(answer, ObjectStoreResponse::Uploaded(_) | ObjectStoreResponse::Searched(_));
-        let is_unanswered = matches!(answer, ObjectStoreResponse::Unanswered);
-        let failure = match self.next_request(answer, turn, facts, out) {
+            matches!(response, ObjectStoreResponse::Uploaded(_) | ObjectStoreResponse::Searched(_));
+        let is_interrupted = matches!(response, ObjectStoreResponse::Unanswered);
+        let failure = match self.next_request(response, cycle, inputs, out) {
             // An upload is due, but this cycle may not upload. Do not count the cycle as a success, because only a
             // successful upload may clear an earlier upload failure.
-            Ok(Some(StoreRequest::Upload(_))) if !turn.may_upload => return self.abort_cycle(out),
-            Ok(None) if is_unanswered => return self.abort_cycle(out),
-            Ok(Some(request)) => return out.push(Command::Store(request)),
+            Ok(Some(StoreRequest::Upload(_))) if !cycle.may_upload => return self.abort_cycle(out),
+            Ok(None) if is_interrupted => return self.abort_cycle(out),
+            Ok(Some(request)) => return out.push(HistoryCommand::Store(request)),
             Ok(None) => None,
-            Err(why) => Some(why),
+            Err(reason) => Some(reason),
         };
-        self.end_cycle(failure, facts, out);
+        self.end_cycle(failure, inputs, out);
         // After an upload, check for more work at once. Otherwise pause first, because work that is still due after its
         // cycle would call the object store in a tight loop.
         if has_uploaded {
-            self.check_for_work(facts, out)
+            self.check_for_work(inputs, out)
         } else {
-            out.push(Command::LookIn(Self::LOOK_SOON))
+            out.push(HistoryCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL))
         }
     }
 
     /// Applies a response from the store, and returns the next request, or `None` to end the sync cycle.
     fn next_request(
         &mut self,
-        answer: ObjectStoreResponse,
-        turn: TieringSyncCycle,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        response: ObjectStoreResponse,
+        cycle: TieringSyncCycle,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Result<Option<StoreRequest>, String> {
-        Ok(match answer {
-            ObjectStoreResponse::Checked => self.list(turn, facts).or_else(|| self.confirm(facts)),
+        Ok(match response {
+            ObjectStoreResponse::Checked => {
+                self.list(cycle, inputs).or_else(|| self.confirm(inputs))
+            }
             ObjectStoreResponse::Listed(listing) => {
-                self.on_listing_received(*listing, turn, facts, out)?;
-                self.confirm(facts)
+                self.on_listing_received(*listing, cycle, inputs, out)?;
+                self.confirm(inputs)
             }
-            ObjectStoreResponse::Confirmed(is_so) => {
-                self.move_start(is_so && !facts.is_held && !turn.has_new_settings, facts)
-            }
+            ObjectStoreResponse::Confirmed(is_so) => self
+                .move_start(is_so && !inputs.is_held_by_backup && !cycle.has_new_settings, inputs),
             ObjectStoreResponse::Started(start) => {
                 self.set_listing(self.listing.starting_at(start));
-                out.extend([Command::WakeReaders, Command::Note(TieringLogEvent::Starts(start))]);
-                self.delete(facts)
+                out.extend([
+                    HistoryCommand::WakeReaders,
+                    HistoryCommand::Log(TieringLogEvent::StartAdvanced(start)),
+                ]);
+                self.delete(inputs)
             }
             ObjectStoreResponse::Deleted(names) => {
                 self.set_listing(self.listing.without(&names));
-                self.upload(facts)
+                self.upload(inputs)
             }
             ObjectStoreResponse::Uploaded(object) => {
                 self.set_listing(self.listing.with(object));
                 None
             }
             ObjectStoreResponse::Searched(end) => {
-                self.searched = end;
+                self.aborted_until = end;
                 None
             }
-            ObjectStoreResponse::Failed(why) => return Err(why),
+            ObjectStoreResponse::Failed(reason) => return Err(reason),
             ObjectStoreResponse::Unanswered => None,
         })
     }
 
-    fn list(&mut self, turn: TieringSyncCycle, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        let local = facts.local?;
-        if !self.due_work(facts).lists {
+    fn list(
+        &mut self,
+        cycle: TieringSyncCycle,
+        inputs: &HistoryInputs<'_>,
+    ) -> Option<StoreRequest> {
+        let local = inputs.local?;
+        if !self.due_work(inputs).needs_listing {
             return None;
         }
         let local_start = local.start();
-        self.turn = Some(TieringSyncCycle { before: (local_start, facts.led), ..turn });
+        self.cycle =
+            Some(TieringSyncCycle { at_listing_start: (local_start, inputs.leader_term), ..cycle });
         let known = Arc::clone(&self.listing);
-        let from = self.begin_listing(local_start, facts);
-        Some(StoreRequest::List { known, from, leads: facts.led.is_some() })
+        let from = self.begin_listing(local_start, inputs);
+        Some(StoreRequest::List { known, from, leads: inputs.leader_term.is_some() })
     }
 
     fn on_listing_received(
         &mut self,
         listing: PartitionObjectListing,
-        turn: TieringSyncCycle,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        cycle: TieringSyncCycle,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) -> Result<(), String> {
         // Treat an unexpectedly empty listing as a failed request, not as lost data, which would make consumers fail.
         // SeaweedFS, for example, returns empty listings while it shuts down.
         if listing == PartitionObjectListing::default()
-            && self.expects_objects(turn.before.0, facts.deleted)
+            && self.expects_objects(cycle.at_listing_start.0, inputs.deleted_before)
         {
-            let why = "the store lists no object of this partition: it is starting or stopping, \
+            let reason = "the store lists no object of this partition: it is starting or stopping, \
                        has lost them, or store.url is wrong";
-            return Err(why.into());
+            return Err(reason.into());
         }
-        let was_whole = self.damage_in_store(facts.deleted).is_none();
-        let (local_start, led) = turn.before;
+        let was_whole = self.damage_in_store(inputs.deleted_before).is_none();
+        let (local_start, leader_term) = cycle.at_listing_start;
         out.extend(
-            self.take_listing(listing, local_start, led, facts).then_some(Command::Housekeep),
+            self.take_listing(listing, local_start, leader_term, inputs)
+                .then_some(HistoryCommand::RunHousekeeping),
         );
-        if was_whole && let Some(why) = self.damage_in_store(facts.deleted) {
-            out.push(Command::Note(TieringLogEvent::Damaged(why)));
+        if was_whole && let Some(reason) = self.damage_in_store(inputs.deleted_before) {
+            out.push(HistoryCommand::Log(TieringLogEvent::Damaged(reason)));
         }
-        out.push(Command::WakeReaders);
+        out.push(HistoryCommand::WakeReaders);
         Ok(())
     }
 
-    fn confirm(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        if self.due_work(facts).starts_at.is_some() && !facts.is_held {
+    fn confirm(&self, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        if self.due_work(inputs).required_start.is_some() && !inputs.is_held_by_backup {
             Some(StoreRequest::Confirm)
         } else {
-            self.move_start(false, facts)
+            self.move_start(false, inputs)
         }
     }
 
-    fn move_start(&self, may_remove: bool, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        let due = self.due_work(facts);
-        let start = if may_remove { due.starts_at.or(due.begins_at) } else { due.begins_at };
-        start.map(StoreRequest::StartAt).or_else(|| self.delete(facts))
+    fn move_start(&self, may_remove: bool, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        let due = self.due_work(inputs);
+        let start =
+            if may_remove { due.required_start.or(due.initial_start) } else { due.initial_start };
+        start.map(StoreRequest::StartAt).or_else(|| self.delete(inputs))
     }
 
-    fn delete(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        if self.due_work(facts).deletes && !facts.is_held {
+    fn delete(&self, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        if self.due_work(inputs).needs_deletion && !inputs.is_held_by_backup {
             Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
         } else {
-            self.upload(facts)
+            self.upload(inputs)
         }
     }
 
-    fn upload(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        self.due_work(facts).uploads.map(StoreRequest::Upload)
+    fn upload(&self, inputs: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        self.due_work(inputs).upload_range.map(StoreRequest::Upload)
     }
 
     /// Ends a sync cycle that has neither failed nor succeeded.
-    fn abort_cycle(&mut self, out: &mut Vec<Command>) {
-        self.turn = None;
-        out.extend([Command::EndTurn, Command::LookIn(Self::LOOK_SOON)]);
+    fn abort_cycle(&mut self, out: &mut Vec<HistoryCommand>) {
+        self.cycle = None;
+        out.extend([
+            HistoryCommand::ReleaseStorePermit,
+            HistoryCommand::ScheduleCheck(Self::ACTIVE_CHECK_INTERVAL),
+        ]);
     }
 
     fn end_cycle(
         &mut self,
         failure: Option<String>,
-        facts: &HistoryInputs<'_>,
-        out: &mut Vec<Command>,
+        inputs: &HistoryInputs<'_>,
+        out: &mut Vec<HistoryCommand>,
     ) {
         if failure.is_some() != self.failure.is_some() {
-            out.push(Command::Note(
+            out.push(HistoryCommand::Log(
                 failure.clone().map_or(TieringLogEvent::Working, TieringLogEvent::Failing),
             ));
         }
-        self.retry_at = failure.as_ref().map(|_| facts.instant + RETRIES.pause(self.failures, 0.0));
+        self.retry_at =
+            failure.as_ref().map(|_| inputs.instant + RETRIES.pause(self.failures, 0.0));
         self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));
         self.failure = failure;
-        self.turn = None;
-        out.push(Command::EndTurn);
+        self.cycle = None;
+        out.push(HistoryCommand::ReleaseStorePermit);
     }
 }

@@ -10,12 +10,12 @@ use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{
-    CoordinatorScope, EnlistParticipants, Participant, TransactionCaller, TransactionDescription,
-    TransactionError, TransactionFilter, TransactionFuture, TransactionGrant, TransactionRequest,
-    TransactionsApi, WriteMarkersFuture,
+    CoordinatorScope, EnlistParticipants, TransactionCaller, TransactionDescription,
+    TransactionError, TransactionFilter, TransactionFuture, TransactionGrant,
+    TransactionParticipant, TransactionRequest, TransactionsApi, WriteMarkersFuture,
 };
 use duramen_frontends::peers::RemoteNodeClient;
-use duramen_frontends::peers::links::NodeLinks;
+use duramen_frontends::peers::links::PeerConnectionPool;
 use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::transactions::{
@@ -34,26 +34,26 @@ use duramen_services::transactions::SERVICE;
 /// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
 pub(super) const PARTITIONS: u32 = 8;
 /// The maximum time that a request waits for a coordinator that is being created or elected.
-const ELECTION_MAX: Duration = Duration::from_secs(2);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time that a request waits for a transaction's markers to be stored in all participants. After that, the
 /// client is told to retry.
-const MARKING_MAX: Duration = Duration::from_secs(3);
+const MARKER_DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A handle to this node's transaction coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeTransactionCoordinators(pub(super) Arc<Inner>);
+pub(crate) struct NodeTransactionCoordinators(pub(super) Arc<TransactionCoordinatorsInner>);
 
-pub(super) struct Inner {
+pub(super) struct TransactionCoordinatorsInner {
     pub(super) topics: NodeTopics,
     pub(super) groups: Arc<dyn GroupsApi>,
-    links: NodeLinks,
+    links: PeerConnectionPool,
     /// The coordinators on this node.
     pub(super) hosts: Arc<ServiceHosts<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
-    pub(super) wanted: Notify,
+    pub(super) topic_requested: Notify,
     /// The lock with which a backup pauses commits. A coordinator holds a read lock while it decides a commit, and a
     /// backup holds the write lock while it collects the partitions' end offsets.
-    pub(super) commits: Arc<RwLock<()>>,
+    pub(super) commit_lock: Arc<RwLock<()>>,
     pub(super) metrics: Arc<TransactionMetrics>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) logger: Logger,
@@ -72,7 +72,7 @@ impl NodeTransactionCoordinators {
     pub fn new(
         topics: NodeTopics,
         groups: Arc<dyn GroupsApi>,
-        links: NodeLinks,
+        links: PeerConnectionPool,
         metrics: Arc<TransactionMetrics>,
         clock: Arc<dyn Clock>,
         logger: Logger,
@@ -87,13 +87,13 @@ impl NodeTransactionCoordinators {
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         let wanted = Notify::new();
         let commits = Arc::default();
-        Self(Arc::new(Inner {
+        Self(Arc::new(TransactionCoordinatorsInner {
             topics,
             groups,
             links,
             hosts,
-            wanted,
-            commits,
+            topic_requested: wanted,
+            commit_lock: commits,
             metrics,
             clock,
             logger,
@@ -109,7 +109,7 @@ impl NodeTransactionCoordinators {
 
     /// Like [`NodeTransactionCoordinators::topic`], but returns an error that explains why there is no usable topic.
     fn usable_topic(&self) -> Result<TopicId, TransactionError> {
-        let Inner { topics, hosts, .. } = &*self.0;
+        let TransactionCoordinatorsInner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() {
             return Err(TransactionError::Mirror);
         }
@@ -123,7 +123,7 @@ impl NodeTransactionCoordinators {
     /// transactional id exists either.
     async fn confirmed_topic(&self) -> Result<Option<TopicId>, TransactionError> {
         if self.topic().is_none() && self.0.topics.read_only.is_none() {
-            let confirmed = timeout(ELECTION_MAX, self.0.topics.control().confirm()).await;
+            let confirmed = timeout(ELECTION_TIMEOUT, self.0.topics.control().confirm()).await;
             confirmed.ok().and_then(Result::ok).ok_or(TransactionError::Loading)?;
         }
         Ok(self.topic().map(|(_, topic)| topic))
@@ -174,7 +174,7 @@ impl NodeTransactionCoordinators {
         let host = self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)?;
         match host.request(request).await {
             Ok(TransactionCoordinatorResponse::Refused(error)) => Err(error),
-            Ok(answer) => Ok((host, answer)),
+            Ok(response) => Ok((host, response)),
             Err(ServiceUnavailable::NotLeader) => Err(TransactionError::NotCoordinator),
             Err(ServiceUnavailable::Busy) => Err(TransactionError::Loading),
         }
@@ -189,23 +189,23 @@ impl NodeTransactionCoordinators {
         let shard = self.coordinator_partition_of(id)?;
         // Try the request up to twice, because the first attempt may only finish this id's previous transaction.
         for _ in 0..2 {
-            let asked =
+            let host_request =
                 TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
-            let deciding = if is_commit { Some(self.0.commits.read().await) } else { None };
-            let answer = self.call_host(shard, asked).await?;
-            drop(deciding);
-            let (host, granted, delivery) = match answer {
+            let commit_guard = if is_commit { Some(self.0.commit_lock.read().await) } else { None };
+            let response = self.call_host(shard, host_request).await?;
+            drop(commit_guard);
+            let (host, granted, delivery) = match response {
                 (host, TransactionCoordinatorResponse::Granted(granted, delivery)) => {
                     (host, Some(granted), delivery)
                 }
-                (host, TransactionCoordinatorResponse::After(delivery)) => {
+                (host, TransactionCoordinatorResponse::RetryAfterMarkers(delivery)) => {
                     (host, None, Some(delivery))
                 }
                 _ => break,
             };
             if let Some(delivery) = delivery {
-                let finished = timeout(MARKING_MAX, self.finish(&host, delivery)).await;
+                let finished = timeout(MARKER_DELIVERY_TIMEOUT, self.finish(&host, delivery)).await;
                 finished.map_err(|_| TransactionError::Ending)?;
             }
             if let Some(granted) = granted {
@@ -223,9 +223,10 @@ impl NodeTransactionCoordinators {
     ) -> Result<u32, TransactionError> {
         match self.remote_leader(self.coordinator_partition_of(id)?)? {
             Some(node) => self.client_for_node(node).enlist(id.into(), enlist, by).await,
-            None => {
-                Ok(self.handle_locally(id, TransactionRequest::Enlist(enlist), by).await?.number)
-            }
+            None => Ok(self
+                .handle_locally(id, TransactionRequest::Enlist(enlist), by)
+                .await?
+                .transaction_number),
         }
     }
 
@@ -238,7 +239,7 @@ impl NodeTransactionCoordinators {
         scope: CoordinatorScope,
     ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let is_needed = filter.id.is_some() || filter.coordinator.is_some();
-        let until = Instant::now() + ELECTION_MAX;
+        let until = Instant::now() + ELECTION_TIMEOUT;
         let mut wait = LeaderWait::new(&self.0.topics);
         loop {
             let listed = match (self.remote_leader(shard), scope) {
@@ -290,13 +291,13 @@ impl TransactionsApi for NodeTransactionCoordinators {
         let this = self.clone();
         let partition = partition_of(id);
         Box::pin(async move {
-            let until = Instant::now() + ELECTION_MAX;
+            let until = Instant::now() + ELECTION_TIMEOUT;
             let mut wait = LeaderWait::new(&this.0.topics);
             loop {
                 match this.usable_topic().map(|topic| this.leader((topic, partition))) {
                     Ok(Some(node)) => return Ok(node),
                     Ok(None) => {}
-                    Err(TransactionError::Loading) => this.0.wanted.notify_one(),
+                    Err(TransactionError::Loading) => this.0.topic_requested.notify_one(),
                     Err(never) => return Err(never),
                 }
                 if Instant::now() >= until {
@@ -307,7 +308,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
         })
     }
 
-    fn ask(
+    fn send_request(
         &self,
         id: &str,
         request: TransactionRequest,
@@ -316,13 +317,13 @@ impl TransactionsApi for NodeTransactionCoordinators {
         let this = self.clone();
         let id = id.to_owned();
         Box::pin(async move {
-            let answer = this.handle_locally(&id, request, by).await;
+            let response = this.handle_locally(&id, request, by).await;
             if let (Err(TransactionError::NotCoordinator), Some((_, topic))) =
-                (&answer, this.topic())
+                (&response, this.topic())
             {
                 this.0.hosts.until_elected(topic, partition_of(&id)).await;
             }
-            answer
+            response
         })
     }
 
@@ -344,15 +345,19 @@ impl TransactionsApi for NodeTransactionCoordinators {
                     Err(TransactionError::NotCoordinator | TransactionError::Loading)
                         if Instant::now()
                             < *until.get_or_insert(Instant::now() + ELECTION_WAIT_MAX)
-                            && !this.0.topics.is_cut_off() => {}
-                    answer => return answer,
+                            && !this.0.topics.is_isolated() => {}
+                    response => return response,
                 }
                 wait.next_attempt(this.group(partition_of(&id))).await;
             }
         })
     }
 
-    fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture {
+    fn write_markers_locally(
+        &self,
+        marker: Marker,
+        participants: Vec<TransactionParticipant>,
+    ) -> WriteMarkersFuture {
         let this = self.clone();
         Box::pin(async move { this.write_local_markers(marker, &participants).await })
     }
@@ -380,7 +385,7 @@ impl TransactionsApi for NodeTransactionCoordinators {
                 Some(node) if scope == CoordinatorScope::Cluster => {
                     this.client_for_node(node).abort(id, number).await
                 }
-                _ => this.ask(&id, request, TransactionCaller::default()).await.map(drop),
+                _ => this.send_request(&id, request, TransactionCaller::default()).await.map(drop),
             }
         })
     }

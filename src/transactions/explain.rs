@@ -1,6 +1,6 @@
 //! Explains which transaction is blocking a partition's readers.
 
-use crate::diagnosis::explain::rules::ALSO_MAX;
+use crate::diagnosis::explain::rules::LISTED_PER_KIND_MAX;
 use crate::diagnosis::explain::wording::{blank_explanation, format_duration, plural};
 use crate::diagnosis::explain::{
     Explanation, NodeObservations, PartitionFacts, Reason, StuckTransactionMarker,
@@ -9,20 +9,23 @@ use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
 /// clients.
-const OPEN_LONG: Duration = Duration::from_secs(60);
+const LONG_OPEN_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Returns a description of the oldest open transaction, and its age.
-fn oldest(known: &PartitionFacts, facts: &NodeObservations) -> Option<(String, Duration)> {
-    let open = known.oldest_transaction?;
+fn oldest(
+    partition_facts: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<(String, Duration)> {
+    let open = partition_facts.oldest_transaction?;
     let age = Duration::from_millis(facts.wall.0.saturating_sub(open.since.0).max(0) as u64);
-    let behind = known.status.high_watermark.0.saturating_sub(open.first_offset.0);
-    let whose = match facts.cluster.transactions.get(&open.producer_id) {
+    let behind = partition_facts.status.high_watermark.0.saturating_sub(open.first_offset.0);
+    let owner = match facts.cluster.transactions.get(&open.producer_id) {
         Some((id, client)) => format!("\"{id}\" (client {client})"),
         None => format!("producer {} (epoch {})", open.producer_id, open.epoch),
     };
     let sentence = format!(
         "readers of committed records stop at the stable offset {}, {} before the end: a transaction of \
-         {whose} begins there, and has been open for {}",
+         {owner} begins there, and has been open for {}",
         open.first_offset,
         plural(behind as usize, "offset"),
         format_duration(age)
@@ -32,17 +35,17 @@ fn oldest(known: &PartitionFacts, facts: &NodeObservations) -> Option<(String, D
 
 /// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
 pub(crate) fn explain_open_transaction(
-    known: &PartitionFacts,
+    partition_facts: &PartitionFacts,
     facts: &NodeObservations,
 ) -> Option<Explanation> {
-    let (sentence, age) = oldest(known, facts)?;
-    let reason = if age >= OPEN_LONG { Reason::BadClient } else { Reason::Serving };
+    let (sentence, age) = oldest(partition_facts, facts)?;
+    let reason = if age >= LONG_OPEN_THRESHOLD { Reason::BadClient } else { Reason::Serving };
     Some(Explanation {
         sentence,
         since: Some(age),
         next: "readers and retention continue when it commits, aborts or reaches its timeout".into(),
         advice: "`duramen transaction list` shows its id and client; `duramen transaction abort` ends it, and discards its records".into(),
-        ..blank_explanation(known.path(), reason)
+        ..blank_explanation(partition_facts.path(), reason)
     })
 }
 
@@ -50,7 +53,7 @@ pub(crate) fn explain_open_transaction(
 pub(crate) fn explain_undelivered_markers(
     facts: &NodeObservations,
 ) -> impl Iterator<Item = Explanation> {
-    facts.cluster.markers.iter().take(ALSO_MAX).map(|StuckTransactionMarker { id, participant, error, lasts }| {
+    facts.cluster.stuck_markers.iter().take(LISTED_PER_KIND_MAX).map(|StuckTransactionMarker { id, participant, error, failing_for: lasts }| {
         let advice = if participant.starts_with("partition ") {
 format!("duramen explain {participant}")
 } else {

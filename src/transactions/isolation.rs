@@ -19,24 +19,24 @@ impl PartitionHandle {
         if !self.inner.published.is_bounded() {
             self.readable()?;
         }
-        let settled = self.inner.published.settled();
+        let bounds = self.inner.published.settled();
         // Skip the filtering only if there can be no transaction markers. Tiered objects and restored cold files may
         // contain some even if this replica has never seen a transaction.
-        let is_plain = !settled.has_transactions
+        let is_plain = !bounds.has_transactions
             && self.inner.published.tier().is_none()
             && self.inner.published.history().view().is_none();
         if is_plain || isolation == Isolation::Everything {
-            return self.read_stored(from, settled.high_watermark, max_bytes).await;
+            return self.read_stored(from, bounds.high_watermark, max_bytes).await;
         }
         // Read up to the high watermark and filter afterwards, because the log returns whole entries and the last
         // stable offset may lie inside one. Read nothing if `from` has already reached the last stable offset.
-        let is_held = (settled.stable..settled.high_watermark).contains(&from);
-        let until = if is_held { from } else { settled.high_watermark };
+        let is_unstable = (bounds.stable..bounds.high_watermark).contains(&from);
+        let until = if is_unstable { from } else { bounds.high_watermark };
         let chunk = self.read_stored(from, until, max_bytes).await?;
         filter_visible_batches(
             chunk,
             from,
-            &settled,
+            &bounds,
             isolation == Isolation::CommittedWithMarkers,
             &[],
         )
@@ -48,12 +48,12 @@ impl PartitionHandle {
 pub(crate) fn filter_visible_batches(
     chunk: Chunk,
     from: Offset,
-    settled: &Settled,
+    bounds: &Settled,
     has_markers: bool,
     open: &[(i64, Offset)],
 ) -> Result<Chunk, ReadError> {
-    let next = chunk.next.min(settled.stable).max(from);
-    let aborted = settled.aborted.within(chunk.base..next);
+    let next = chunk.next.min(bounds.stable).max(from);
+    let aborted = bounds.aborted.within(chunk.base..next);
     let mut runs: Vec<Range<usize>> = Vec::new();
     let mut at = 0;
     let mut base = None;
@@ -63,7 +63,7 @@ pub(crate) fn filter_visible_batches(
             BatchHeader::parse(&chunk.batches[at..]).map_err(|error| ReadError::Corrupt {
                 message: format!("a batch at or after offset {from} cannot be read: {error}"),
             })?;
-        if header.base_offset >= settled.stable {
+        if header.base_offset >= bounds.stable {
             break;
         }
         let end = (at + header.length_bytes).min(chunk.batches.len());

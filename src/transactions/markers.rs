@@ -3,7 +3,7 @@
 use super::coordinator::NodeTransactionCoordinators;
 use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
-use duramen_api::transactions::{Participant, TxnOffsetsRequest};
+use duramen_api::transactions::{TransactionParticipant, TxnOffsetsRequest};
 use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
@@ -22,10 +22,10 @@ const RETRIES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(10), Duration::from_millis(500));
 /// The timeout for one participant to store its marker. It is shorter than the calling node's timeout, so that the
 /// caller learns which participant is slow.
-const MARK_MAX: Duration = CALL_MAX.saturating_sub(Duration::from_secs(1));
+const MARKER_WRITE_TIMEOUT: Duration = CALL_MAX.saturating_sub(Duration::from_secs(1));
 
 /// The participants that have not stored their marker, each with the error.
-pub(super) type UndeliveredMarkers = Vec<(Participant, String)>;
+pub(super) type UndeliveredMarkers = Vec<(TransactionParticipant, String)>;
 
 impl NodeTransactionCoordinators {
     /// Delivers the markers, and returns once all are committed. The caller must apply a timeout.
@@ -46,44 +46,52 @@ impl NodeTransactionCoordinators {
         failed: &mut (dyn FnMut(&UndeliveredMarkers) -> bool + Send),
     ) {
         for failures in 0..u32::MAX {
-            let unmarked = self.send_markers(marker, participants).await;
-            if unmarked.is_empty() {
+            let undelivered = self.send_markers(marker, participants).await;
+            if undelivered.is_empty() {
                 break;
             }
-            if !failed(&unmarked) {
+            if !failed(&undelivered) {
                 return;
             }
-            participants = unmarked.into_iter().map(|(participant, _)| participant).collect();
+            participants = undelivered.into_iter().map(|(participant, _)| participant).collect();
             sleep(RETRIES.pause(failures, 0.0)).await;
         }
         // Tell the coordinator that all markers are stored, without waiting for its response. Polling the future once
         // enqueues the request ahead of the producer's next one. If the request is lost, the markers are sent again.
-        let _ = host.request_hint(TransactionCoordinatorRequest::Marked(id, marker)).now_or_never();
+        let _ = host
+            .request_hint(TransactionCoordinatorRequest::MarkersStored(id, marker))
+            .now_or_never();
     }
 
     /// Sends the marker once to the leader of each participant, and returns those that failed.
     async fn send_markers(
         &self,
         marker: Marker,
-        participants: Vec<Participant>,
+        participants: Vec<TransactionParticipant>,
     ) -> UndeliveredMarkers {
-        let mut by_leader: BTreeMap<Option<NodeId>, Vec<Participant>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<Option<NodeId>, Vec<TransactionParticipant>> = BTreeMap::new();
         for participant in participants {
             let leader = match &participant {
-                Participant::Partition(topic, partition) => self.leader((*topic, *partition)),
-                Participant::Group(group) => self.0.groups.coordinator(group),
+                TransactionParticipant::Partition(topic, partition) => {
+                    self.leader((*topic, *partition))
+                }
+                TransactionParticipant::Group(group) => self.0.groups.coordinator(group),
             };
             by_leader.entry(leader).or_default().push(participant);
         }
-        let marking = by_leader.into_iter().map(|(leader, some)| async move {
+        let deliveries = by_leader.into_iter().map(|(leader, led_participants)| async move {
             let errors = match leader {
-                None => vec![Some("no leader is known".into()); some.len()],
-                Some(node) if self.is_me(node) => self.write_local_markers(marker, &some).await,
-                Some(node) => self.client_for_node(node).send_marker(marker, &some).await,
+                None => vec![Some("no leader is known".into()); led_participants.len()],
+                Some(node) if self.is_me(node) => {
+                    self.write_local_markers(marker, &led_participants).await
+                }
+                Some(node) => {
+                    self.client_for_node(node).send_marker(marker, &led_participants).await
+                }
             };
-            some.into_iter().zip(errors).filter_map(|(one, error)| Some((one, error?)))
+            led_participants.into_iter().zip(errors).filter_map(|(one, error)| Some((one, error?)))
         });
-        let failed = join_all(marking).await.into_iter().flatten();
+        let failed = join_all(deliveries).await.into_iter().flatten();
         failed.filter(|(participant, _)| !self.is_deleted(participant)).collect()
     }
 
@@ -91,21 +99,26 @@ impl NodeTransactionCoordinators {
     pub(super) async fn write_local_markers(
         &self,
         marker: Marker,
-        participants: &[Participant],
+        participants: &[TransactionParticipant],
     ) -> Vec<Option<String>> {
         if self.0.topics.control().catalogue().protocol < TRANSACTIONS_SINCE {
             return vec![Some("its node has yet to read the catalogue".into()); participants.len()];
         }
-        let marking = participants.iter().map(|participant| async move {
-            let marked = timeout(MARK_MAX, self.write_marker(marker, participant)).await;
+        let deliveries = participants.iter().map(|participant| async move {
+            let marked =
+                timeout(MARKER_WRITE_TIMEOUT, self.write_marker(marker, participant)).await;
             marked.unwrap_or_else(|_| Err("the marker was not committed in time".into())).err()
         });
-        join_all(marking).await
+        join_all(deliveries).await
     }
 
-    async fn write_marker(&self, marker: Marker, participant: &Participant) -> Result<(), String> {
+    async fn write_marker(
+        &self,
+        marker: Marker,
+        participant: &TransactionParticipant,
+    ) -> Result<(), String> {
         match participant {
-            Participant::Partition(topic, partition) => {
+            TransactionParticipant::Partition(topic, partition) => {
                 let group = GroupId::partition_of(*topic, *partition);
                 let local = self.0.topics.partitions.of_group(group);
                 let replica = local.as_ref().and_then(|local| local.started());
@@ -113,9 +126,9 @@ impl NodeTransactionCoordinators {
                 let stored = async { replica.handle.propose_marker(marker)?.await };
                 stored.await.map(drop).map_err(|error| error.to_string())
             }
-            Participant::Group(group) => {
+            TransactionParticipant::Group(group) => {
                 let request = TxnOffsetsRequest::Mark(marker);
-                let stored = self.0.groups.ask_transactional(group, request, None);
+                let stored = self.0.groups.send_txn_offsets_request(group, request, None);
                 stored.await.map(drop).map_err(|error| error.to_string())
             }
         }
@@ -123,9 +136,9 @@ impl NodeTransactionCoordinators {
 
     /// Returns whether the participant's topic was deleted. Topic ids are assigned in order and never reused, so an id
     /// that the catalogue has assigned but no longer lists belongs to a deleted topic.
-    fn is_deleted(&self, participant: &Participant) -> bool {
+    fn is_deleted(&self, participant: &TransactionParticipant) -> bool {
         let catalogue = self.0.topics.control().catalogue();
-        matches!(participant, Participant::Partition(topic, _)
+        matches!(participant, TransactionParticipant::Partition(topic, _)
             if topic.0 <= catalogue.last_topic && catalogue.topic_name(*topic).is_none())
     }
 }

@@ -21,10 +21,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// The maximum time that a commit waits for a backup.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The interval at which commits in progress are polled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The maximum number of stuck commits that a node reports.
-const NAMED_MAX: usize = 3;
+const REPORTED_COMMITS_MAX: usize = 3;
 
 /// A pause of commits. Commits resume when it is dropped, or after [`PAUSE_MAX`].
 pub(crate) struct CommitPauseGuard {
@@ -45,7 +45,7 @@ impl NodeTransactionCoordinators {
     pub async fn pause(&self) -> Result<CommitPauseGuard, &'static str> {
         let until = Instant::now() + PAUSE_MAX;
         let late = "commits of transactions did not finish within two seconds";
-        let closed = timeout_at(until, Arc::clone(&self.0.commits).write_owned()).await;
+        let closed = timeout_at(until, Arc::clone(&self.0.commit_lock).write_owned()).await;
         let closed = closed.map_err(|_| late)?;
         let (release, mut released) = oneshot::channel();
         tokio::spawn(async move {
@@ -79,7 +79,7 @@ impl NodeTransactionCoordinators {
         let led =
             (0..PARTITIONS).map(|partition| (topic, partition)).filter(|shard| self.leads(*shard));
         let stuck = join_all(led.map(|shard| self.stuck_at(shard))).await;
-        stuck.into_iter().flatten().take(NAMED_MAX).collect()
+        stuck.into_iter().flatten().take(REPORTED_COMMITS_MAX).collect()
     }
 
     /// Returns a description of each stuck commit of one coordinator. To find them, it watches the commits in progress
@@ -90,7 +90,9 @@ impl NodeTransactionCoordinators {
             phases: vec![TransactionPhase::Committing],
             ..TransactionFilter::default()
         };
-        let key = |one: &TransactionDescription| (one.id.clone(), one.producer.id, one.number);
+        let key = |one: &TransactionDescription| {
+            (one.id.clone(), one.producer.id, one.transaction_number)
+        };
         let mut watched: Option<BTreeSet<_>> = None;
         loop {
             let listed = timeout(
@@ -117,7 +119,7 @@ impl NodeTransactionCoordinators {
                 };
                 return left.iter().map(late).collect();
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -147,7 +149,7 @@ impl NodeTransactionCoordinators {
                 Ok((_, TransactionCoordinatorResponse::Listed(listed))) if listed.is_empty() => {
                     return true;
                 }
-                Ok(_) => sleep(LOOK_INTERVAL).await,
+                Ok(_) => sleep(POLL_INTERVAL).await,
                 Err(_) => return false,
             }
         }

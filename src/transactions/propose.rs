@@ -61,9 +61,9 @@ impl PartitionHandle {
     pub(crate) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
         self.readable()?;
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
-        let (answer, answered) = oneshot::channel();
-        let asked = self.inner.raft.tell(ListProducers { answer });
-        asked.map_err(|refused| unavailable(refused.to_string()))?;
-        answered.await.map_err(|_| unavailable("the partition is being recovered".into()))
+        let (response_tx, response_rx) = oneshot::channel();
+        let sent = self.inner.raft.tell(ListProducers { answer: response_tx });
+        sent.map_err(|refused| unavailable(refused.to_string()))?;
+        response_rx.await.map_err(|_| unavailable("the partition is being recovered".into()))
     }
 }

@@ -26,7 +26,8 @@ impl RaftActor {
     /// is so while a Raft snapshot with transactions is being installed. The table then already comes from the
     /// snapshot, and may lack aborted transactions whose records are still in the old log.
     pub(crate) fn is_table_ahead(&self) -> bool {
-        let is_in_flight = self.appending.as_ref().is_some_and(|one| one.installed.is_some());
+        let is_in_flight =
+            self.in_flight_append.as_ref().is_some_and(|one| one.snapshot_index.is_some());
         (is_in_flight || self.writes.install.is_some())
             && self.sequences.committed().has_transactions()
     }
@@ -69,8 +70,8 @@ impl RaftActor {
     /// transaction markers, using the disk's reserve. Otherwise an open transaction would block retention, and the
     /// disk would stay full.
     pub(crate) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
-        let answers = self.proposals.reject_pending_records(full);
-        self.record_outcomes(answers);
+        let responses = self.proposals.reject_pending_records(full);
+        self.record_outcomes(responses);
         if self.proposals.is_empty() {
             return;
         }
@@ -83,7 +84,7 @@ impl RaftActor {
 impl Handler<ListProducers> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, ListProducers { answer }: ListProducers, _: &mut Self::Context) {
+    fn handle(&mut self, ListProducers { answer: response }: ListProducers, _: &mut Self::Context) {
         if self.raft.is_none() {
             return;
         }
@@ -104,6 +105,6 @@ impl Handler<ListProducers> for RaftActor {
             });
         });
         // The caller may have stopped waiting, which is not an error.
-        let _ = answer.send(all);
+        let _ = response.send(all);
     }
 }

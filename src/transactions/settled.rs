@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Once a log holds more aborted transactions than this, the partition removes the records of those transactions.
-const ABORTED_KEPT: usize = 10_000;
+const ABORTED_PURGE_THRESHOLD: usize = 10_000;
 
 /// The transaction state within [`Published`].
 #[derive(Debug, Default)]
@@ -105,12 +105,13 @@ impl Published {
         if has_transactions { stable.min(self.transactions().saved_end()) } else { stable }
     }
 
-    /// Returns whether it is time to remove the records of aborted transactions. It is once more than `ABORTED_KEPT`
+    /// Returns whether it is time to remove the records of aborted transactions. It is once more than `ABORTED_PURGE_THRESHOLD`
     /// such transactions end below the last stable offset.
     pub fn wants_purge(&self, Settled { stable, aborted, .. }: &Settled) -> bool {
         // Do not count transactions below the log's start, which are about to be dropped.
         let start = self.view().map_or(Offset(0), |view| view.start());
-        aborted.count_before(*stable).saturating_sub(aborted.count_before(start)) > ABORTED_KEPT
+        aborted.count_before(*stable).saturating_sub(aborted.count_before(start))
+            > ABORTED_PURGE_THRESHOLD
     }
 }
 

@@ -8,7 +8,7 @@ use crate::hosting::hosts::ServiceHostPlacement;
 use crate::tree::task::{self, TaskStep};
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{
-    CoordinatorScope, Participant, TransactionFilter, TransactionPhase, TransactionsApi,
+    CoordinatorScope, TransactionFilter, TransactionParticipant, TransactionPhase, TransactionsApi,
 };
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
@@ -40,9 +40,9 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The minimum interval between log messages about a transaction marker that cannot be delivered.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval between searches for transactions that block readers.
-const NAMING_INTERVAL: Duration = Duration::from_secs(2);
+const ID_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of long-open transactions whose transactional ids are looked up at a time.
-const NAMED_MAX: usize = 100;
+const ID_LOOKUPS_MAX: usize = 100;
 
 impl NodeTransactionCoordinators {
     /// Spawns the task that runs the transaction coordinators, as a child of `root` and on the Kafka port's thread.
@@ -70,7 +70,7 @@ impl NodeTransactionCoordinators {
         while self.topic().is_none() {
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { std::future::pending().await },
-                () = self.0.wanted.notified() => self.0.hosts.create_missing(&[NAME], PARTITIONS, "transactions", &self.0.logger).await,
+                () = self.0.topic_requested.notified() => self.0.hosts.create_missing(&[NAME], PARTITIONS, "transactions", &self.0.logger).await,
             }
         }
     }
@@ -105,8 +105,8 @@ impl NodeTransactionCoordinators {
                 Some((shard, host, polled.ok()?.ok()?))
             });
             let mut all = TransactionStats::default();
-            for (shard, host, answer) in join_all(polls).await.into_iter().flatten() {
-                let TransactionCoordinatorResponse::Polled(overdue, summary) = answer else {
+            for (shard, host, response) in join_all(polls).await.into_iter().flatten() {
+                let TransactionCoordinatorResponse::Polled(overdue, summary) = response else {
                     continue;
                 };
                 all.ids += summary.ids;
@@ -140,10 +140,10 @@ impl NodeTransactionCoordinators {
         let clock = &self.0.clock;
         let since = clock.monotonic();
         let mut logged = LogThrottle::default();
-        let mut failed = |unmarked: &UndeliveredMarkers| {
+        let mut failed = |undelivered: &UndeliveredMarkers| {
             let lasts = clock.monotonic().saturating_sub(since);
             if lasts >= REPORTED_AFTER
-                && let Some((participant, error)) = unmarked.first()
+                && let Some((participant, error)) = undelivered.first()
             {
                 let participant = self.participant_name(participant);
                 let error = error.clone();
@@ -151,8 +151,12 @@ impl NodeTransactionCoordinators {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
                 }
-                let facts =
-                    StuckTransactionMarker { id: one_line(&id).into(), participant, error, lasts };
+                let facts = StuckTransactionMarker {
+                    id: one_line(&id).into(),
+                    participant,
+                    error,
+                    failing_for: lasts,
+                };
                 self.0.metrics.failures.lock().insert(Arc::clone(&id), facts);
             }
             self.leads(shard)
@@ -163,14 +167,16 @@ impl NodeTransactionCoordinators {
     }
 
     /// Returns a human-readable name of a participant.
-    fn participant_name(&self, participant: &Participant) -> String {
+    fn participant_name(&self, participant: &TransactionParticipant) -> String {
         let catalogue = self.0.topics.control().catalogue();
         match participant {
-            Participant::Partition(topic, partition) => match catalogue.topic_name(*topic) {
-                Some(name) => format!("partition {name}/{partition}"),
-                None => format!("partition {partition} of topic id {}", topic.0),
-            },
-            Participant::Group(group) => format!("group {}", one_line(group)),
+            TransactionParticipant::Partition(topic, partition) => {
+                match catalogue.topic_name(*topic) {
+                    Some(name) => format!("partition {name}/{partition}"),
+                    None => format!("partition {partition} of topic id {}", topic.0),
+                }
+            }
+            TransactionParticipant::Group(group) => format!("group {}", one_line(group)),
         }
     }
 
@@ -179,7 +185,7 @@ impl NodeTransactionCoordinators {
     async fn resolve_open_transaction_ids(&self) {
         let mut before = BTreeSet::new();
         loop {
-            sleep(NAMING_INTERVAL).await;
+            sleep(ID_LOOKUP_INTERVAL).await;
             let oldest = self.0.topics.partitions.all().into_iter().filter_map(|(_, _, local)| {
                 let open = local.started()?.handle.open_transactions().into_iter().next()?;
                 Some((open.producer_id, open.first_offset))
@@ -188,7 +194,7 @@ impl NodeTransactionCoordinators {
             let lasting = now.intersection(&before).map(|(producer, _)| *producer);
             let mut producers: Vec<i64> = lasting.collect();
             producers.dedup();
-            producers.truncate(NAMED_MAX);
+            producers.truncate(ID_LOOKUPS_MAX);
             before = now;
             let mut names = BTreeMap::clone(&self.0.metrics.names.lock());
             names.retain(|producer, _| producers.contains(producer));

@@ -3,7 +3,7 @@
 use crate::frontends::kafka::{Client as KafkaClient, fetch, fetched};
 use crate::harness::binary::{http, run};
 use duramen::api::partition::{PartitionApi, ReadError};
-use duramen::log::scrub::{Files, Step, Verdict};
+use duramen::log::scrub::{FileCheckOutcome, FileCheckStepOutcome, ReplicaFileSet};
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, TestNode, block_on};
@@ -279,12 +279,13 @@ fn a_file_that_is_removed_during_its_check_is_no_damage() {
     create(&cluster, "t", 1, "cleanup=compact");
     fill(&cluster, "t", 0, 2);
     let node = cluster.node(1);
-    let all = Files { log: node.partition("t", 0).published().view().unwrap(), cold: None };
+    let all =
+        ReplicaFileSet { log: node.partition("t", 0).published().view().unwrap(), cold: None };
     let name = all.list().remove(0).name;
     let mut check = all.check(&name).unwrap();
     expect(node, "topic compact t", 0, "");
     node.until("the segment is gone", |_| !all.directory().join(&name).exists());
-    assert_eq!(check.step(), Step::Ended(Verdict::Replaced));
+    assert_eq!(check.step(), FileCheckStepOutcome::Ended(FileCheckOutcome::Replaced));
 }
 
 /// A time index is never synced, so a power cut can leave it empty.
@@ -298,11 +299,12 @@ fn an_incomplete_time_index_is_written_again_and_not_called_damaged() {
     let whole = fs::read(&times).unwrap();
     fs::write(&times, "").unwrap();
     let store = times.with_extension("store");
-    let log = Files { log: node.partition("t", 0).published().view().unwrap(), cold: None };
+    let log =
+        ReplicaFileSet { log: node.partition("t", 0).published().view().unwrap(), cold: None };
     let mut check = log.check(store.file_name().unwrap().to_str().unwrap()).unwrap();
     let mut steps = std::iter::repeat_with(|| check.step());
-    let end = steps.find(|step| matches!(step, Step::Ended(_)));
-    assert!(matches!(end, Some(Step::Ended(Verdict::Intact))), "{end:?}");
+    let end = steps.find(|step| matches!(step, FileCheckStepOutcome::Ended(_)));
+    assert!(matches!(end, Some(FileCheckStepOutcome::Ended(FileCheckOutcome::Intact))), "{end:?}");
     assert!(checked(node, "t").is_empty());
     node.until("the index is as before", |_| fs::read(&times).is_ok_and(|now| now == whole));
 }

@@ -348,9 +348,7 @@ fn a_client_that_sends_nonsense_is_named_with_its_last_mistake() {
             "{}",
             explained.sentence
         );
-        scenario
-            .until_line(&["a client sends invalid requests", "peer=127.0.0.1:"])
-            .await;
+        scenario.until_line(&["a client sends invalid requests", "peer=127.0.0.1:"]).await;
         // Within a stream a refusal is a response, and the call itself succeeds.
         let stream = tokio_stream::iter(vec![nonsense, one_record("good")]);
         let mut answers = bad.produce(stream).await.unwrap().into_inner();

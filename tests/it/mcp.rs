@@ -151,7 +151,10 @@ fn answers_are_bounded_and_continue_without_a_gap() {
     assert_eq!(found, wanted);
 
     let cut = session.answer("read_records", json!({"topic": "log"}));
-    assert_eq!(cut["notes"], json!(["data.records[0].value is truncated after 8192 of 100003 bytes"]));
+    assert_eq!(
+        cut["notes"],
+        json!(["data.records[0].value is truncated after 8192 of 100003 bytes"])
+    );
     let rest = session.answer("read_records", json!({"topic": "log", "skip_bytes": 99_999}));
     assert_eq!(rest["data"]["records"][0]["value"], "xend");
 }

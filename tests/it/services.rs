@@ -24,7 +24,7 @@ pub struct Add {
 
 impl Service for Counters {
     type Request = Add;
-    type Answer = u64;
+    type Response = u64;
     type Key = Box<[u8]>;
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
@@ -37,7 +37,7 @@ impl Service for Counters {
         self.0.get(key).map(|count| count.to_be_bytes().to_vec().into())
     }
 
-    fn lead(&mut self, _: StepTime) {}
+    fn become_leader(&mut self, _: StepTime) {}
 
     fn handle(
         &mut self,
@@ -49,10 +49,10 @@ impl Service for Counters {
         *count += by;
         let answers = vec![(ticket, *count)];
         if by == 0 {
-            return ServiceStep { changes: Vec::new(), answers };
+            return ServiceStep { changes: Vec::new(), responses: answers };
         }
         let value = Some(count.to_be_bytes().to_vec().into());
-        ServiceStep { changes: vec![KeyChange { key: counter.into(), value }], answers }
+        ServiceStep { changes: vec![KeyChange { key: counter.into(), value }], responses: answers }
     }
 
     fn next_tick(&self) -> Option<Duration> {

@@ -15,9 +15,9 @@ const NAME_BYTES_MAX: usize = 63;
 /// Validates a registration request, and adds the service's address to the service directory.
 pub async fn register(
     directory: Option<&dyn DirectoryApi>,
-    asked: pb::RegisterServiceRequest,
+    request: pb::RegisterServiceRequest,
 ) -> Result<pb::RegisterServiceResponse, Refusal> {
-    let pb::RegisterServiceRequest { name, address, ttl_ms } = asked;
+    let pb::RegisterServiceRequest { name, address, ttl_ms } = request;
     let name = parse_service_name(&name)?;
     let address = parse_service_address(&address)?;
     let ttl = Duration::from_millis(ttl_ms);
@@ -38,19 +38,20 @@ pub async fn register(
 /// Validates a request and removes the registrations that it names.
 pub async fn deregister(
     directory: Option<&dyn DirectoryApi>,
-    asked: pb::DeregisterServiceRequest,
+    request: pb::DeregisterServiceRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
-    let service = parse_service_name(&asked.name)?;
-    let address = asked.address.as_deref().map(parse_service_address).transpose()?;
+    let service = parse_service_name(&request.name)?;
+    let address = request.address.as_deref().map(parse_service_address).transpose()?;
     send_directory_request(directory, DirectoryRequest::Deregister { service, address }).await
 }
 
 /// Returns the registrations of one service, or of all services if the name is empty.
 pub async fn list(
     directory: Option<&dyn DirectoryApi>,
-    asked: pb::ListServicesRequest,
+    request: pb::ListServicesRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
-    let service = (!asked.name.is_empty()).then(|| parse_service_name(&asked.name)).transpose()?;
+    let service =
+        (!request.name.is_empty()).then(|| parse_service_name(&request.name)).transpose()?;
     send_directory_request(directory, DirectoryRequest::List { service }).await
 }
 
@@ -58,14 +59,15 @@ async fn send_directory_request(
     directory: Option<&dyn DirectoryApi>,
     request: DirectoryRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
-    let none = || Refusal::not_now("this node is a mirror, which registers no services");
-    let found = directory.ok_or_else(none)?.ask(request).await.map_err(to_rejection)?;
-    let shown = |Registration { service, address, left }| pb::ServiceRegistration {
+    let none =
+        || Refusal::failed_precondition("this node is a mirror, which registers no services");
+    let found = directory.ok_or_else(none)?.send_request(request).await.map_err(to_rejection)?;
+    let to_pb = |Registration { service, address, left }| pb::ServiceRegistration {
         name: service,
         address,
         ends_in_ms: left.as_millis() as u64,
     };
-    Ok(pb::ServiceRegistrations { services: found.into_iter().map(shown).collect() })
+    Ok(pb::ServiceRegistrations { services: found.into_iter().map(to_pb).collect() })
 }
 
 fn parse_service_name(text: &str) -> Result<String, Refusal> {
@@ -89,10 +91,12 @@ fn parse_service_address(text: &str) -> Result<SocketAddr, Refusal> {
 fn to_rejection(error: DirectoryError) -> Refusal {
     match error {
         DirectoryError::Elsewhere(ref leader, _) => {
-            Refusal::elsewhere(leader.clone(), error.to_string())
+            Refusal::redirect(leader.clone(), error.to_string())
         }
         DirectoryError::Busy => Refusal::unavailable(error.to_string()),
-        DirectoryError::NotNow(_) | DirectoryError::Full => Refusal::not_now(error.to_string()),
+        DirectoryError::NotNow(_) | DirectoryError::Full => {
+            Refusal::failed_precondition(error.to_string())
+        }
     }
 }
 

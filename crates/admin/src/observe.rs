@@ -144,7 +144,7 @@ pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
         waited_ns: entry.waited_ns(),
         handled_ns: entry.handled_ns,
         outcome: entry.outcome.name().into(),
-        answer: entry.answer.map(|(answer, _)| answer.name().into()),
+        answer: entry.answer.map(|(response, _)| response.name().into()),
         answered_after_ns: entry.answer.map(|(_, after_ns)| after_ns),
         items: entry.items,
         bytes: entry.bytes,
@@ -153,8 +153,8 @@ pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
 }
 
 /// Returns the subject to explain, which is the node if the request names nothing.
-pub fn subject(asked: Option<pb::explain_request::Subject>) -> Subject {
-    match asked {
+pub fn subject(request: Option<pb::explain_request::Subject>) -> Subject {
+    match request {
         None | Some(pb::explain_request::Subject::Node(_)) => Subject::Node,
         Some(pb::explain_request::Subject::Partition(name)) => Subject::Partition(name),
         Some(pb::explain_request::Subject::Actor(path)) => Subject::Actor(path),
@@ -192,7 +192,7 @@ pub fn log_levels(levels: LogLevels) -> pb::LogLevels {
 
 /// Converts the faults that are injected into DNS responses to protobuf.
 pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
-    let shown = |DnsFaultRule { name, kind, share }: &DnsFaultRule| {
+    let to_pb = |DnsFaultRule { name, kind, share }: &DnsFaultRule| {
         let (fault, delay_ms) = match kind {
             DnsFaultKind::Delay(time) => ("delay", millis(*time)),
             DnsFaultKind::Drop => ("drop", 0),
@@ -201,16 +201,16 @@ pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
         };
         pb::DnsFault { name: name.to_string(), fault: fault.into(), delay_ms, share: *share }
     };
-    pb::DnsFaults { faults: faults.list().iter().map(shown).collect() }
+    pb::DnsFaults { faults: faults.list().iter().map(to_pb).collect() }
 }
 
 /// Validates a DNS fault from a client. The error describes what is invalid.
-pub fn dns_fault(asked: &pb::DnsFault) -> Result<DnsFaultRule, String> {
-    let mut name = Name::from_str_relaxed(&asked.name)
-        .map_err(|error| format!("{:?} is not a valid DNS name: {error}", asked.name))?;
+pub fn dns_fault(request: &pb::DnsFault) -> Result<DnsFaultRule, String> {
+    let mut name = Name::from_str_relaxed(&request.name)
+        .map_err(|error| format!("{:?} is not a valid DNS name: {error}", request.name))?;
     name.set_fqdn(true);
-    let delay = Duration::from_millis(asked.delay_ms);
-    let kind = match asked.fault.as_str() {
+    let delay = Duration::from_millis(request.delay_ms);
+    let kind = match request.fault.as_str() {
         "delay" if delay > DELAY_MAX => {
             return Err(format!(
                 "a delay of {delay:?} is too long; at most {DELAY_MAX:?} are accepted"
@@ -222,10 +222,13 @@ pub fn dns_fault(asked: &pb::DnsFault) -> Result<DnsFaultRule, String> {
         "fail" => DnsFaultKind::Fail,
         other => return Err(format!("{other:?} is not one of delay, drop, truncate and fail")),
     };
-    if !(asked.share > 0.0 && asked.share <= 1.0) {
-        return Err(format!("the share is {}; it must be more than 0 and at most 1", asked.share));
+    if !(request.share > 0.0 && request.share <= 1.0) {
+        return Err(format!(
+            "the share is {}; it must be more than 0 and at most 1",
+            request.share
+        ));
     }
-    Ok(DnsFaultRule { name, kind, share: asked.share })
+    Ok(DnsFaultRule { name, kind, share: request.share })
 }
 
 fn millis(time: Duration) -> u64 {

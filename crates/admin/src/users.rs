@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The maximum time that a response waits for a change to take effect on this node.
-const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry delay suggested to a client when the controller has not confirmed that this node's users and quotas are
 /// current.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -59,15 +59,15 @@ async fn audit_and_await_change(
     control: &dyn ControlApi,
     auth: &AuthContext,
     what: String,
-    answer: Answering<Outcome>,
+    response: Answering<Outcome>,
     time: Duration,
 ) -> Result<(), ControlError> {
     let late = || ControlError::Unknown {
         message: "the deadline passed before the change was made; it may still be applied".into(),
     };
-    await_and_audit(auth, what, answer, time, late).await?;
+    await_and_audit(auth, what, response, time, late).await?;
     // A timeout is not an error, because the change is already made.
-    let _ = timeout(IN_FORCE_MAX, auth.until_users_in_force(control.users().generation)).await;
+    let _ = timeout(APPLY_TIMEOUT, auth.wait_for_users(control.users().generation)).await;
     Ok(())
 }
 

@@ -70,19 +70,19 @@ pub struct Addresses {
     presence: PresenceBoard,
     /// The member addresses that this node received when it joined the cluster, or knew before it restarted. They are
     /// used only for nodes that are missing from the catalogue.
-    listed: Mutex<BTreeMap<NodeId, NodeLocation>>,
+    fallback_locations: Mutex<BTreeMap<NodeId, NodeLocation>>,
 }
 
 impl Addresses {
     /// Creates a lookup that reads addresses from the catalogue and from gossip.
     pub fn new(control: Arc<dyn ControlApi>, presence: PresenceBoard) -> Self {
-        Self { control, presence, listed: Mutex::default() }
+        Self { control, presence, fallback_locations: Mutex::default() }
     }
 
     /// Sets the fallback addresses, which this node received when it joined the cluster or knew before it restarted.
     /// This method must be called before the replicators are started.
     pub fn set_listed(&self, members: impl IntoIterator<Item = (NodeId, NodeLocation)>) {
-        *self.listed.lock() = members.into_iter().collect();
+        *self.fallback_locations.lock() = members.into_iter().collect();
     }
 
     /// Records that this node has been removed from the cluster, as reported by another member.
@@ -96,7 +96,7 @@ impl Addresses {
             Some(known) if known.state == NodeState::Removed => MemberState::Removed,
             Some(known) => MemberState::Member { uuid: known.uuid.clone() },
             None => {
-                let listed = self.listed.lock();
+                let listed = self.fallback_locations.lock();
                 listed.get(&node).map_or(MemberState::Unknown, |place| MemberState::Member {
                     uuid: place.uuid.clone(),
                 })
@@ -109,7 +109,7 @@ impl Addresses {
         match self.control.catalogue().nodes.get(&node) {
             Some(known) => Some(known.name.clone()),
             None => {
-                let listed = self.listed.lock();
+                let listed = self.fallback_locations.lock();
                 listed.get(&node).map(|place| place.name.clone()).filter(|name| !name.is_empty())
             }
         }
@@ -117,7 +117,7 @@ impl Addresses {
 
     /// Returns all members with their addresses, including this node.
     pub fn members(&self) -> BTreeMap<NodeId, NodeLocation> {
-        let mut members = self.listed.lock().clone();
+        let mut members = self.fallback_locations.lock().clone();
         for (node, known) in &self.control.catalogue().nodes {
             if known.state == NodeState::Removed {
                 members.remove(node);

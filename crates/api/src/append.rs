@@ -26,7 +26,7 @@ pub enum AppendRequest {
         raw: Bytes,
         /// The number of the transaction to which the coordinator has added this partition. With `None`, the batch
         /// joins the producer's open transaction.
-        number: Option<u32>,
+        transaction_number: Option<u32>,
         /// Whether the producer may continue at this batch's sequence number if the partition has no state for it.
         may_resume: bool,
     },
@@ -36,18 +36,18 @@ pub enum AppendRequest {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// A record's timestamp is outside the limits of its topic; nothing was stored.
-    #[error("{INVALID_TIMESTAMP}{why}")]
+    #[error("{INVALID_TIMESTAMP}{reason}")]
     InvalidTimestamp {
         /// A message that states the timestamp and the limit that it violates.
-        why: String,
+        reason: String,
     },
     /// The batch conflicts with its producer's transaction; nothing was stored.
-    #[error("{}{why}", fault.prefix())]
+    #[error("{}{reason}", fault.prefix())]
     Transaction {
         /// The kind of conflict.
         fault: TransactionFault,
         /// A message that names the producer and says what it should do.
-        why: String,
+        reason: String,
     },
     /// Any other failure, represented by the library's public error type.
     #[error(transparent)]
@@ -67,8 +67,8 @@ impl AppendError {
 impl From<AppendError> for ProduceError {
     fn from(error: AppendError) -> Self {
         match error {
-            AppendError::InvalidTimestamp { why } => Self::invalid_timestamp(&why),
-            AppendError::Transaction { fault, why } => fault.error(&why),
+            AppendError::InvalidTimestamp { reason } => Self::invalid_timestamp(&reason),
+            AppendError::Transaction { fault, reason } => fault.error(&reason),
             AppendError::Other(error) => error,
         }
     }
@@ -80,9 +80,9 @@ impl From<ProduceError> for AppendError {
     fn from(error: ProduceError) -> Self {
         let text_after = |prefix: &str| error.to_string().replacen(prefix, "", 1);
         if error.is_invalid_timestamp() {
-            Self::InvalidTimestamp { why: text_after(INVALID_TIMESTAMP) }
+            Self::InvalidTimestamp { reason: text_after(INVALID_TIMESTAMP) }
         } else if let Some(fault) = error.transaction_fault() {
-            Self::Transaction { fault, why: text_after(fault.prefix()) }
+            Self::Transaction { fault, reason: text_after(fault.prefix()) }
         } else {
             Self::Other(error)
         }
@@ -95,10 +95,10 @@ mod tests {
 
     #[test]
     fn each_case_survives_the_conversion_to_the_released_error() {
-        let of_transaction = |fault| AppendError::Transaction { fault, why: "why".into() };
+        let of_transaction = |fault| AppendError::Transaction { fault, reason: "why".into() };
         for (error, released_message) in [
             (
-                AppendError::InvalidTimestamp { why: "why".into() },
+                AppendError::InvalidTimestamp { reason: "why".into() },
                 "a record's timestamp is out of range: why",
             ),
             (

@@ -37,7 +37,7 @@ pub struct NodeCondition {
 
 /// A problem that makes a node a worse leader than others, ordered from least to most serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Handicap {
+pub enum NodeImpairment {
     /// The node is healthy.
     None,
     /// The node has only recently recovered. It keeps the partitions that it leads, but does not take any back yet.
@@ -52,23 +52,23 @@ pub enum Handicap {
 
 impl NodeCondition {
     /// Returns the most serious handicap of the node.
-    pub fn handicap(&self) -> Handicap {
+    pub fn handicap(&self) -> NodeImpairment {
         if self.is_disk_stalled {
-            Handicap::StalledDisk
+            NodeImpairment::StalledDisk
         } else if self.ports_out_of_service.contains(KAFKA_PORT) {
-            Handicap::KafkaPort
+            NodeImpairment::KafkaPort
         } else if self.is_disk_slow {
-            Handicap::SlowDisk
+            NodeImpairment::SlowDisk
         } else if self.is_on_probation {
-            Handicap::Probation
+            NodeImpairment::Probation
         } else {
-            Handicap::None
+            NodeImpairment::None
         }
     }
 
     /// Returns whether the node must hand its leaderships over to healthier nodes.
     pub fn must_hand_over(&self) -> bool {
-        self.handicap() > Handicap::Probation
+        self.handicap() > NodeImpairment::Probation
     }
 
     /// Whether the node's replica of `group` can store records.
@@ -78,7 +78,7 @@ impl NodeCondition {
 
     /// Returns whether the node's replica of `group` counts as in sync for Kafka clients.
     pub fn is_in_sync(&self, group: GroupId) -> bool {
-        self.can_store(group) && self.handicap() < Handicap::KafkaPort
+        self.can_store(group) && self.handicap() < NodeImpairment::KafkaPort
     }
 
     /// Returns the reason why the node should not lead `group`, as a phrase such as "its disk is full".
@@ -96,14 +96,14 @@ impl NodeCondition {
             return Some("its disk is full");
         }
         match self.handicap() {
-            Handicap::StalledDisk => Some("its disk has stalled"),
+            NodeImpairment::StalledDisk => Some("its disk has stalled"),
             handicap if handicap <= leader.handicap() => None,
-            Handicap::KafkaPort => Some("its Kafka port is quarantined"),
-            Handicap::SlowDisk => Some("its disk is slow"),
-            Handicap::Probation => Some(
+            NodeImpairment::KafkaPort => Some("its Kafka port is quarantined"),
+            NodeImpairment::SlowDisk => Some("its disk is slow"),
+            NodeImpairment::Probation => Some(
                 "it was unhealthy recently, and leads again once it has been healthy for a while",
             ),
-            Handicap::None => None,
+            NodeImpairment::None => None,
         }
     }
 }
@@ -111,30 +111,30 @@ impl NodeCondition {
 /// The conditions of all nodes, as far as this node knows. Callable from any thread.
 #[derive(Debug, Default)]
 pub struct NodeConditions {
-    own: watch::Sender<Arc<NodeCondition>>,
+    local: watch::Sender<Arc<NodeCondition>>,
     /// A lock-free copy of this node's `is_disk_stalled`, which replicas read for each message.
-    is_own_disk_stalled: AtomicBool,
+    is_local_disk_stalled: AtomicBool,
     /// Whether any node in `unwell` has a full disk. The flag is cached here because leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
     /// The conditions of all unhealthy nodes, including this one.
-    unwell: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
-    well: Arc<NodeCondition>,
+    unhealthy: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
+    healthy: Arc<NodeCondition>,
 }
 
 impl NodeConditions {
     /// Returns the condition of this node.
     pub fn own(&self) -> Arc<NodeCondition> {
-        Arc::clone(&self.own.borrow())
+        Arc::clone(&self.local.borrow())
     }
 
     /// Returns this node's [`NodeCondition::is_disk_stalled`] without taking a lock.
     pub fn is_own_disk_stalled(&self) -> bool {
-        self.is_own_disk_stalled.load(Ordering::Relaxed)
+        self.is_local_disk_stalled.load(Ordering::Relaxed)
     }
 
     /// Subscribes to changes of this node's condition.
     pub fn watch_own(&self) -> watch::Receiver<Arc<NodeCondition>> {
-        self.own.subscribe()
+        self.local.subscribe()
     }
 
     /// Publishes the condition of this node. `me` is `None` until the node is a member of a cluster.
@@ -142,21 +142,21 @@ impl NodeConditions {
         if let Some(me) = me {
             self.learn(me, condition.clone());
         }
-        self.is_own_disk_stalled.store(condition.is_disk_stalled, Ordering::Relaxed);
+        self.is_local_disk_stalled.store(condition.is_disk_stalled, Ordering::Relaxed);
         if *self.own() != condition {
-            self.own.send_replace(Arc::new(condition));
+            self.local.send_replace(Arc::new(condition));
         }
     }
 
     /// Returns the last condition that a member reported, even if the member is now unreachable.
     pub fn of(&self, node: NodeId) -> Arc<NodeCondition> {
-        Arc::clone(self.unwell.read().get(&node).unwrap_or(&self.well))
+        Arc::clone(self.unhealthy.read().get(&node).unwrap_or(&self.healthy))
     }
 
     /// Records the condition that a cluster member has reported about itself.
     pub fn learn(&self, node: NodeId, condition: NodeCondition) {
-        let mut unwell = self.unwell.write();
-        if condition == *self.well {
+        let mut unwell = self.unhealthy.write();
+        if condition == *self.healthy {
             unwell.remove(&node);
         } else {
             unwell.insert(node, Arc::new(condition));
@@ -172,7 +172,7 @@ impl NodeConditions {
 
     /// Returns the conditions of all nodes that currently report a problem.
     pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeCondition>> {
-        self.unwell.read().clone()
+        self.unhealthy.read().clone()
     }
 }
 

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// How often a leader checks whether it has stepped down, while it waits for a majority to confirm its leadership.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum time that a request waits for this node to catch up with the catalogue.
 const CATALOGUE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub async fn confirm_leadership<P: PartitionApi>(
 ) -> Result<Offset, ConfirmLeadershipError> {
     let mut read = pin!(partition.read_index());
     loop {
-        let end = tokio::time::timeout(LOOK_INTERVAL, &mut read).await;
+        let end = tokio::time::timeout(POLL_INTERVAL, &mut read).await;
         if partition.leads() != Some(term) {
             return Err(ConfirmLeadershipError::NotLeader);
         }
@@ -68,7 +68,8 @@ pub async fn catch_up_if_unknown(
     topic: &str,
     partition: u32,
 ) -> Result<(), TopicError> {
-    if topics.may_lack(topic, partition) && !is_confirmed(topics.confirm_catalogue()).await {
+    if topics.may_be_stale_for(topic, partition) && !is_confirmed(topics.confirm_catalogue()).await
+    {
         return Err(TopicError::NotKnownYet { topic: topic.into() });
     }
     Ok(())

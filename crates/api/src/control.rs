@@ -114,7 +114,7 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     fn change_here(&self, command: Bytes) -> Answering<Answered<Bytes>>;
 
     /// Lets a new node join the cluster, if this node leads the controller.
-    fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>>;
+    fn join_here(&self, request: NodeJoinRequest) -> Answering<Answered<Joined>>;
 
     /// Marks this node as removed in its own catalogue, after a member reported the removal. The removal record itself
     /// may never arrive, because a removed node receives no more records. Removal is final, so one member's report is

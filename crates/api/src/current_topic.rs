@@ -8,7 +8,7 @@
 
 use super::confirm::{catch_up_if_unknown, is_confirmed};
 use super::keys::KeyedTopic;
-use super::topics::{Found, TopicError, Topics};
+use super::topics::{PartitionLookup, TopicError, Topics};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 
@@ -85,7 +85,9 @@ impl CurrentTopic {
     pub async fn forwarded(topics: &Topics, name: &str, id: u32) -> Result<Self, ResolveError> {
         // If the topic is a key-value table, this node's catalogue entry cannot be stale, because a table's partition
         // count never changes. Other topics can gain partitions or become tables.
-        if let Some(table) = topics.keyed(name).filter(|known| known.id == id && known.is_table) {
+        if let Some(table) =
+            topics.keyed_topic(name).filter(|known| known.id == id && known.is_table)
+        {
             return Ok(Self(table));
         }
         let current = Self::confirm(topics, name).await?;
@@ -126,7 +128,7 @@ impl TopicToRead {
 }
 
 fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicError> {
-    match topics.keyed(name) {
+    match topics.keyed_topic(name) {
         Some(topic) => Ok(topic),
         None => {
             // This lookup is made only for its error message, which lists the existing topics if the catalogue is
@@ -147,14 +149,14 @@ pub fn partition_by_id(
     name: &str,
     id: u32,
     partition: u32,
-) -> Result<Found, ResolveError> {
+) -> Result<PartitionLookup, ResolveError> {
     // Replicas start and stop on another thread, so the topic id is checked both before and after the lookup.
     let has_other_replica = || ![0, id].contains(&topics.topic_id(name, partition));
     let had_other_replica = has_other_replica();
     let found = topics.partition(name, partition);
     let is_recreated = match &found {
         Ok(_) => had_other_replica || has_other_replica(),
-        Err(_) => topics.keyed(name).is_some_and(|listed| listed.id != id),
+        Err(_) => topics.keyed_topic(name).is_some_and(|listed| listed.id != id),
     };
     if is_recreated {
         return Err(ResolveError::Recreated { topic: name.into() });

@@ -53,7 +53,7 @@ pub type DirectoryResult = Result<Vec<Registration>, DirectoryError>;
 /// Registers and finds services. Callable from any thread.
 pub trait DirectoryApi: fmt::Debug + Send + Sync {
     /// Executes a directory request. The future resolves once any changes that the request makes are stored.
-    fn ask(
+    fn send_request(
         &self,
         request: DirectoryRequest,
     ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>>;

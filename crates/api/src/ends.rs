@@ -65,21 +65,21 @@ impl PartitionExtent {
 pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
     /// Returns the end offset of each partition that this node leads, and `None` for the other partitions. The end
     /// offset is one past the newest committed record.
-    fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>>;
+    fn local_end_offsets(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>>;
 
     /// Returns the end offset of each partition from its leader, or `None` where the leader is unreachable.
-    fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture;
+    fn end_offsets(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture;
 
-    /// Like [`EndOffsetsApi::here`], but also returns each partition's start offset and the requested record's
+    /// Like [`EndOffsetsApi::local_end_offsets`], but also returns each partition's start offset and the requested record's
     /// timestamp. At most [`TIMES_MAX`] timestamps are read.
-    fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
-        let partitions: Vec<_> = sought.into_iter().map(|(at, _)| at).collect();
-        Box::pin(std::future::ready(extents_from_ends(self.here(&partitions))))
+    fn local_extents(&self, queries: Vec<ExtentQuery>) -> PartitionExtentsFuture {
+        let partitions: Vec<_> = queries.into_iter().map(|(at, _)| at).collect();
+        Box::pin(std::future::ready(extents_from_ends(self.local_end_offsets(&partitions))))
     }
 
-    /// Returns the extent of each partition from its leader, as [`EndOffsetsApi::ends`] does for end offsets.
-    fn extents(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
-        let ends = self.ends(sought.into_iter().map(|(at, _)| at).collect());
+    /// Returns the extent of each partition from its leader, as [`EndOffsetsApi::end_offsets`] does for end offsets.
+    fn extents(&self, queries: Vec<ExtentQuery>) -> PartitionExtentsFuture {
+        let ends = self.end_offsets(queries.into_iter().map(|(at, _)| at).collect());
         Box::pin(async move { extents_from_ends(ends.await) })
     }
 

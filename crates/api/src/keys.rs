@@ -78,12 +78,12 @@ pub struct KeyWrite {
     /// The precondition, or `None` for an unconditional write.
     pub condition: Option<Condition>,
     /// The producer id and sequence number that make the write idempotent. Neither may be negative.
-    pub number: Option<(i64, i32)>,
+    pub producer_sequence: Option<(i64, i32)>,
 }
 
 /// The outcome of a [`KeyWrite`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Written {
+pub enum KeyWriteOutcome {
     /// The record was stored, by this request or by an earlier request with the same sequence number.
     Stored(Ack),
     /// The condition does not hold. Contains the offset of the key's value, or `None` if the key does not exist.
@@ -140,8 +140,8 @@ mod tests {
     fn a_version_names_only_its_own_record() {
         let topic = KeyedTopic::new("first", 5, 3, true);
         for seed in 0..1000 {
-            let mut chance = Chance::new(seed);
-            let offset = Offset(chance.next_u64() >> chance.below(64));
+            let mut rng = Chance::new(seed);
+            let offset = Offset(rng.next_u64() >> rng.below(64));
             let version = topic.version(1, offset);
             assert_eq!(topic.if_version(1, &version), Condition::At(offset));
             for (other, partition) in [
@@ -152,8 +152,8 @@ mod tests {
                 assert_eq!(other.if_version(partition, &version), Condition::Never);
             }
             let mut changed = version.clone();
-            let at = chance.below(version.len() as u64 + 1) as usize;
-            changed.insert(at, ['0', '-', '+', 'é', ' '][chance.below(5) as usize]);
+            let at = rng.below(version.len() as u64 + 1) as usize;
+            changed.insert(at, ['0', '-', '+', 'é', ' '][rng.below(5) as usize]);
             assert_ne!(
                 topic.if_version(1, &changed),
                 Condition::At(offset),

@@ -2,7 +2,7 @@
 //! groups, the node relies on reports from the nodes that lead them.
 
 use super::conditions::NodeConditions;
-use super::names::Names;
+use super::names::NodeNameLookup;
 use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub use KnownLeader as Known;
 
 /// The maximum number of this node's replicas that may stand for election at once. A thousand concurrent elections
 /// would slow each other down until all of them time out and restart.
-const STANDING_MAX: usize = 32;
+const CONCURRENT_ELECTIONS_MAX: usize = 32;
 
 /// How long a response may be delayed so that it can name a newly elected leader. The time is counted from the start of
 /// the election.
@@ -38,11 +38,11 @@ pub struct Leadership {
     clock: Arc<dyn Clock>,
     /// A counter that increases at each change of the table, to wake subscribers.
     changes: watch::Sender<u64>,
-    standing: Arc<AtomicUsize>,
+    election_permits_in_use: Arc<AtomicUsize>,
     /// The monotonic time, in milliseconds, until which this node is considered starved of CPU. It is extended whenever
     /// one of the node's timers fires late.
     starved_until_ms: AtomicU64,
-    names: Names,
+    names: NodeNameLookup,
     conditions: NodeConditions,
 }
 
@@ -76,7 +76,8 @@ impl Default for Leadership {
 impl Leadership {
     /// Creates an empty table.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let (known, leaderless, elections, standing, starved_until_ms, names) = Default::default();
+        let (known, leaderless, elections, election_permits_in_use, starved_until_ms, names) =
+            Default::default();
         let changes = watch::channel(0).0;
         let conditions = NodeConditions::default();
         Self {
@@ -85,7 +86,7 @@ impl Leadership {
             elections,
             clock,
             changes,
-            standing,
+            election_permits_in_use,
             starved_until_ms,
             names,
             conditions,
@@ -100,7 +101,7 @@ impl Leadership {
 
     /// Returns the lookup that maps node ids to node names.
     #[doc(hidden)]
-    pub fn names(&self) -> &Names {
+    pub fn names(&self) -> &NodeNameLookup {
         &self.names
     }
 
@@ -151,9 +152,9 @@ impl Leadership {
     /// Returns a permit for a local replica to stand for election, or `None` while too many replicas hold one. The
     /// controller's replica always gets a permit, because all other groups depend on the controller.
     pub fn stand(&self, group: GroupId) -> Option<ElectionPermit> {
-        let before = self.standing.fetch_add(1, Ordering::AcqRel);
-        let standing = ElectionPermit(Arc::clone(&self.standing));
-        (before < STANDING_MAX || group == GroupId::CONTROLLER).then_some(standing)
+        let before = self.election_permits_in_use.fetch_add(1, Ordering::AcqRel);
+        let standing = ElectionPermit(Arc::clone(&self.election_permits_in_use));
+        (before < CONCURRENT_ELECTIONS_MAX || group == GroupId::CONTROLLER).then_some(standing)
     }
 
     /// Records a report about the leader of a Raft group. A report from an older term is ignored. A report without a
@@ -252,7 +253,8 @@ mod tests {
     #[test]
     fn so_many_stand_for_election_at_a_time_and_the_controller_always_may() {
         let table = Leadership::default();
-        let mut standing: Vec<_> = (0..STANDING_MAX).map(|_| table.stand(GroupId::LOG)).collect();
+        let mut standing: Vec<_> =
+            (0..CONCURRENT_ELECTIONS_MAX).map(|_| table.stand(GroupId::LOG)).collect();
         assert!(standing.iter().all(Option::is_some));
         assert!(table.stand(GroupId::LOG).is_none());
         assert!(table.stand(GroupId::CONTROLLER).is_some());

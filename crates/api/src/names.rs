@@ -7,9 +7,9 @@ use tokio::sync::watch;
 
 /// Looks up node names in the latest catalogue. Clones share their state. Callable from any thread.
 #[derive(Debug, Clone, Default)]
-pub struct Names(Arc<OnceLock<watch::Receiver<Arc<Catalogue>>>>);
+pub struct NodeNameLookup(Arc<OnceLock<watch::Receiver<Arc<Catalogue>>>>);
 
-impl Names {
+impl NodeNameLookup {
     /// Sets the catalogue subscription from which node names are read. No names are known until this method has been
     /// called. Only the first call has an effect.
     pub fn follow(&self, catalogue: watch::Receiver<Arc<Catalogue>>) {

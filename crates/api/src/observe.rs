@@ -186,7 +186,7 @@ pub trait Explainer: Send + Sync + 'static {
 
     /// Returns a human-readable description of the resources that the component at this path manages, if there is
     /// anything to report.
-    fn content(&self, _path: &str) -> Option<String> {
+    fn describe_resources(&self, _path: &str) -> Option<String> {
         None
     }
 }

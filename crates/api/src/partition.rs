@@ -4,7 +4,7 @@
 
 use super::append::{AppendError, AppendRequest};
 use super::current_topic::{CurrentTopic, TopicToRead};
-use super::keys::{KeyError, KeyWrite, Written};
+use super::keys::{KeyError, KeyWrite, KeyWriteOutcome};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
@@ -76,7 +76,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
             AppendRequest::Records(records) => self.propose_records(records),
             AppendRequest::Batches(raw) => self.propose_batches(raw),
             AppendRequest::Resumed(raw) => self.propose_resumed(raw),
-            AppendRequest::Transactional { raw, number, may_resume } => {
+            AppendRequest::Transactional { raw, transaction_number: number, may_resume } => {
                 self.propose_transactional(raw, number, may_resume)
             }
         };
@@ -233,7 +233,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         &self,
         _write: KeyWrite,
         _topic: CurrentTopic,
-    ) -> impl Future<Output = Result<Written, KeyError>> + Send {
+    ) -> impl Future<Output = Result<KeyWriteOutcome, KeyError>> + Send {
         std::future::ready(Err(KeyError::unsupported()))
     }
 

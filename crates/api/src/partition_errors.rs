@@ -109,8 +109,8 @@ pub enum SequenceFault {
 
 impl ProduceError {
     /// Creates the error for a record whose timestamp is outside the limits of its topic.
-    pub fn invalid_timestamp(why: &str) -> Self {
-        Self::Invalid { message: format!("{INVALID_TIMESTAMP}{why}") }
+    pub fn invalid_timestamp(reason: &str) -> Self {
+        Self::Invalid { message: format!("{INVALID_TIMESTAMP}{reason}") }
     }
 
     /// Returns whether this error was created by `invalid_timestamp`.

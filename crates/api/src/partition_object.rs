@@ -2,7 +2,7 @@
 
 use super::append::{AppendError, AppendRequest};
 use super::current_topic::{CurrentTopic, TopicToRead};
-use super::keys::{KeyError, KeyWrite, Written};
+use super::keys::{KeyError, KeyWrite, KeyWriteOutcome};
 use super::partition::{
     Chunk, Isolation, Page, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
     RecordFault,
@@ -141,7 +141,7 @@ forward_methods! {
         fn read_page(
             &self, from: Offset, max_records: usize, max_bytes: usize
         ) -> Result<Page, ReadError>;
-        fn write_key(&self, write: KeyWrite, topic: CurrentTopic) -> Result<Written, KeyError>;
+        fn write_key(&self, write: KeyWrite, topic: CurrentTopic) -> Result<KeyWriteOutcome, KeyError>;
         fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError>;
         fn read_index(&self) -> Result<Offset, ReadError>;
     }

@@ -50,8 +50,8 @@ impl TransactionFault {
     }
 
     /// Creates the error that is returned to the producer.
-    pub fn error(self, why: &str) -> ProduceError {
-        ProduceError::Invalid { message: format!("{}{why}", self.prefix()) }
+    pub fn error(self, reason: &str) -> ProduceError {
+        ProduceError::Invalid { message: format!("{}{reason}", self.prefix()) }
     }
 }
 

@@ -53,7 +53,7 @@ pub struct Readers {
     open: Mutex<BTreeMap<u64, ReaderStatus>>,
     /// The readers to wake at the partition's next change. Maps each reader's number to its change set, and to the slot
     /// that represents this partition in that set.
-    watching: Mutex<BTreeMap<u64, (Arc<ChangeSet>, u32)>>,
+    change_watchers: Mutex<BTreeMap<u64, (Arc<ChangeSet>, u32)>>,
     gone: OnceLock<Gone>,
     is_left_behind: AtomicBool,
 }
@@ -79,7 +79,7 @@ impl Readers {
     /// Wakes the readers that registered with [`Reader::mark_at_change`]. Must be called after every change that a
     /// reader could see: a change of the partition's offsets, role or state, or a completed load from the object store.
     pub fn changed(&self) {
-        let mut watching = self.watching.lock();
+        let mut watching = self.change_watchers.lock();
         // Pop the entries one by one, so that the map's allocation can be reused. `clear` would free it.
         while let Some((_, (changes, slot))) = watching.pop_first() {
             changes.mark(slot);
@@ -141,7 +141,7 @@ impl Reader {
     /// partition's state, so that no change is missed. The notification fires only once, so an inactive reader adds no
     /// cost to later appends.
     pub fn mark_at_change(&self, changes: &Arc<ChangeSet>, slot: u32) {
-        self.readers.watching.lock().insert(self.number, (Arc::clone(changes), slot));
+        self.readers.change_watchers.lock().insert(self.number, (Arc::clone(changes), slot));
     }
 
     /// Sets what the reader waits for from now on, and its next offset.
@@ -167,7 +167,7 @@ impl fmt::Debug for Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         self.readers.lock().remove(&self.number);
-        self.readers.watching.lock().remove(&self.number);
+        self.readers.change_watchers.lock().remove(&self.number);
     }
 }
 

@@ -15,7 +15,7 @@ pub struct NodeInfo {
 
 /// The condition of a subsystem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
+pub enum SubsystemCondition {
     /// The subsystem is fully working.
     Ready,
     /// The subsystem is partly working, for example because a quarantined partition is read-only. The node stays in
@@ -25,7 +25,7 @@ pub enum Condition {
     NotReady,
 }
 
-impl Condition {
+impl SubsystemCondition {
     /// Returns the name used in API responses.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -43,7 +43,7 @@ pub struct SubsystemStatus {
     /// The subsystem's name, as in the supervision tree.
     pub subsystem: String,
     /// The subsystem's condition.
-    pub condition: Condition,
+    pub condition: SubsystemCondition,
     /// The reason why the subsystem is degraded or not ready. Empty otherwise.
     pub reason: String,
 }
@@ -56,6 +56,6 @@ pub trait Readiness: Send + Sync + 'static {
 
     /// Returns whether the node can serve requests at all. Called many times per second.
     fn is_ready(&self) -> bool {
-        self.readiness().iter().all(|part| part.condition != Condition::NotReady)
+        self.readiness().iter().all(|part| part.condition != SubsystemCondition::NotReady)
     }
 }

@@ -48,13 +48,13 @@ pub trait TopicsApi: Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the topic name is invalid, the topic is unknown, or the partition is unknown, checked in this order.
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError>;
+    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError>;
 
     /// The partitions of a topic on this node, with their status. Includes those that could not be started.
     ///
     /// # Errors
     /// Returns the same errors as [`TopicsApi::partition`].
-    fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError>;
+    fn local_partitions(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError>;
 
     /// Returns the compaction status of a partition's local replica. Returns `None` if the replica has no cold files
     /// (the output of compaction), and is not configured to create any.
@@ -64,7 +64,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
 
     /// If the partition is electing a leader, waits briefly for the result.
-    fn until_elected(
+    fn wait_for_election(
         &self,
         topic: &str,
         partition: u32,
@@ -88,10 +88,10 @@ pub trait TopicsApi: Send + Sync + 'static {
     }
 
     /// The nodes, topics and leaders, from which a client learns where to send its requests.
-    fn cluster(&self) -> ClusterView;
+    fn cluster(&self) -> ClusterTopology;
 
     /// Returns the nodes of the cluster view.
-    fn nodes(&self) -> Vec<NodeAt> {
+    fn nodes(&self) -> Vec<NodeEndpoint> {
         self.cluster().nodes
     }
 
@@ -99,14 +99,14 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool;
 
     /// Returns whether this node cannot reach a majority of the nodes. The other nodes may then be serving without it.
-    fn is_cut_off(&self) -> bool {
+    fn is_isolated(&self) -> bool {
         is_minority(&self.nodes())
     }
 
     /// Returns the nodes to advertise to clients. These are normally the reachable nodes. If this node is cut off from
     /// the majority, it cannot tell which nodes are up. It then returns all of them, because clients forget any node
     /// that is not advertised.
-    fn nodes_for_clients(&self) -> Vec<NodeAt> {
+    fn nodes_for_clients(&self) -> Vec<NodeEndpoint> {
         let mut nodes = self.nodes();
         if !is_minority(&nodes) {
             nodes.retain(|node| node.is_there);
@@ -115,7 +115,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     }
 
     /// Returns the time since an unreachable node's gossip state last changed, or `None` if that is unknown.
-    fn absent_for(&self, node: NodeId) -> Option<Duration>;
+    fn unreachable_for(&self, node: NodeId) -> Option<Duration>;
 
     /// Returns the health of a node's disk, ports and replicas, as that node last reported it.
     #[doc(hidden)]
@@ -128,14 +128,14 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// Returns the topic properties that are needed to read or write by key.
     #[doc(hidden)]
-    fn keyed(&self, name: &str) -> Option<KeyedTopic>;
+    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic>;
 
     /// Returns whether the cluster view includes every change that was committed before this node started.
     fn is_current(&self) -> bool;
 
     /// Returns whether the partition might exist although this node's catalogue, which may be stale, does not list it.
     /// This method is called for every request.
-    fn may_lack(&self, topic: &str, partition: u32) -> bool;
+    fn may_be_stale_for(&self, topic: &str, partition: u32) -> bool;
 
     /// Waits until this node's catalogue is up to date, like
     /// [`ControlApi::confirm`](super::control::ControlApi::confirm).
@@ -143,35 +143,35 @@ pub trait TopicsApi: Send + Sync + 'static {
 }
 
 /// Returns whether at most half of the nodes are reachable.
-fn is_minority(nodes: &[NodeAt]) -> bool {
+fn is_minority(nodes: &[NodeEndpoint]) -> bool {
     2 * nodes.iter().filter(|node| node.is_there).count() <= nodes.len()
 }
 
 /// The result of a partition lookup.
 #[derive(Debug, Clone)]
-pub enum Found {
+pub enum PartitionLookup {
     /// This node has a replica.
     Here(Partition),
     /// Only other nodes have replicas.
-    Elsewhere(Elsewhere),
+    Elsewhere(RemotePartitionLocation),
 }
 
 /// The location of a partition that this node has no replica of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Elsewhere {
+pub struct RemotePartitionLocation {
     /// The topic name and the partition index.
     pub place: (String, u32),
     /// The leader, if it is known.
     pub leader: Option<LeaderHint>,
     /// The nodes that have a replica.
-    pub nodes: Vec<NodeAt>,
+    pub nodes: Vec<NodeEndpoint>,
 }
 
-impl Elsewhere {
+impl RemotePartitionLocation {
     /// Returns the error message that tells a reading client which nodes have a replica of the partition.
     pub fn sentence(&self) -> String {
         let (topic, partition) = &self.place;
-        let named = self.nodes.iter().take(NAMED_MAX).map(NodeAt::to_string);
+        let named = self.nodes.iter().take(NAMED_MAX).map(NodeEndpoint::to_string);
         match named.collect::<Vec<_>>() {
             none if none.is_empty() => {
                 format!("this node has no replica of {topic}/{partition}, and knows of none")
@@ -186,7 +186,7 @@ impl Elsewhere {
 
 /// A node and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeAt {
+pub struct NodeEndpoint {
     /// The node's id.
     pub id: NodeId,
     /// The node's name.
@@ -198,7 +198,7 @@ pub struct NodeAt {
 }
 
 /// Formats the node like `n3 (node 2, 127.0.0.1:8400)`.
-impl std::fmt::Display for NodeAt {
+impl std::fmt::Display for NodeEndpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.id.named_at(&self.name, &self.rpc_addr))
     }
@@ -206,11 +206,11 @@ impl std::fmt::Display for NodeAt {
 
 /// All topics and nodes, as this node knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ClusterView {
+pub struct ClusterTopology {
     /// The cluster id, or an empty string before the cluster exists.
     pub cluster_id: String,
     /// The nodes, ordered by id.
-    pub nodes: Vec<NodeAt>,
+    pub nodes: Vec<NodeEndpoint>,
     /// The topics, ordered by name.
     pub topics: Vec<TopicView>,
     /// The node that leads the controller.
@@ -240,7 +240,7 @@ pub struct PartitionView {
     pub replicas: Vec<NodeId>,
 }
 
-impl ClusterView {
+impl ClusterTopology {
     /// The node that leads a partition.
     pub fn leader_of(&self, topic: &str, partition: u32) -> Option<NodeId> {
         let topic = self.topics.iter().find(|known| known.name == topic)?;
@@ -342,18 +342,18 @@ mod tests {
 
     #[test]
     fn the_error_for_a_read_at_the_wrong_node_names_the_right_ones() {
-        let node = |id| NodeAt {
+        let node = |id| NodeEndpoint {
             id: NodeId(id),
             name: "x".into(),
             rpc_addr: format!("h:{id}"),
             is_there: true,
         };
         let place = ("orders".to_owned(), 4);
-        let there = Elsewhere { place, leader: None, nodes: vec![node(2), node(3)] };
+        let there = RemotePartitionLocation { place, leader: None, nodes: vec![node(2), node(3)] };
         let expected = "this node has no replica of orders/4: send the request to \
                         x (node 2, h:2) or x (node 3, h:3)";
         assert_eq!(there.sentence(), expected);
-        let nowhere = Elsewhere { nodes: Vec::new(), ..there };
+        let nowhere = RemotePartitionLocation { nodes: Vec::new(), ..there };
         assert!(nowhere.sentence().ends_with("knows of none"));
     }
 }

@@ -36,7 +36,7 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
 
     /// Sends a request to the coordinator of a transactional id, which must be on this node. If the request ends a
     /// transaction, the response arrives once all the transaction's markers are committed.
-    fn ask(
+    fn send_request(
         &self,
         id: &str,
         request: TransactionRequest,
@@ -53,7 +53,11 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
     ) -> TransactionFuture<u32>;
 
     /// Writes a transaction marker to the participants that this node leads.
-    fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture;
+    fn write_markers_locally(
+        &self,
+        marker: Marker,
+        participants: Vec<TransactionParticipant>,
+    ) -> WriteMarkersFuture;
 
     /// Lists the transactional ids that match `filter`, in order.
     fn list(
@@ -90,7 +94,7 @@ pub struct ProducerIdAndEpoch {
 
 /// A participant of a transaction, which receives the transaction's marker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Participant {
+pub enum TransactionParticipant {
     /// A partition, given as a topic id and a partition index.
     Partition(TopicId, u32),
     /// A consumer group for which the transaction commits offsets.
@@ -131,7 +135,7 @@ pub enum TransactionRequest {
 #[derive(Debug, Clone)]
 pub struct EnlistParticipants {
     pub producer: ProducerIdAndEpoch,
-    pub participants: Vec<Participant>,
+    pub participants: Vec<TransactionParticipant>,
     /// If `true`, the participants are added, and a transaction is opened if necessary. If `false`, the request only
     /// verifies that they have already been added.
     pub adds: bool,
@@ -167,7 +171,7 @@ pub struct TransactionGrant {
     /// The producer that owns the transactional id from now on.
     pub producer: ProducerIdAndEpoch,
     /// The number of the open transaction, or of the last one.
-    pub number: u32,
+    pub transaction_number: u32,
 }
 
 /// The state of a transactional id.
@@ -227,12 +231,12 @@ pub struct TransactionDescription {
     pub phase: TransactionPhase,
     pub producer: ProducerIdAndEpoch,
     /// The number of transactions that the producer id has begun, which is 0 before the first.
-    pub number: u32,
+    pub transaction_number: u32,
     pub timeout: Duration,
     /// The transaction's start time and age. It is set only while the transaction is open, committing or aborting.
     pub began: Option<(Timestamp, Duration)>,
     /// The participants of an unfinished transaction.
-    pub participants: Vec<Participant>,
+    pub participants: Vec<TransactionParticipant>,
     /// The authenticated name of the client that owns the transactional id, or an empty string if there is none.
     pub owner: String,
     /// The client id of the producer.
@@ -247,7 +251,7 @@ pub enum TxnOffsetsRequest {
     Commit {
         producer_id: i64,
         /// The number of the transaction to which the consumer group has been added.
-        number: u32,
+        transaction_number: u32,
         commit: CommitOffsets,
     },
     /// Delivers a transaction's commit or abort marker, which applies or discards the transaction's pending offsets.
@@ -259,8 +263,8 @@ pub enum TxnOffsetsRequest {
 impl TxnOffsetsRequest {
     /// Returns the response to this request from a `GroupsApi` implementation that does not support transactions.
     pub(super) fn without_transactions(&self) -> Result<Vec<TopicPartition>, GroupError> {
-        let why = "these groups do not support transactions";
-        matches!(self, Self::Pending).then(Vec::new).ok_or(GroupError::NoGroups { why })
+        let reason = "these groups do not support transactions";
+        matches!(self, Self::Pending).then(Vec::new).ok_or(GroupError::NoGroups { reason })
     }
 }
 

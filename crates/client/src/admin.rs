@@ -48,8 +48,8 @@ impl Client {
     /// Fails if the node cannot be reached.
     pub async fn servers(&self) -> Result<Vec<book::Server>, ClientError> {
         let mut grpc = LogClient::new(self.channel.clone());
-        let answered = grpc.get_servers(self.request(book::GetServersRequest {})).await;
-        Ok(self.unwrap_response(answered)?.servers)
+        let result = grpc.get_servers(self.request(book::GetServersRequest {})).await;
+        Ok(self.unwrap_response(result)?.servers)
     }
 }
 
@@ -125,18 +125,18 @@ impl Admin {
         leaders_within: Duration,
     ) -> Result<pb::TopicDescription, ClientError> {
         let name = request.name.clone();
-        let mut made = self.create_topic(request).await?;
+        let mut created = self.create_topic(request).await?;
         let led = async {
-            while made.partitions.iter().any(|partition| partition.leader == 0) {
+            while created.partitions.iter().any(|partition| partition.leader == 0) {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let asked = pb::DescribeTopicRequest { name: name.clone() };
+                let describe_request = pb::DescribeTopicRequest { name: name.clone() };
                 // The topic has been created, so a failure to describe it is not an error.
-                let Ok(topic) = self.describe_topic(asked).await else { return };
-                made = topic;
+                let Ok(topic) = self.describe_topic(describe_request).await else { return };
+                created = topic;
             }
         };
         let _ = tokio::time::timeout(leaders_within, led).await;
-        Ok(made)
+        Ok(created)
     }
 
     /// The node's address.

@@ -10,26 +10,26 @@ use tonic::{Status, Streaming};
 /// An open `Admin.Hold` call, which makes a node retain its records during a backup. Dropping this value closes the
 /// call, and the node may delete records again.
 #[derive(Debug)]
-pub struct Hold {
+pub struct BackupHoldCall {
     address: String,
-    steps: mpsc::Sender<pb::HoldRequest>,
-    answers: Streaming<pb::HoldResponse>,
+    requests: mpsc::Sender<pb::HoldRequest>,
+    responses: Streaming<pb::HoldResponse>,
     /// The number of requests sent on this call whose response has not been read yet.
-    unanswered: usize,
+    pending_responses: usize,
 }
 
 impl Admin {
-    /// Makes the node retain all its records until the returned `Hold` is dropped or its call ends.
+    /// Makes the node retain all its records until the returned `BackupHoldCall` is dropped or its call ends.
     ///
     /// # Errors
     /// Fails if the node refused the request, or cannot be reached.
     #[doc(hidden)]
-    pub async fn hold(&mut self) -> Result<Hold, ClientError> {
-        let (steps, sent) = mpsc::channel(1);
-        let answered = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
-        let answers = self.client.unwrap_response(answered)?;
+    pub async fn hold(&mut self) -> Result<BackupHoldCall, ClientError> {
+        let (requests, sent) = mpsc::channel(1);
+        let result = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
+        let responses = self.client.unwrap_response(result)?;
         let address = self.address().to_owned();
-        Ok(Hold { address, steps, answers, unanswered: 0 })
+        Ok(BackupHoldCall { address, requests, responses, pending_responses: 0 })
     }
 
     /// Reads a partition up to the backup's cut, which is the end offset that the backup has recorded for the
@@ -40,32 +40,29 @@ impl Admin {
     #[doc(hidden)]
     pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
         let from = Offset(request.from);
-        let answered = self.grpc.read_cut(self.client.request(request)).await;
-        Ok(Chunks::starting(
-            self.address().to_owned(),
-            self.client.unwrap_response(answered)?,
-            from,
-        ))
+        let result = self.grpc.read_cut(self.client.request(request)).await;
+        Ok(Chunks::starting(self.address().to_owned(), self.client.unwrap_response(result)?, from))
     }
 }
 
-impl Hold {
-    /// Sends one backup step on the open `Hold` stream, and returns the node's response. If the future is dropped
+impl BackupHoldCall {
+    /// Sends one backup step on the open `BackupHoldCall` stream, and returns the node's response. If the future is dropped
     /// before the response arrives, the next call to `step` discards that response.
     ///
     /// # Errors
-    /// Fails if the `Hold` call was closed, so the node may be deleting records again.
+    /// Fails if the `BackupHoldCall` call was closed, so the node may be deleting records again.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
         // Ignore a failed send. It means that the call has ended, and the response stream will report why.
-        let _ = self.steps.send(step).await;
-        self.unanswered += 1;
+        let _ = self.requests.send(step).await;
+        self.pending_responses += 1;
         loop {
-            let answer = self.answers.message().await;
-            let answer = answer.and_then(|it| it.ok_or(Status::unavailable("the hold has ended")));
-            let answer = answer.map_err(|status| ClientError::of(status, &self.address))?;
-            self.unanswered -= 1;
-            if self.unanswered == 0 {
-                return Ok(answer);
+            let response = self.responses.message().await;
+            let response =
+                response.and_then(|it| it.ok_or(Status::unavailable("the hold has ended")));
+            let response = response.map_err(|status| ClientError::of(status, &self.address))?;
+            self.pending_responses -= 1;
+            if self.pending_responses == 0 {
+                return Ok(response);
             }
         }
     }

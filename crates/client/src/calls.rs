@@ -20,9 +20,9 @@ impl Client {
     /// Returns the message of a response, or converts its status into an error that names this node.
     pub(crate) fn unwrap_response<T>(
         &self,
-        answered: Result<Response<T>, Status>,
+        result: Result<Response<T>, Status>,
     ) -> Result<T, ClientError> {
-        answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
+        result.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
     }
 }
 

@@ -150,7 +150,7 @@ impl ClientError {
         let details = status.get_error_details();
         let retry_after = details.retry_info().and_then(|info| info.retry_delay);
         let word = |key| details.error_info().and_then(|info| info.metadata.get(key));
-        let said = word("definite");
+        let definite_flag = word("definite");
         let number = |key| word(key).and_then(|text: &String| text.parse().ok()).unwrap_or(0);
         let leader = word(leader_keys::RPC_ADDR).map(|address| LeaderHint {
             node: u32::try_from(number(leader_keys::NODE)).unwrap_or(0),
@@ -159,12 +159,12 @@ impl ClientError {
         });
         // `definite` means that the request certainly stored nothing. If the node does not send this flag, infer it
         // from the status code: some codes are only ever returned before anything is appended.
-        let definite = said.map_or(
+        let definite = definite_flag.map_or(
             matches!(
                 status.code(),
                 Code::InvalidArgument | Code::NotFound | Code::OutOfRange | Code::Unimplemented
             ),
-            |said| said == "true",
+            |definite_flag| definite_flag == "true",
         );
         // `Refusal` is public API and has no field for the detailed reason, so the reason is encoded in its message.
         let reason =

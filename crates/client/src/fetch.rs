@@ -43,7 +43,7 @@ pub struct FetchOptions {
 /// A filter for the records that a node sends. The default selects all committed records.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
-pub struct Selection {
+pub struct FetchFilter {
     /// Whether to include transaction markers and the records of open and aborted transactions.
     pub is_uncommitted: bool,
     /// If not empty, the node may omit records with other keys. Older nodes ignore this filter.
@@ -132,7 +132,7 @@ pub(super) async fn open(
     target: &Target,
     options: FetchOptions,
     topic_id: u32,
-    selection: &Selection,
+    selection: &FetchFilter,
 ) -> Result<Chunks, ClientError> {
     let message = pb::FetchRequest {
         topic: target.topic.clone(),
@@ -173,8 +173,8 @@ pub(super) async fn locate(
         holes: true,
         ..Default::default()
     };
-    let answered = client.grpc.fetch_once(request(client, message)).await;
-    let response = answered.map_err(|status| ClientError::of(status, &client.address))?;
+    let result = client.grpc.fetch_once(request(client, message)).await;
+    let response = result.map_err(|status| ClientError::of(status, &client.address))?;
     let response = response.into_inner();
     Ok(ResolvedPosition { offset: Offset(response.base_offset), topic_id: response.topic_id })
 }
@@ -187,14 +187,14 @@ impl Chunk {
         let broken = |error: BatchError| ClientError::Protocol { what: error.to_string() };
         let mut rebuilt = Vec::new();
         let mut dropped = 0;
-        for one in batch::batches(&self.batches) {
-            let (header, one) = one.map_err(broken)?;
+        for item in batch::batches(&self.batches) {
+            let (header, item) = item.map_err(broken)?;
             if header.base_offset >= from {
                 break;
             }
-            dropped += one.len();
+            dropped += item.len();
             if header.next_offset() > from {
-                rebuilt = rest_of(one, from).map_err(broken)?;
+                rebuilt = rest_of(item, from).map_err(broken)?;
             }
         }
         let mut batches = self.batches.slice(dropped..);
@@ -213,8 +213,8 @@ fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
     let epoch = batch::verify_crc(&whole)?.leader_epoch;
     let mut rest = Vec::new();
     let mut builder = BatchBuilder::new().with_limits(limits);
-    for one in batch::records(whole, limits) {
-        let (offset, record) = one?;
+    for item in batch::records(whole, limits) {
+        let (offset, record) = item?;
         if offset >= from {
             builder.push(&record)?;
             let built = builder.finish().ok_or(BatchError::Empty)?;

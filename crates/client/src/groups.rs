@@ -31,8 +31,8 @@ impl Groups {
     /// # Errors
     /// Fails if the node cannot be reached.
     pub async fn list(&mut self) -> Result<Vec<pb::GroupSummary>, ClientError> {
-        let answered = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
-        let mut lists = self.client.unwrap_response(answered)?;
+        let result = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
+        let mut lists = self.client.unwrap_response(result)?;
         let mut groups = Vec::new();
         loop {
             let list = lists.message().await;
@@ -49,8 +49,8 @@ impl Groups {
     /// Fails if there is no such group, another node coordinates it, or the node cannot be reached.
     pub async fn describe(&mut self, group: &str) -> Result<pb::GroupDescription, ClientError> {
         let request = pb::DescribeGroupRequest { group: group.into() };
-        let answered = self.grpc.describe_group(self.client.request(request)).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.describe_group(self.client.request(request)).await;
+        self.client.unwrap_response(result)
     }
 
     /// Sets the committed offsets of a group that has no members.
@@ -60,11 +60,11 @@ impl Groups {
     pub async fn commit(
         &mut self,
         group: &str,
-        positions: Vec<pb::PartitionPosition>,
+        offsets: Vec<pb::PartitionPosition>,
     ) -> Result<(), ClientError> {
-        let request = pb::CommitPositionsRequest { group: group.into(), positions };
-        let answered = self.grpc.commit_positions(self.client.request(request)).await;
-        self.client.unwrap_response(answered).map(drop)
+        let request = pb::CommitPositionsRequest { group: group.into(), positions: offsets };
+        let result = self.grpc.commit_positions(self.client.request(request)).await;
+        self.client.unwrap_response(result).map(drop)
     }
 
     /// Deletes a group that has no members, including its committed offsets.
@@ -72,11 +72,11 @@ impl Groups {
     /// # Errors
     /// Fails like [`Groups::commit`], or if the group does not exist.
     pub async fn delete(&mut self, group: &str) -> Result<(), ClientError> {
-        let answered = self
+        let result = self
             .grpc
             .delete_group(self.client.request(pb::DeleteGroupRequest { group: group.into() }))
             .await;
-        self.client.unwrap_response(answered).map(drop)
+        self.client.unwrap_response(result).map(drop)
     }
 
     /// Joins a group. The first message of `requests` names the group.
@@ -84,7 +84,7 @@ impl Groups {
         &mut self,
         requests: mpsc::Receiver<pb::MemberRequest>,
     ) -> Result<Streaming<pb::MemberEvent>, ClientError> {
-        let answered = self.grpc.join(self.client.request(ReceiverStream::new(requests))).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.join(self.client.request(ReceiverStream::new(requests))).await;
+        self.client.unwrap_response(result)
     }
 }

@@ -29,7 +29,7 @@ mod tests;
 
 pub use admin::Admin;
 #[doc(hidden)]
-pub use backup::Hold;
+pub use backup::BackupHoldCall;
 pub use bearer::Bearer;
 pub use cluster::{
     BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Condition,
@@ -40,7 +40,7 @@ pub use duramen_guards as guards;
 pub use duramen_model::{self as model, batch, partition_of_key};
 pub use error::{ClientError, LeaderHint, Refusal};
 #[doc(hidden)]
-pub use fetch::Selection;
+pub use fetch::FetchFilter;
 pub use fetch::{Chunk, Chunks, Consistency, FetchOptions, Position};
 pub use groups::Groups;
 pub use keys::{KEYS_MAX, Keys};
@@ -48,7 +48,7 @@ pub use observe::{Observer, Tapped};
 pub use produce::{Ack, Acks, Answer, ProducerSink};
 pub use queue::{DequeueStream, Queue};
 #[doc(hidden)]
-pub use restores::Restores;
+pub use restores::RestoreServiceClient;
 pub use transactions::Transactions;
 
 use bearer::AuthChannel;
@@ -82,7 +82,7 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// A connection with open calls is closed if the node sends nothing for this long, not even a ping response. The
 /// timeout is long because, on a slow link, a response may be queued behind megabytes of records.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The connection options of a client.
 #[derive(Debug, Clone, PartialEq)]
@@ -153,7 +153,7 @@ impl Client {
     /// # Errors
     /// Returns [`ClientError::Address`] if the address is invalid, or [`ClientError::Unavailable`] if connecting fails.
     pub async fn connect(address: &str, options: ClientOptions) -> Result<Self, ClientError> {
-        Self::connect_watched(address, options, SILENCE_MAX).await
+        Self::connect_watched(address, options, KEEPALIVE_TIMEOUT).await
     }
 
     async fn connect_watched(
@@ -242,8 +242,8 @@ impl Client {
             topic_id: 0,
         };
         let request = self.request(request);
-        let answered = self.grpc.produce_once(request).await;
-        match Answer::read(self.unwrap_response(answered)?)? {
+        let result = self.grpc.produce_once(request).await;
+        match Answer::read(self.unwrap_response(result)?)? {
             Answer::Ack(ack) => Ok(ack),
             Answer::Refused { refusal, .. } => Err(ClientError::Refused(refusal)),
         }
@@ -258,7 +258,7 @@ impl Client {
         target: &Target,
         options: FetchOptions,
     ) -> Result<Chunks, ClientError> {
-        fetch::open(self, target, options, 0, &Selection::default()).await
+        fetch::open(self, target, options, 0, &FetchFilter::default()).await
     }
 
     /// Resolves a position to its current offset. Use it before a read that must be resumable, because a relative
@@ -281,8 +281,8 @@ impl Client {
     /// Fails if the node cannot serve the request now, or cannot be reached.
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics, probe: false });
-        let answered = self.grpc.metadata(request).await;
-        self.unwrap_response(answered)
+        let result = self.grpc.metadata(request).await;
+        self.unwrap_response(result)
     }
 
     /// Checks whether the node can serve requests now.
@@ -298,7 +298,7 @@ impl Client {
     /// Fails if the topic does not exist, or the node cannot be reached.
     pub async fn describe(&mut self, topic: &str) -> Result<DescribeResponse, ClientError> {
         let request = self.request(DescribeRequest { topic: topic.into() });
-        let answered = self.grpc.describe(request).await;
-        self.unwrap_response(answered)
+        let result = self.grpc.describe(request).await;
+        self.unwrap_response(result)
     }
 }

@@ -42,8 +42,8 @@ impl Observer {
     /// Fails if nothing matches the pattern, or the node cannot be reached.
     pub async fn tree(&mut self, pattern: &str) -> Result<pb::TreeResponse, ClientError> {
         let request = pb::TreeRequest { pattern: pattern.into() };
-        let answered = self.grpc.tree(self.client.request(request)).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.tree(self.client.request(request)).await;
+        self.client.unwrap_response(result)
     }
 
     /// Opens a tap, a live stream of the messages that the matching actors exchange.
@@ -51,10 +51,10 @@ impl Observer {
     /// # Errors
     /// Fails if nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
     pub async fn tap(&mut self, request: pb::TapRequest) -> Result<Tapped, ClientError> {
-        let answered = self.grpc.tap(self.client.request(request)).await;
+        let result = self.grpc.tap(self.client.request(request)).await;
         Ok(Tapped {
             address: self.client.address.clone(),
-            responses: self.client.unwrap_response(answered)?,
+            responses: self.client.unwrap_response(result)?,
         })
     }
 
@@ -66,11 +66,11 @@ impl Observer {
         &mut self,
         subject: pb::explain_request::Subject,
     ) -> Result<pb::Explanation, ClientError> {
-        let answered = self
+        let result = self
             .grpc
             .explain(self.client.request(pb::ExplainRequest { subject: Some(subject) }))
             .await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 
     /// Performs an action on the actor or supervisor at `path`.
@@ -86,8 +86,8 @@ impl Observer {
         let path = path.into();
         let reason = reason.into();
         let request = pb::CommandRequest { action: action.into(), path, reason };
-        let answered = self.grpc.command(self.client.request(request)).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.command(self.client.request(request)).await;
+        self.client.unwrap_response(result)
     }
 
     /// Returns the current log levels.
@@ -95,9 +95,9 @@ impl Observer {
     /// # Errors
     /// Fails if the node does not control its logger, or cannot be reached.
     pub async fn log_levels(&mut self) -> Result<pb::LogLevels, ClientError> {
-        let answered =
+        let result =
             self.grpc.get_log_levels(self.client.request(pb::GetLogLevelsRequest {})).await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 
     /// Changes the log levels.
@@ -105,11 +105,11 @@ impl Observer {
     /// # Errors
     /// Fails if the specification is invalid, the node does not control its logger, or it cannot be reached.
     pub async fn set_log_levels(&mut self, spec: &str) -> Result<pb::LogLevels, ClientError> {
-        let answered = self
+        let result = self
             .grpc
             .set_log_levels(self.client.request(pb::SetLogLevelsRequest { spec: spec.into() }))
             .await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 
     /// Lists the fault injection rules of the node's DNS port.
@@ -117,9 +117,9 @@ impl Observer {
     /// # Errors
     /// Fails if the node has no DNS port, or cannot be reached.
     pub async fn dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
-        let answered =
+        let result =
             self.grpc.list_dns_faults(self.client.request(pb::ListDnsFaultsRequest {})).await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 
     /// Adds a DNS fault injection rule.
@@ -130,8 +130,8 @@ impl Observer {
         &mut self,
         fault: pb::DnsFault,
     ) -> Result<pb::DnsFaults, ClientError> {
-        let answered = self.grpc.add_dns_fault(self.client.request(fault)).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.add_dns_fault(self.client.request(fault)).await;
+        self.client.unwrap_response(result)
     }
 
     /// Deletes all DNS fault injection rules.
@@ -139,9 +139,9 @@ impl Observer {
     /// # Errors
     /// Fails if the node has no DNS port, or cannot be reached.
     pub async fn clear_dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
-        let answered =
+        let result =
             self.grpc.clear_dns_faults(self.client.request(pb::ClearDnsFaultsRequest {})).await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 
     /// Lists the fault injection rules for Kafka requests, including rules that have already fired as often as allowed.
@@ -150,8 +150,8 @@ impl Observer {
     /// Fails if the node does not allow fault injection, or cannot be reached.
     pub async fn kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
         let request = self.client.request(pb::ListKafkaFaultsRequest {});
-        let answered = self.grpc.list_kafka_faults(request).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.list_kafka_faults(request).await;
+        self.client.unwrap_response(result)
     }
 
     /// Adds a fault injection rule for Kafka requests, and returns all such rules.
@@ -162,8 +162,8 @@ impl Observer {
         &mut self,
         fault: pb::KafkaFault,
     ) -> Result<pb::KafkaFaults, ClientError> {
-        let answered = self.grpc.add_kafka_fault(self.client.request(fault)).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.add_kafka_fault(self.client.request(fault)).await;
+        self.client.unwrap_response(result)
     }
 
     /// Removes all fault injection rules for Kafka requests.
@@ -172,8 +172,8 @@ impl Observer {
     /// Fails if the node does not allow fault injection, or cannot be reached.
     pub async fn clear_kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
         let request = self.client.request(pb::ClearKafkaFaultsRequest {});
-        let answered = self.grpc.clear_kafka_faults(request).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.clear_kafka_faults(request).await;
+        self.client.unwrap_response(result)
     }
 
     /// Returns the node's alerts.
@@ -181,8 +181,8 @@ impl Observer {
     /// # Errors
     /// Fails if the node cannot be reached.
     pub async fn alerts(&mut self) -> Result<pb::AlertsResponse, ClientError> {
-        let answered = self.grpc.alerts(self.client.request(pb::AlertsRequest {})).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.alerts(self.client.request(pb::AlertsRequest {})).await;
+        self.client.unwrap_response(result)
     }
 
     /// Lists the node's plugins.
@@ -190,8 +190,8 @@ impl Observer {
     /// # Errors
     /// Fails if the node cannot be reached.
     pub async fn plugins(&mut self) -> Result<pb::ListPluginsResponse, ClientError> {
-        let answered = self.grpc.list_plugins(self.client.request(pb::ListPluginsRequest {})).await;
-        self.client.unwrap_response(answered)
+        let result = self.grpc.list_plugins(self.client.request(pb::ListPluginsRequest {})).await;
+        self.client.unwrap_response(result)
     }
 
     /// Calls a plugin.
@@ -203,11 +203,11 @@ impl Observer {
         name: String,
         arguments: Vec<String>,
     ) -> Result<pb::PluginText, ClientError> {
-        let answered = self
+        let result = self
             .grpc
             .call_plugin(self.client.request(pb::CallPluginRequest { name, arguments }))
             .await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 
     /// Returns the documentation of a plugin.
@@ -215,9 +215,9 @@ impl Observer {
     /// # Errors
     /// Fails like [`Observer::call_plugin`].
     pub async fn plugin_docs(&mut self, name: String) -> Result<pb::PluginText, ClientError> {
-        let answered =
+        let result =
             self.grpc.plugin_docs(self.client.request(pb::PluginDocsRequest { name })).await;
-        self.client.unwrap_response(answered)
+        self.client.unwrap_response(result)
     }
 }
 

@@ -74,7 +74,7 @@ pub struct ProducerSink {
     target: Target,
     address: String,
     requests: mpsc::Sender<pb::ProduceRequest>,
-    room: Arc<Semaphore>,
+    in_flight_permits: Arc<Semaphore>,
     next_id: u64,
     no_forward: bool,
 }
@@ -84,7 +84,7 @@ pub struct ProducerSink {
 pub struct Acks {
     address: String,
     responses: Streaming<pb::ProduceResponse>,
-    room: Arc<Semaphore>,
+    in_flight_permits: Arc<Semaphore>,
     next_id: u64,
     is_over_quota: bool,
 }
@@ -101,16 +101,16 @@ pub(super) async fn open(
     let outgoing = client.request(ReceiverStream::new(outgoing));
     let opened = client.grpc.produce(outgoing).await;
     let responses = opened.map_err(|status| ClientError::of(status, &address))?.into_inner();
-    let room = Arc::new(Semaphore::new(outstanding_max));
+    let in_flight_permits = Arc::new(Semaphore::new(outstanding_max));
     let sink = ProducerSink {
         target,
         address: address.clone(),
         requests,
-        room: room.clone(),
+        in_flight_permits: in_flight_permits.clone(),
         next_id: 0,
         no_forward: false,
     };
-    Ok((sink, Acks { address, responses, room, next_id: 0, is_over_quota: false }))
+    Ok((sink, Acks { address, responses, in_flight_permits, next_id: 0, is_over_quota: false }))
 }
 
 impl ProducerSink {
@@ -127,7 +127,8 @@ impl ProducerSink {
     /// # Errors
     /// Returns [`ClientError::Lost`] if the stream has ended. [`Acks::next`] then reports the reason.
     pub async fn send(&mut self, batches: Bytes) -> Result<u64, ClientError> {
-        let permit = self.room.acquire().await.map_err(|_| self.stream_ended_error())?;
+        let permit =
+            self.in_flight_permits.acquire().await.map_err(|_| self.stream_ended_error())?;
         let request = pb::ProduceRequest {
             topic: self.target.topic.clone(),
             partition: self.target.partition,
@@ -157,13 +158,13 @@ impl Acks {
     /// # Errors
     /// Fails if the stream has ended. The outcome of in-flight requests is unknown.
     pub async fn next(&mut self) -> Result<Option<Answer>, ClientError> {
-        let answer = self.read().await;
-        match &answer {
-            Ok(Some(_)) => self.room.add_permits(1),
+        let response = self.read().await;
+        match &response {
+            Ok(Some(_)) => self.in_flight_permits.add_permits(1),
             // Close the semaphore, or a sink that waits for a permit would block forever.
-            Ok(None) | Err(_) => self.room.close(),
+            Ok(None) | Err(_) => self.in_flight_permits.close(),
         }
-        answer
+        response
     }
 
     /// Whether the last response was a rejection because of the client's quota.

@@ -79,10 +79,10 @@ impl Queue {
     ) -> Result<DequeueStream, ClientError> {
         let (grants, later) = mpsc::channel(GRANTS_MAX);
         let requests = tokio_stream::once(request).chain(ReceiverStream::new(later));
-        let answered = self.grpc.dequeue_stream(self.client.request(requests)).await;
+        let result = self.grpc.dequeue_stream(self.client.request(requests)).await;
         Ok(DequeueStream {
             grants,
-            answers: self.client.unwrap_response(answered)?,
+            responses: self.client.unwrap_response(result)?,
             client: self.client.clone(),
         })
     }
@@ -93,7 +93,7 @@ impl Queue {
 #[derive(Debug)]
 pub struct DequeueStream {
     grants: mpsc::Sender<pb::DequeueStreamRequest>,
-    answers: Streaming<pb::DequeueResponse>,
+    responses: Streaming<pb::DequeueResponse>,
     client: Client,
 }
 
@@ -109,8 +109,8 @@ impl DequeueStream {
     /// # Errors
     /// Fails if the stream has ended.
     pub async fn next(&mut self) -> Result<Vec<pb::DeliveredMessage>, ClientError> {
-        let answer = self.answers.next().await;
-        let answer = answer.unwrap_or_else(|| Err(Status::unavailable("the stream has ended")));
-        Ok(answer.map_err(|status| ClientError::of(status, &self.client.address))?.messages)
+        let response = self.responses.next().await;
+        let response = response.unwrap_or_else(|| Err(Status::unavailable("the stream has ended")));
+        Ok(response.map_err(|status| ClientError::of(status, &self.client.address))?.messages)
     }
 }

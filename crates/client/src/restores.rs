@@ -8,7 +8,7 @@ use pb::restores_client::RestoresClient;
 
 /// A client for the gRPC service `duramen.v1.Restores`. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
-pub struct Restores {
+pub struct RestoreServiceClient {
     client: Client,
     grpc: RestoresClient<AuthChannel>,
 }
@@ -16,12 +16,15 @@ pub struct Restores {
 impl Client {
     /// Returns a client for restoring topics from a backup. The new client shares this connection.
     #[doc(hidden)]
-    pub fn restores(&self) -> Restores {
-        Restores { client: self.clone(), grpc: RestoresClient::new(self.channel.clone()) }
+    pub fn restores(&self) -> RestoreServiceClient {
+        RestoreServiceClient {
+            client: self.clone(),
+            grpc: RestoresClient::new(self.channel.clone()),
+        }
     }
 }
 
-calls! { Restores:
+calls! { RestoreServiceClient:
     /// Returns the cluster's nodes, and the progress of the topics that are being restored.
     describe_restore(DescribeRestoreRequest) -> RestoreState;
     /// Creates the topic to restore into, which stays hidden from clients until the restore is finished.

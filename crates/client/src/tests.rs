@@ -55,8 +55,8 @@ impl Log for ScriptedLogServer {
         &self,
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
-        let answers = request.into_inner().map(|request| answer(&request?));
-        Ok(Response::new(Box::pin(answers)))
+        let responses = request.into_inner().map(|request| answer(&request?));
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn produce_once(

@@ -19,13 +19,13 @@ use tokio::time::{sleep, timeout};
 /// The maximum time that `acl on` waits for a node to enforce the policy.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
 /// The interval at which `acl on` polls a node that does not enforce the policy yet.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
+const CONFIRM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Arguments of `duramen acl`.
 #[derive(Debug, Args)]
 pub struct AclArgs {
     #[command(subcommand)]
-    act: AclCommand,
+    command: AclCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -51,7 +51,7 @@ enum AclCommand {
 #[derive(Debug, Args)]
 struct AclCommonArgs {
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ struct AclEntryArgs {
     #[arg(long)]
     deny: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -82,7 +82,7 @@ struct AclTestArgs {
     #[arg(default_value = "*")]
     object: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -91,7 +91,7 @@ struct AclLoadArgs {
     #[arg(value_parser = crate::support::path::path())]
     file: PathBuf,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 fn bad_input(error: impl Into<String>) -> Failure {
@@ -130,11 +130,11 @@ fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
     Ok(policy)
 }
 
-fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
+fn change(common: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     let is_switched_on = change == Change::Switch(true);
     let request = ChangeAccessRequest { change: Some(change) };
-    let asked = about.request_blocking(async |admin| admin.change_access(request).await);
-    let state = asked.map_err(|failure| match failure.class {
+    let result = common.request_blocking(async |admin| admin.change_access(request).await);
+    let state = result.map_err(|failure| match failure.class {
         _ if failure.has_reason(DetailedReason::UnknownAcl) => {
             failure.advice("`duramen acl list` shows the current policy")
         }
@@ -142,11 +142,11 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
         FailureClass::BadInput | FailureClass::Runtime => Failure { advice: None, ..failure },
         _ => failure,
     })?;
-    about.shape.print(&state, as_text)?;
+    common.output_format.print(&state, as_text)?;
     if is_switched_on {
         // The change has already been applied, so a missing confirmation must not fail the command.
         let notes =
-            block_on(unconfirmed_node_notes(about, state.generation)).unwrap_or_else(|failure| {
+            block_on(unconfirmed_node_notes(common, state.generation)).unwrap_or_else(|failure| {
                 vec![format!(
                     "could not check whether the other nodes enforce the policy: {}",
                     failure.error
@@ -160,62 +160,64 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
 /// Waits up to `CONFIRM_MAX` for every node to confirm that it enforces the policy, and returns a warning for each node
 /// that does not. `generation` is the policy's change counter, which shows whether a node has the latest change.
 async fn unconfirmed_node_notes(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     generation: u64,
 ) -> Result<Vec<String>, Failure> {
     let known =
-        about.request_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
+        common.request_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
     let nodes = known.await?.nodes;
     // Do not poll a single-node cluster: its node has already responded, and may be unreachable at the address that it
     // advertises.
     if nodes.len() <= 1 {
         return Ok(Vec::new());
     }
-    let asked = nodes.iter().map(|node| async move {
-        let why =
-            match timeout(CONFIRM_MAX, until_enforced(about, &node.rpc_addr, generation)).await {
+    let confirmations = nodes.iter().map(|node| async move {
+        let reason =
+            match timeout(CONFIRM_MAX, until_enforced(common, &node.rpc_addr, generation)).await {
                 Ok(enforced) => enforced.err()?.error,
                 Err(_) => format!("no confirmation within {} s", CONFIRM_MAX.as_secs()),
             };
         Some(format!(
             "{} was not reached, and may allow every client until it reconnects to the cluster; \
-             stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({why})",
+             stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({reason})",
             duramen_model::NodeId(node.id).named_at(&node.name, &node.rpc_addr)
         ))
     });
-    Ok(join_all(asked).await.into_iter().flatten().collect())
+    Ok(join_all(confirmations).await.into_iter().flatten().collect())
 }
 
 async fn until_enforced(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     address: &str,
     generation: u64,
 ) -> Result<(), Failure> {
-    let mut admin = about.cluster.connect_to(address).await?.admin();
+    let mut admin = common.cluster.connect_to(address).await?.admin();
     let is_enforced = |it: AccessState| it.generation >= generation && it.here != OPEN_TO_ALL;
     while !admin.get_access(GetAccessRequest {}).await.is_ok_and(is_enforced) {
-        sleep(CONFIRM_PAUSE).await;
+        sleep(CONFIRM_POLL_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Runs the subcommand.
 pub fn run(args: AclArgs) -> Result<(), Failure> {
-    match args.act {
-        AclCommand::List(AclCommonArgs { about }) => {
-            let state = about
+    match args.command {
+        AclCommand::List(AclCommonArgs { common }) => {
+            let state = common
                 .request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await)?;
-            about.shape.print(&state, as_text)
+            common.output_format.print(&state, as_text)
         }
-        AclCommand::Add(line) => change(&line.about, Change::Add(new_policy(&line)?.to_string())),
-        AclCommand::Remove(line) => change(&line.about, Change::Remove(policy(&line)?.to_string())),
-        AclCommand::Load(AclLoadArgs { file, about }) => load(&file, &about),
-        AclCommand::On(AclCommonArgs { about }) => change(&about, Change::Switch(true)),
-        AclCommand::Off(AclCommonArgs { about }) => change(&about, Change::Switch(false)),
+        AclCommand::Add(line) => change(&line.common, Change::Add(new_policy(&line)?.to_string())),
+        AclCommand::Remove(line) => {
+            change(&line.common, Change::Remove(policy(&line)?.to_string()))
+        }
+        AclCommand::Load(AclLoadArgs { file, common }) => load(&file, &common),
+        AclCommand::On(AclCommonArgs { common }) => change(&common, Change::Switch(true)),
+        AclCommand::Off(AclCommonArgs { common }) => change(&common, Change::Switch(false)),
         AclCommand::Test(case) => {
-            let tested = test(&case)?;
-            case.about.shape.print(&tested, format_access_decision)?;
-            if tested.permitted {
+            let decision = test(&case)?;
+            case.common.output_format.print(&decision, format_access_decision)?;
+            if decision.permitted {
                 Ok(())
             } else {
                 Err(Failure::new(
@@ -225,14 +227,14 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
             }
         }
         AclCommand::Explain(case) => {
-            let tested = test(&case)?;
-            case.about.shape.print(&tested, format_access_explanation)
+            let decision = test(&case)?;
+            case.common.output_format.print(&decision, format_access_explanation)
         }
     }
 }
 
 #[allow(clippy::disallowed_methods, reason = "reads the policy file")]
-fn load(file: &std::path::Path, about: &ClusterCommonArgs) -> Result<(), Failure> {
+fn load(file: &std::path::Path, common: &ClusterCommonArgs) -> Result<(), Failure> {
     let what = || format!("cannot read the policy from {}", file.display());
     let advice = "write the lines of a policy as `duramen acl list --table` prints them";
     let text = std::fs::read(file)
@@ -244,14 +246,14 @@ fn load(file: &std::path::Path, about: &ClusterCommonArgs) -> Result<(), Failure
         let what = format!("{}: {error}; nothing was changed", file.display());
         Failure::new(FailureClass::BadInput, what).advice(advice)
     })?;
-    change(about, Change::Load(policy.to_string()))
+    change(common, Change::Load(policy.to_string()))
 }
 
 fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
     let subject = case.subject.clone();
     let action = case.action.clone();
     let request = TestAccessRequest { subject, action, object: case.object.clone() };
-    case.about.request_blocking(async |admin| admin.test_access(request).await)
+    case.common.request_blocking(async |admin| admin.test_access(request).await)
 }
 
 fn as_text(state: &AccessState) -> String {
@@ -264,23 +266,24 @@ fn as_text(state: &AccessState) -> String {
     format!("# change {generation}, {force}{here}\n{rules}")
 }
 
-fn format_access_decision(tested: &TestAccessResponse) -> String {
-    format!("{}\n", if tested.permitted { "permitted" } else { "denied" })
+fn format_access_decision(decision: &TestAccessResponse) -> String {
+    format!("{}\n", if decision.permitted { "permitted" } else { "denied" })
 }
 
-fn format_access_explanation(tested: &TestAccessResponse) -> String {
-    let mut text = format!("by the policy: {}", format_access_decision(tested));
-    if tested.rules.is_empty() && tested.permitted {
+fn format_access_explanation(decision: &TestAccessResponse) -> String {
+    let mut text = format!("by the policy: {}", format_access_decision(decision));
+    if decision.rules.is_empty() && decision.permitted {
         text.push_str("  no rule matches this name, so it is open to every client\n");
-    } else if tested.rules.is_empty() {
+    } else if decision.rules.is_empty() {
         text.push_str("  no rule applies, so the request is denied\n");
     }
-    for rule in &tested.rules {
+    for rule in &decision.rules {
         writeln!(text, "  {rule}").expect("writing to a String cannot fail");
     }
-    let now = if tested.refusal.is_empty() { "it passes" } else { &tested.refusal };
-    let why = if tested.why.is_empty() { String::new() } else { format!(": {}", tested.why) };
-    writeln!(text, "at this node, now: {now}{why}").expect("writing to a String cannot fail");
+    let now = if decision.refusal.is_empty() { "it passes" } else { &decision.refusal };
+    let reason =
+        if decision.why.is_empty() { String::new() } else { format!(": {}", decision.why) };
+    writeln!(text, "at this node, now: {now}{reason}").expect("writing to a String cannot fail");
     text
 }
 
@@ -290,14 +293,14 @@ mod tests {
     use clap::Parser;
 
     #[derive(Debug, Parser)]
-    struct Command {
+    struct AclTestCli {
         #[command(flatten)]
         line: AclEntryArgs,
     }
 
     fn line(words: &[&str]) -> Result<String, String> {
         let words = ["acl"].iter().chain(words);
-        let parsed = Command::try_parse_from(words).map_err(|error| error.to_string())?;
+        let parsed = AclTestCli::try_parse_from(words).map_err(|error| error.to_string())?;
         policy(&parsed.line).map(|policy| policy.to_string()).map_err(|failure| failure.error)
     }
 
@@ -318,12 +321,12 @@ mod tests {
 
     #[test]
     fn a_rule_that_would_never_count_is_not_added_and_can_be_removed() {
-        let parsed = Command::try_parse_from(["acl", "ada", "orders", "admin"]).unwrap();
+        let parsed = AclTestCli::try_parse_from(["acl", "ada", "orders", "admin"]).unwrap();
         let refused = new_policy(&parsed.line).unwrap_err();
         assert_eq!(refused.class, FailureClass::BadInput);
         assert!(refused.error.contains("write '*' in place of orders"), "{refused}");
         assert_eq!(policy(&parsed.line).unwrap().to_string(), "p, ada, orders, admin, allow\n");
-        let parsed = Command::try_parse_from(["acl", "ada", "*", "admin"]).unwrap();
+        let parsed = AclTestCli::try_parse_from(["acl", "ada", "*", "admin"]).unwrap();
         assert!(new_policy(&parsed.line).is_ok());
     }
 
@@ -343,13 +346,13 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "a file of the test, not the log's")]
     fn what_is_no_policy_is_bad_input_as_a_file_that_is_not_there() {
         let directory = tempfile::tempdir().unwrap();
-        let about = || Command::try_parse_from(["acl", "a", "b", "c"]).unwrap().line.about;
+        let common = || AclTestCli::try_parse_from(["acl", "a", "b", "c"]).unwrap().line.common;
         let loaded = |text: Option<&[u8]>| {
             let file = directory.path().join("policy.csv");
             if let Some(text) = text {
                 std::fs::write(&file, text).unwrap();
             }
-            load(&file, &about()).unwrap_err()
+            load(&file, &common()).unwrap_err()
         };
         assert_eq!(loaded(None).class, FailureClass::BadInput);
         for (text, expected) in [

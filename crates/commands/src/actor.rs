@@ -42,17 +42,17 @@ pub fn run(args: ActorArgs) -> Result<(), Failure> {
         ActorCommand::Quarantine(on) => (Action::Quarantine, on),
         ActorCommand::Release(on) => (Action::Release, on),
     };
-    let ActorTargetArgs { path, reason, common: NodeCommonArgs { shape, node } } = on;
-    node.must_be_one()?;
-    let acted = block_on(async {
+    let ActorTargetArgs { path, reason, common: NodeCommonArgs { output_format, node } } = on;
+    node.require_single_address()?;
+    let response = block_on(async {
         let mut observer = connect(&node).await?;
         await_response(&node, observer.act(action, &path, &reason)).await
     })?;
-    shape.print(&acted, as_text)
+    output_format.print(&response, as_text)
 }
 
-fn as_text(acted: &CommandResponse) -> String {
-    let CommandResponse { path, affected, next } = acted;
+fn as_text(response: &CommandResponse) -> String {
+    let CommandResponse { path, affected, next } = response;
     let rows: Vec<_> =
         affected.iter().map(|place| vec![place.path.clone(), place.state.clone()]).collect();
     format!("{path}: {}\n\n{}", one_line(next), align(&rows))

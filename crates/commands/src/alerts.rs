@@ -1,6 +1,6 @@
 //! `duramen alerts`: lists the alerts of all nodes of a cluster.
 
-use crate::support::members::{Member, MemberReply, Members};
+use crate::support::members::{ClusterMembersClient, Member, MemberReply};
 use crate::support::observer::{NodeCommonArgs, await_response};
 use crate::{Failure, NodeAddress, block_on};
 use clap::Args;
@@ -58,14 +58,14 @@ struct UnreachableNode {
 
 /// Collects the alerts of all members and prints them.
 pub fn run(
-    AlertsArgs { all, common: NodeCommonArgs { shape, node } }: AlertsArgs,
+    AlertsArgs { all, common: NodeCommonArgs { output_format, node } }: AlertsArgs,
 ) -> Result<(), Failure> {
     let mut cluster = block_on(gather(&node))?;
     let of_others = cluster.other_nodes.iter_mut().map(|other| &mut other.alerts);
     for alerts in of_others.chain([&mut cluster.alerts]) {
         alerts.retain(|alert| all || alert.ended_ms.is_none());
     }
-    shape.print(&cluster, ClusterAlerts::as_text)
+    output_format.print(&cluster, ClusterAlerts::as_text)
 }
 
 /// Collects the cluster's alerts through the first usable node among the given addresses. A node is usable if its own
@@ -91,7 +91,7 @@ async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<Cluste
     let entry = node.client_with(options).await?;
     let own = await_response(node, entry.observer().alerts()).await?;
     let mut cluster = ClusterAlerts { alerts: own.alerts, ..ClusterAlerts::default() };
-    match await_response(node, Members::list(entry, options.clone())).await {
+    match await_response(node, ClusterMembersClient::list(entry, options.clone())).await {
         Ok(members) => {
             let replies =
                 members.request_all(async |client: Client| client.observer().alerts().await).await;
@@ -126,7 +126,7 @@ impl ClusterAlerts {
                         self.other_nodes.push(NodeAlerts { node, alerts });
                     }
                 }
-                MemberReply::Failed(error) | MemberReply::NotAsked(error) => {
+                MemberReply::Failed(error) | MemberReply::NotQueried(error) => {
                     self.unreachable.push(UnreachableNode { node, error });
                 }
             }

@@ -25,11 +25,12 @@ pub struct DescribeArgs {
 
 /// Requests the topic's description from the cluster and prints it.
 pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
-    let (described, names) = block_on(async {
+    let (description, names) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
         Ok((cluster.describe(&args.topic).await?, NodeNameMap::of(&cluster)))
     })?;
-    let text = if args.json { as_json(&described, &names) } else { as_table(&described, &names) };
+    let text =
+        if args.json { as_json(&description, &names) } else { as_table(&description, &names) };
     stdout::write_as(args.json, &text)
 }
 
@@ -58,7 +59,7 @@ fn replica(replica: &ReplicaProgress) -> serde_json::Value {
     })
 }
 
-fn as_json(described: &DescribeResponse, names: &NodeNameMap) -> String {
+fn as_json(description: &DescribeResponse, names: &NodeNameMap) -> String {
     let partition = |partition: &Partition| {
         json!({
             "id": partition.id,
@@ -89,19 +90,19 @@ fn as_json(described: &DescribeResponse, names: &NodeNameMap) -> String {
             "replicas": partition.replicas.iter().map(replica).collect::<Vec<_>>(),
         })
     };
-    let partitions: Vec<_> = described.partitions.iter().map(partition).collect();
+    let partitions: Vec<_> = description.partitions.iter().map(partition).collect();
     let object = json!({
-        "topic": described.topic,
-        "node_id": described.node_id,
-        "node_name": described.node_name,
+        "topic": description.topic,
+        "node_id": description.node_id,
+        "node_name": description.node_name,
         "node_names": names,
-        "version": described.version,
+        "version": description.version,
         "partitions": partitions,
     });
     format!("{object}\n")
 }
 
-fn as_table(described: &DescribeResponse, names: &NodeNameMap) -> String {
+fn as_table(description: &DescribeResponse, names: &NodeNameMap) -> String {
     let mut rows = vec![
         [
             "PARTITION",
@@ -119,7 +120,7 @@ fn as_table(described: &DescribeResponse, names: &NodeNameMap) -> String {
         ]
         .map(String::from),
     ];
-    for partition in &described.partitions {
+    for partition in &description.partitions {
         rows.push([
             partition.id.to_string(),
             partition.state.clone(),
@@ -137,9 +138,9 @@ fn as_table(described: &DescribeResponse, names: &NodeNameMap) -> String {
     }
     let mut text = format!(
         "topic {} on node {} (duramen {})\n\n",
-        described.topic,
-        crate::support::names::name_or_id(&described.node_name, &described.node_id),
-        described.version
+        description.topic,
+        crate::support::names::name_or_id(&description.node_name, &description.node_id),
+        description.version
     );
     for row in &rows {
         let mut line = String::new();
@@ -150,14 +151,14 @@ fn as_table(described: &DescribeResponse, names: &NodeNameMap) -> String {
         text.push_str(line.trim_end());
         text.push('\n');
     }
-    text + remarks(described).as_str()
+    text + remarks(description).as_str()
 }
 
 /// Returns the remarks printed below the table: mirror lag, open transactions, tiering, compaction, and the reason for
 /// each partition's state.
-fn remarks(described: &DescribeResponse) -> String {
+fn remarks(description: &DescribeResponse) -> String {
     let mut text = String::new();
-    for partition in &described.partitions {
+    for partition in &description.partitions {
         if let Some(lag) = lag(partition) {
             let end = partition.source_end.unwrap_or_default();
             writeln!(
@@ -168,7 +169,7 @@ fn remarks(described: &DescribeResponse) -> String {
             .expect("writing to a String cannot fail");
         }
     }
-    for partition in &described.partitions {
+    for partition in &description.partitions {
         if let Some(open) = &partition.oldest_transaction {
             text += &format!(
                 "\npartition {}: readers stop at offset {}, where a transaction of producer {} is open\n",
@@ -187,7 +188,8 @@ fn remarks(described: &DescribeResponse) -> String {
                 &format!("\npartition {id}: compaction has reclaimed {bytes}; {}\n", known.reason);
         }
     }
-    for partition in described.partitions.iter().filter(|partition| !partition.reason.is_empty()) {
+    for partition in description.partitions.iter().filter(|partition| !partition.reason.is_empty())
+    {
         writeln!(text, "\npartition {}: {}", partition.id, partition.reason)
             .expect("writing to a String cannot fail");
     }
@@ -221,13 +223,13 @@ mod tests {
 
     #[test]
     fn a_copy_says_how_far_it_is_behind_its_source() {
-        let mut described = described();
-        described.partitions[0].source_end = Some(1_234_600);
-        let text = as_table(&described, &NodeNameMap::example());
+        let mut description = described();
+        description.partitions[0].source_end = Some(1_234_600);
+        let text = as_table(&description, &NodeNameMap::example());
         let expected = "partition 0: this copy lacks 33 records; the source ends at 1234600\n";
         assert!(text.contains(expected), "{text}");
         let object: serde_json::Value =
-            serde_json::from_str(&as_json(&described, &NodeNameMap::example())).unwrap();
+            serde_json::from_str(&as_json(&description, &NodeNameMap::example())).unwrap();
         assert_eq!(object["partitions"][0]["lag"], 33);
     }
 

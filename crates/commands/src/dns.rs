@@ -12,7 +12,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct DnsArgs {
     #[command(subcommand)]
-    verb: DnsCommand,
+    command: DnsCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -81,8 +81,8 @@ impl DnsFaultKindArgs {
 
 /// Changes or lists the node's injected DNS faults, and prints them.
 pub fn run(args: DnsArgs) -> Result<(), Failure> {
-    let DnsCommand::Fault(verb) = args.verb;
-    let (added, clears, NodeCommonArgs { shape, node }) = match verb {
+    let DnsCommand::Fault(command) = args.command;
+    let (added, clears, NodeCommonArgs { output_format, node }) = match command {
         DnsFaultCommand::Add(DnsFaultAddArgs { name, kind, share, common }) => {
             let delay_ms = kind.delay.map_or(0, |delay| delay.as_millis() as u64);
             let fault = DnsFault { name, fault: kind.name().into(), delay_ms, share };
@@ -91,7 +91,7 @@ pub fn run(args: DnsArgs) -> Result<(), Failure> {
         DnsFaultCommand::List { common } => (None, false, common),
         DnsFaultCommand::Clear { common } => (None, true, common),
     };
-    node.must_be_one()?;
+    node.require_single_address()?;
     let faults = block_on(async {
         let mut observer = connect(&node).await?;
         match added {
@@ -106,7 +106,7 @@ pub fn run(args: DnsArgs) -> Result<(), Failure> {
         }
         _ => failure,
     })?;
-    shape.print(&faults, as_text)
+    output_format.print(&faults, as_text)
 }
 
 fn as_text(faults: &DnsFaults) -> String {

@@ -45,35 +45,35 @@ enum ExplainCommand {
         /// The group.
         name: String,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// Diagnose why workers receive no messages from a queue.
     Queue {
         /// The queue, as NAMESPACE/QUEUE.
         name: String,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
 }
 
 /// Requests the explanation and prints it.
 pub fn run(args: ExplainArgs) -> Result<(), Failure> {
-    let (subject, NodeCommonArgs { shape, node }) = match args.subject {
+    let (subject, NodeCommonArgs { output_format, node }) = match args.subject {
         ExplainCommand::Node { common } => (Subject::Node(true), common),
         ExplainCommand::Partition { name, common } => (Subject::Partition(name), common),
         ExplainCommand::Actor { path, common } => (Subject::Actor(path), common),
-        ExplainCommand::Group { name, about } => {
-            return about.shape.print(&explained_group(&name, &about)?, as_text);
+        ExplainCommand::Group { name, common: about } => {
+            return about.output_format.print(&explained_group(&name, &about)?, as_text);
         }
-        ExplainCommand::Queue { name, about } => {
-            return about.shape.print(&explained_queue(&name, &about)?, as_text);
+        ExplainCommand::Queue { name, common: about } => {
+            return about.output_format.print(&explained_queue(&name, &about)?, as_text);
         }
     };
     let explanation = block_on(async {
         let mut observer = connect(&node).await?;
         await_response(&node, observer.explain(subject)).await
     })?;
-    shape.print(&explanation, as_text)
+    output_format.print(&explanation, as_text)
 }
 
 fn as_text(explanation: &Explanation) -> String {

@@ -12,7 +12,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct FaultArgs {
     #[command(subcommand)]
-    verb: FaultCommand,
+    command: FaultCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -70,7 +70,7 @@ struct FaultEffectArgs {
 
 /// Changes or lists the faults, and prints them.
 pub fn run(args: FaultArgs) -> Result<(), Failure> {
-    let (added, clears, NodeCommonArgs { shape, node }) = match args.verb {
+    let (added, clears, NodeCommonArgs { output_format, node }) = match args.command {
         FaultCommand::Add(FaultAddArgs { request, effect, times, topic, client_id, common }) => {
             let fault = KafkaFault {
                 request,
@@ -88,7 +88,7 @@ pub fn run(args: FaultArgs) -> Result<(), Failure> {
         FaultCommand::List { common } => (None, false, common),
         FaultCommand::Clear { common } => (None, true, common),
     };
-    node.must_be_one()?;
+    node.require_single_address()?;
     let faults = block_on(async {
         let mut observer = connect(&node).await?;
         match added {
@@ -103,7 +103,7 @@ pub fn run(args: FaultArgs) -> Result<(), Failure> {
         }
         _ => failure,
     })?;
-    shape.print(&faults, as_text)
+    output_format.print(&faults, as_text)
 }
 
 fn as_text(faults: &KafkaFaults) -> String {

@@ -10,7 +10,7 @@ use duramen_ops::logger::LevelSpec;
 #[derive(Debug, Args)]
 pub struct LogArgs {
     #[command(subcommand)]
-    verb: LogLevelCommand,
+    command: LogLevelCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -32,12 +32,12 @@ enum LogLevelCommand {
 
 /// Gets or sets the log levels, and prints them.
 pub fn run(args: LogArgs) -> Result<(), Failure> {
-    let (spec, NodeCommonArgs { shape, node }) = match args.verb {
+    let (spec, NodeCommonArgs { output_format, node }) = match args.command {
         LogLevelCommand::Show { common } => (None, common),
         LogLevelCommand::Set { spec, common } => (Some(spec.to_string()), common),
     };
     if spec.is_some() {
-        node.must_be_one()?;
+        node.require_single_address()?;
     }
     let levels = block_on(async {
         let mut observer = connect(&node).await?;
@@ -46,7 +46,7 @@ pub fn run(args: LogArgs) -> Result<(), Failure> {
             Some(spec) => await_response(&node, observer.set_log_levels(&spec)).await,
         }
     })?;
-    shape.print(&levels, as_text)
+    output_format.print(&levels, as_text)
 }
 
 fn as_text(levels: &LogLevels) -> String {

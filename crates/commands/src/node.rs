@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// The interval at which the cluster is polled while waiting for nodes to leave.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-const LEAVES: &str = "hands over its leaders and replicas and is removed from the cluster";
+const LEAVE_CONSEQUENCE: &str =
+    "hands over its leaders and replicas and is removed from the cluster";
 
 /// Arguments of `duramen node`.
 #[derive(Debug, Args)]
@@ -44,7 +45,7 @@ enum NodeCommand {
 #[derive(Debug, Args)]
 struct NodeListArgs {
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -55,7 +56,7 @@ struct NodeLeaveArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -67,7 +68,7 @@ struct NodeKeepArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -81,7 +82,7 @@ struct NodeReplaceArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -96,86 +97,88 @@ struct NodeRemoveArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
 pub fn run(args: NodeArgs) -> Result<(), Failure> {
-    let (about, consent, done) = match args.action {
-        NodeCommand::List(NodeListArgs { about }) => {
+    let (common, consent, done) = match args.action {
+        NodeCommand::List(NodeListArgs { common }) => {
             let request = ClusterStatusRequest {};
             let status =
-                about.request_blocking(async |admin| admin.cluster_status(request).await)?;
-            return about.shape.print(&status.nodes, |nodes| nodes_table(nodes));
+                common.request_blocking(async |admin| admin.cluster_status(request).await)?;
+            return common.output_format.print(&status.nodes, |nodes| nodes_table(nodes));
         }
         NodeCommand::Keep(keep) => return keep.run(),
-        NodeCommand::Leave(NodeLeaveArgs { node, yes, mut about }) => {
+        NodeCommand::Leave(NodeLeaveArgs { node, yes, mut common }) => {
             if node.is_none() {
                 // Use only the first address. Otherwise another node could receive the request and leave instead.
-                about.cluster.keep_first();
+                common.cluster.keep_first();
             }
-            let agreed = confirm_node_action(&about, node.unwrap_or_default(), yes, LEAVES)?;
+            let agreed =
+                confirm_node_action(&common, node.unwrap_or_default(), yes, LEAVE_CONSEQUENCE)?;
             let request = LeaveNodeRequest { node: agreed.node };
-            let done = about.request_blocking(async |admin| admin.leave_node(request).await)?;
-            (about, agreed.consent, done)
+            let done = common.request_blocking(async |admin| admin.leave_node(request).await)?;
+            (common, agreed.consent, done)
         }
-        NodeCommand::Replace(NodeReplaceArgs { dead, replacement, yes, about }) => {
+        NodeCommand::Replace(NodeReplaceArgs { dead, replacement, yes, common }) => {
             let agreed = confirm_node_action(
-                &about,
+                &common,
                 dead,
                 yes,
                 "is treated as dead, and other nodes get its replicas",
             )?;
             let replacement = replacement.unwrap_or_default();
             let request = ReplaceNodeRequest { dead: agreed.node, replacement };
-            let done = about.request_blocking(async |admin| admin.replace_node(request).await)?;
-            (about, agreed.consent, done)
+            let done = common.request_blocking(async |admin| admin.replace_node(request).await)?;
+            (common, agreed.consent, done)
         }
-        NodeCommand::Remove(NodeRemoveArgs { node, force, yes, about }) => {
+        NodeCommand::Remove(NodeRemoveArgs { node, force, yes, common }) => {
             let what = if force {
                 "is removed at once; with --force, acknowledged records may be lost"
             } else {
                 "is removed at once"
             };
-            let agreed = confirm_node_action(&about, node, yes, what)?;
+            let agreed = confirm_node_action(&common, node, yes, what)?;
             let request = RemoveNodeRequest { node: agreed.node, force };
-            let done = about.request_blocking(async |admin| admin.remove_node(request).await)?;
-            (about, agreed.consent, done)
+            let done = common.request_blocking(async |admin| admin.remove_node(request).await)?;
+            (common, agreed.consent, done)
         }
     };
     consent.print_note(&done.message);
     for warning in &done.warnings {
         eprintln!("warning: {}", one_line(warning));
     }
-    about.shape.print(&done, as_text)
+    common.output_format.print(&done, as_text)
 }
 
 impl NodeKeepArgs {
     fn run(&self) -> Result<(), Failure> {
-        let Self { names, yes, about } = self;
+        let Self { names, yes, common } = self;
         // List the topics first, to make sure that the node has the cluster's metadata. The status request alone would
         // succeed even on a node that knows only some of the members so far.
-        let mut status = about.request_blocking(async |admin| {
+        let mut status = common.request_blocking(async |admin| {
             admin.list_topics(ListTopicsRequest::default()).await?;
             admin.cluster_status(ClusterStatusRequest {}).await
         })?;
-        let surplus = surplus(&status, names)?;
+        let surplus = nodes_to_remove(&status, names)?;
         for node in surplus.iter().filter(|node| node.state == "active") {
-            let consent = Consent::obtain(&confirmation_prompt(node, LEAVES), &node.name, *yes)?;
+            let consent =
+                Consent::obtain(&confirmation_prompt(node, LEAVE_CONSEQUENCE), &node.name, *yes)?;
             let request = LeaveNodeRequest { node: node.uuid.clone() };
-            let done = about.request_blocking(async |admin| admin.leave_node(request).await)?;
+            let done = common.request_blocking(async |admin| admin.leave_node(request).await)?;
             consent.print_note(&done.message);
         }
         for NodeStatus { id, name, .. } in &surplus {
             eprintln!("waiting until {} has left", one_line(&NodeId(*id).named(name)));
             while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
                 std::thread::sleep(WATCH_INTERVAL);
-                status = about.request_blocking(async |admin| {
+                status = common.request_blocking(async |admin| {
                     admin.cluster_status(ClusterStatusRequest {}).await
                 })?;
             }
         }
-        about.shape.print(&status.nodes, |nodes| nodes_table(nodes))
+        common.output_format.print(&status.nodes, |nodes| nodes_table(nodes))
     }
 }
 
@@ -183,7 +186,7 @@ impl NodeKeepArgs {
 ///
 /// If there are members to remove, the function fails unless every name belongs to a node that can take over their
 /// replicas. This prevents a mistyped name from removing the node that the user meant to keep.
-fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, Failure> {
+fn nodes_to_remove(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, Failure> {
     let members = status.nodes.iter().filter(|node| node.state != "removed").cloned();
     let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|node| names.contains(&node.name));
     let is_fit = |node: &NodeStatus| node.state == "active" && node.presence == "alive";
@@ -213,7 +216,7 @@ struct NodeActionConsent {
 
 /// Asks for confirmation at a terminal. An empty `node` means the node that the command is connected to.
 fn confirm_node_action(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     node: String,
     is_sure: bool,
     what: &str,
@@ -222,7 +225,7 @@ fn confirm_node_action(
         return Ok(NodeActionConsent { consent, node });
     }
     let status =
-        about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
+        common.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
     let status = match status {
         // The user may not read the cluster status, so the prompt can only show the node's name as it was typed.
         Err(Failure { class: FailureClass::Permission, .. }) if !node.is_empty() => {
@@ -236,14 +239,15 @@ fn confirm_node_action(
     Ok(NodeActionConsent { consent, node: meant.uuid.clone() })
 }
 
-fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Failure> {
+fn find<'s>(status: &'s ClusterStatus, name_or_id: &str) -> Result<&'s NodeStatus, Failure> {
     let names = status.nodes.iter().map(|node| NodeNames {
         id: NodeId(node.id),
         name: &node.name,
         uuid: &node.uuid,
         is_member: node.state != "removed",
     });
-    let found = if asked.is_empty() { Ok(NodeId(status.node)) } else { find_node(names, asked) };
+    let found =
+        if name_or_id.is_empty() { Ok(NodeId(status.node)) } else { find_node(names, name_or_id) };
     let found = found.and_then(|id| {
         let node = status.nodes.iter().find(|node| node.id == id.0);
         node.ok_or(NodeNotFound::Unknown)
@@ -258,7 +262,7 @@ fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Fa
 /// the user notices if they have selected the wrong node.
 fn confirmation_prompt(node: &NodeStatus, what: &str) -> String {
     let NodeStatus { id, name, rpc_addr, .. } = node;
-    let lives = match node.presence.as_str() {
+    let liveness = match node.presence.as_str() {
         _ if node.state == "removed" => "was already removed",
         "alive" => "is ALIVE",
         "suspect" => "has not responded recently",
@@ -266,7 +270,7 @@ fn confirmation_prompt(node: &NodeStatus, what: &str) -> String {
         _ => "is dead",
     };
     format!(
-        "{} {lives}.\nIt {what}. It can only come back as a new node, with an empty data directory.",
+        "{} {liveness}.\nIt {what}. It can only come back as a new node, with an empty data directory.",
         NodeId(*id).named_at(name, rpc_addr)
     )
 }
@@ -293,8 +297,8 @@ mod tests {
         let status = ClusterStatus { node: 1, nodes, ..Default::default() };
         let meant = find(&status, "n3").unwrap();
         assert_eq!(meant.uuid, "uuid-2", "a name goes before a number");
-        let asked = confirmation_prompt(meant, "is removed at once");
-        assert!(asked.starts_with("n3 (node 2, 10.0.0.2:8400) is ALIVE.\n"), "{asked}");
+        let prompt = confirmation_prompt(meant, "is removed at once");
+        assert!(prompt.starts_with("n3 (node 2, 10.0.0.2:8400) is ALIVE.\n"), "{prompt}");
         assert!(
             confirmation_prompt(find(&status, "3").unwrap(), "goes")
                 .contains("n2 (node 3, 10.0.0.3:8400) is dead")

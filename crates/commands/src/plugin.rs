@@ -13,7 +13,7 @@ use tonic::Code;
 #[derive(Debug, Args)]
 pub struct PluginArgs {
     #[command(subcommand)]
-    verb: PluginCommand,
+    command: PluginCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -41,11 +41,11 @@ enum PluginCommand {
 
 /// Sends the request to the node and prints the response.
 pub fn run(args: PluginArgs) -> Result<(), Failure> {
-    match args.verb {
-        PluginCommand::List(NodeCommonArgs { shape, node }) => {
+    match args.command {
+        PluginCommand::List(NodeCommonArgs { output_format, node }) => {
             let all =
                 block_on(async { await_response(&node, connect(&node).await?.plugins()).await })?;
-            shape.print(&all, as_text)
+            output_format.print(&all, as_text)
         }
         PluginCommand::Call { name, arguments, node } => {
             print(&node, async |to| to.call_plugin(name, arguments).await)
@@ -56,11 +56,11 @@ pub fn run(args: PluginArgs) -> Result<(), Failure> {
 
 fn print(
     node: &NodeAddress,
-    ask: impl AsyncFnOnce(&mut Observer) -> Result<PluginText, ClientError>,
+    request: impl AsyncFnOnce(&mut Observer) -> Result<PluginText, ClientError>,
 ) -> Result<(), Failure> {
     let PluginText { text } = block_on(async {
-        match ask(&mut connect(node).await?).await {
-            Ok(answer) => Ok(answer),
+        match request(&mut connect(node).await?).await {
+            Ok(response) => Ok(response),
             Err(error)
                 if matches!(error.code(), Some(Code::NotFound | Code::FailedPrecondition)) =>
             {

@@ -13,7 +13,7 @@ use duramen_ops::settings::ByteSize;
 #[derive(Debug, Args)]
 pub struct QuotaArgs {
     #[command(subcommand)]
-    act: QuotaCommand,
+    command: QuotaCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -22,7 +22,7 @@ enum QuotaCommand {
     #[command(group(ArgGroup::new("rates").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
-        whose: QuotaUserArgs,
+        user_args: QuotaUserArgs,
         /// Maximum record bytes written per second, such as 1MiB; `none` removes the limit.
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         write_bytes: Option<u64>,
@@ -30,16 +30,16 @@ enum QuotaCommand {
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         read_bytes: Option<u64>,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// List the quotas.
     List(ClusterCommonArgs),
     /// Delete a user's quota, so that the default quota applies; or delete the default quota.
     Delete {
         #[command(flatten)]
-        whose: QuotaUserArgs,
+        user_args: QuotaUserArgs,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
 }
 
@@ -70,33 +70,33 @@ fn rate(text: &str) -> Result<u64, String> {
 
 /// Runs the subcommand.
 pub fn run(args: QuotaArgs) -> Result<(), Failure> {
-    match args.act {
-        QuotaCommand::Set { whose, write_bytes, read_bytes, about } => {
+    match args.command {
+        QuotaCommand::Set { user_args, write_bytes, read_bytes, common } => {
             let request = pb::SetQuotaRequest {
-                user: whose.name.unwrap_or_default(),
-                is_default: whose.default,
+                user: user_args.name.unwrap_or_default(),
+                is_default: user_args.default,
                 write_bytes_per_second: write_bytes,
                 read_bytes_per_second: read_bytes,
             };
-            let quota = about.request_blocking(async |admin| admin.set_quota(request).await)?;
-            about.shape.print(&quota, sentence)
+            let quota = common.request_blocking(async |admin| admin.set_quota(request).await)?;
+            common.output_format.print(&quota, sentence)
         }
-        QuotaCommand::Delete { whose, about } => {
-            let user = whose.name.unwrap_or_default();
-            let is_default = whose.default;
+        QuotaCommand::Delete { user_args, common } => {
+            let user = user_args.name.unwrap_or_default();
+            let is_default = user_args.default;
             let text = format!("{} is deleted\n", title(&user, is_default));
             let json = serde_json::json!({ "deleted": user, "is_default": is_default });
             let request = pb::DeleteQuotaRequest { user, is_default };
-            about
+            common
                 .request_blocking(async |admin| admin.delete_quota(request).await)
                 .map_err(with_advice)?;
-            about.shape.print(&json, |_| text)
+            common.output_format.print(&json, |_| text)
         }
-        QuotaCommand::List(about) => {
-            let listed = about.request_blocking(async |admin| {
+        QuotaCommand::List(common) => {
+            let listed = common.request_blocking(async |admin| {
                 admin.list_quotas(pb::ListQuotasRequest {}).await
             })?;
-            about.shape.print(&listed, table)
+            common.output_format.print(&listed, table)
         }
     }
 }

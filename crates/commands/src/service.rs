@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The maximum time to spend finding the node that accepts registrations.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The number of health checks within a registration's TTL, chosen so that the registration survives one failed check.
 const CHECKS_PER_TTL: u32 = 3;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -26,7 +26,7 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 pub struct ServiceArgs {
     #[command(subcommand)]
-    verb: ServiceCommand,
+    command: ServiceCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -45,14 +45,14 @@ enum ServiceCommand {
         #[arg(long)]
         check: Option<ServiceCheckKind>,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// List the registered addresses, and when each registration expires.
     List {
         /// List only the addresses of this service.
         name: Option<String>,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// Deregister an address immediately. Succeeds even if it is not registered.
     Deregister {
@@ -61,7 +61,7 @@ enum ServiceCommand {
         /// The address, as IP:PORT. If omitted, all addresses of the service are deregistered.
         address: Option<String>,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
 }
 
@@ -74,38 +74,42 @@ enum ServiceCheckKind {
 /// Runs the subcommand.
 pub fn run(args: ServiceArgs) -> Result<(), Failure> {
     block_on(async {
-        match args.verb {
-            ServiceCommand::Register { name, address, ttl, check, about } => {
+        match args.command {
+            ServiceCommand::Register { name, address, ttl, check, common } => {
                 let request =
                     RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
                 match (check, request.address.parse()) {
                     (Some(ServiceCheckKind::Tcp), Ok(address)) => {
-                        keep_registered(&about, &request, address).await
+                        keep_registered(&common, &request, address).await
                     }
                     // An invalid address is sent as it is, so that the node reports what is wrong with it.
-                    _ => print(&about, &register(&about, &request).await?),
+                    _ => print(&common, &register(&common, &request).await?),
                 }
             }
-            ServiceCommand::List { name, about } => {
-                list(&about, ListServicesRequest { name: name.unwrap_or_default() }).await
+            ServiceCommand::List { name, common } => {
+                list(&common, ListServicesRequest { name: name.unwrap_or_default() }).await
             }
-            ServiceCommand::Deregister { name, address, about } => {
-                deregister(&about, DeregisterServiceRequest { name, address }).await
+            ServiceCommand::Deregister { name, address, common } => {
+                deregister(&common, DeregisterServiceRequest { name, address }).await
             }
         }
     })
 }
 
-async fn list(about: &ClusterCommonArgs, request: ListServicesRequest) -> Result<(), Failure> {
+async fn list(common: &ClusterCommonArgs, request: ListServicesRequest) -> Result<(), Failure> {
     let list = async |client: &Client| client.admin().list_services(request.clone()).await;
-    let found = about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await);
-    about.shape.print(&found.await?, |ServiceRegistrations { services }| {
+    let found = common.request_cluster(async |cluster| cluster.ask_any(RETRY_TIMEOUT, list).await);
+    common.output_format.print(&found.await?, |ServiceRegistrations { services }| {
         if services.is_empty() {
             return "no address is registered; `duramen service register NAME IP:PORT` adds one\n"
                 .into();
         }
-        let row = |one: &ServiceRegistration| {
-            vec![one.name.clone(), one.address.clone(), time_ms(Some(one.ends_in_ms))]
+        let row = |registration: &ServiceRegistration| {
+            vec![
+                registration.name.clone(),
+                registration.address.clone(),
+                time_ms(Some(registration.ends_in_ms)),
+            ]
         };
         let head = ["SERVICE", "ADDRESS", "ENDS IN"].map(str::to_owned).to_vec();
         align(&std::iter::once(head).chain(services.iter().map(row)).collect::<Vec<_>>())
@@ -113,40 +117,47 @@ async fn list(about: &ClusterCommonArgs, request: ListServicesRequest) -> Result
 }
 
 async fn deregister(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     request: DeregisterServiceRequest,
 ) -> Result<(), Failure> {
     let end = async |client: &Client| client.admin().deregister_service(request.clone()).await;
-    let ended = about.request_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
-    about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
+    let ended =
+        common.request_cluster(async |cluster| cluster.change_at_any(RETRY_TIMEOUT, end).await);
+    common.output_format.print(&ended.await?, |ServiceRegistrations { services }| {
         if services.is_empty() {
             return "it was not registered; `duramen service list` shows all registrations\n"
                 .into();
         }
-        let line = |one: &ServiceRegistration| {
-            format!("deregistered {} {}\n", one_line(&one.name), one_line(&one.address))
+        let line = |registration: &ServiceRegistration| {
+            format!(
+                "deregistered {} {}\n",
+                one_line(&registration.name),
+                one_line(&registration.address)
+            )
         };
         services.iter().map(line).collect()
     })
 }
 
 async fn register(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     request: &RegisterServiceRequest,
 ) -> Result<RegisterServiceResponse, Failure> {
     let register = async |client: &Client| client.admin().register_service(request.clone()).await;
-    about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, register).await).await
+    common.request_cluster(async |cluster| cluster.ask_any(RETRY_TIMEOUT, register).await).await
 }
 
-fn print(about: &ClusterCommonArgs, registered: &RegisterServiceResponse) -> Result<(), Failure> {
-    about.shape.print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
+fn print(common: &ClusterCommonArgs, registered: &RegisterServiceResponse) -> Result<(), Failure> {
+    common
+        .output_format
+        .print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
 }
 
 /// Renews the registration after each successful check, and keeps running while the cluster is unavailable.
 ///
 /// The check runs here rather than on a node, so that no client can make nodes connect to addresses of its choice.
 async fn keep_registered(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     request: &RegisterServiceRequest,
     address: SocketAddr,
 ) -> Result<(), Failure> {
@@ -157,7 +168,7 @@ async fn keep_registered(
         let connected = timeout_at(next, TcpStream::connect(address)).await;
         let outcome = match connected.unwrap_or_else(|late| Err(late.into())).map(drop) {
             Err(error) => Err(format!("{address} accepts no connection: {error}")),
-            Ok(()) => match register(about, request).await {
+            Ok(()) => match register(common, request).await {
                 Err(Failure {
                     class: FailureClass::Temporary | FailureClass::Unavailable,
                     error,
@@ -168,8 +179,8 @@ async fn keep_registered(
         };
         match &outcome {
             _ if last_shown.as_ref() == Some(&outcome) => {}
-            Ok(registered) => print(about, registered)?,
-            Err(why) => eprintln!("warning: {}; trying again", one_line(why)),
+            Ok(registered) => print(common, registered)?,
+            Err(reason) => eprintln!("warning: {}; trying again", one_line(reason)),
         }
         last_shown = Some(outcome);
         sleep_until(next).await;

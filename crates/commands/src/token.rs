@@ -4,7 +4,7 @@ use crate::support::path::path;
 use crate::support::stdout;
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand, ValueEnum};
-use duramen_metadata::access::{KeyKind, SigningKeys, TokenTerms, new_token};
+use duramen_metadata::access::{KeyKind, RequiredTokenClaims, SigningKeys, new_token};
 use duramen_model::{Clock, SystemClock, text_of};
 use duramen_ops::settings::parse_duration;
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct TokenCommands {
     #[command(subcommand)]
-    act: TokenSubcommand,
+    command: TokenSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -77,7 +77,7 @@ fn bad_input(error: impl Into<String>) -> Failure {
 
 /// Runs the subcommand.
 pub fn run(commands: TokenCommands) -> Result<(), Failure> {
-    match commands.act {
+    match commands.command {
         TokenSubcommand::New(new) => token(&new),
         TokenSubcommand::Keys(TokenKeysArgs { new: Some(file), kid, kind, .. }) => {
             make(&file, kid, kind)
@@ -98,10 +98,10 @@ fn token(new: &TokenNewArgs) -> Result<(), Failure> {
     let ttl = ttl.ok_or_else(|| {
         bad_input("--ttl is not a time of at least a second, such as 30s, 15m, 12h or 7d")
     })?;
-    let terms = TokenTerms {
+    let terms = RequiredTokenClaims {
         issuer: new.issuer.clone(),
         audience: new.audience.clone(),
-        ..TokenTerms::default()
+        ..RequiredTokenClaims::default()
     };
     let now = SystemClock::new().wall();
     let token = new_token(&read(&new.key)?, &new.subject, &terms, now, ttl);

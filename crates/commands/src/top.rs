@@ -28,7 +28,7 @@ pub struct TopArgs {
     #[arg(short = 'n', long, value_name = "UPDATES")]
     count: Option<u64>,
     #[command(flatten)]
-    shape: OutputFormatArgs,
+    output_format: OutputFormatArgs,
     #[command(flatten)]
     node: NodeAddress,
 }
@@ -48,7 +48,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 pub fn run(args: &TopArgs) -> Result<(), Failure> {
     block_on(async {
         tokio::select! {
-            looked = run_refresh_loop(args) => looked,
+            result = run_refresh_loop(args) => result,
             _ = tokio::signal::ctrl_c() => Ok(()),
         }
     })
@@ -57,20 +57,20 @@ pub fn run(args: &TopArgs) -> Result<(), Failure> {
 async fn run_refresh_loop(args: &TopArgs) -> Result<(), Failure> {
     let mut observer = connect(&args.node).await?;
     let pattern = args.pattern.as_deref().unwrap_or_default();
-    let is_json = args.shape.is_json();
+    let is_json = args.output_format.is_json();
     let redraws = !is_json && std::io::stdout().is_terminal();
     let mut output = stdout::buffered()?;
     let mut ticks = tokio::time::interval(args.interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut before: Option<TreeResponse> = None;
-    let mut looks = 0;
-    while args.count.is_none_or(|count| looks < count) {
+    let mut polls = 0;
+    while args.count.is_none_or(|count| polls < count) {
         ticks.tick().await;
         let tree = await_response(&args.node, observer.tree(pattern)).await?;
         let table = || escape::lines(&as_table(&tree, before.as_ref())).into_owned();
         let text = match (is_json, redraws) {
             (true, _) => json_line(&tree),
-            (false, true) => redrawn(&table(), looks == 0),
+            (false, true) => redrawn(&table(), polls == 0),
             (false, false) => table() + "\n",
         };
         let written = output.write_all(text.as_bytes()).and_then(|()| output.flush());
@@ -78,7 +78,7 @@ async fn run_refresh_loop(args: &TopArgs) -> Result<(), Failure> {
             return Ok(());
         }
         before = Some(tree);
-        looks += 1;
+        polls += 1;
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ fn redrawn(text: &str, is_first: bool) -> String {
 /// response. If there is no previous response, the table shows the rates that the node reports.
 fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
     let known: HashMap<&str, &Place> = before
-        .map(|before| before.places.iter().map(|place| (&*place.path, place)).collect())
+        .map(|before| before.places.iter().map(|actor| (&*actor.path, actor)).collect())
         .unwrap_or_default();
     let passed_ms = before.map_or(0, |before| tree.time_ms.saturating_sub(before.time_ms));
     let rate = |now: u64, then: u64| -> Option<u64> {
@@ -101,27 +101,27 @@ fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
         Some(now.saturating_sub(then).saturating_mul(1000) / passed_ms)
     };
     let mut busy: Vec<(u64, u64, &Place)> = Vec::new();
-    for place in tree.places.iter().filter(|place| place.kind != "supervisor") {
-        let then = known.get(&*place.path);
-        let handled = then.and_then(|then| rate(place.handled, then.handled));
-        let refused = then.and_then(|then| rate(place.refused, then.refused));
-        busy.push((handled.unwrap_or(place.per_second), refused.unwrap_or(0), place));
+    for actor in tree.places.iter().filter(|actor| actor.kind != "supervisor") {
+        let then = known.get(&*actor.path);
+        let handled = then.and_then(|then| rate(actor.handled, then.handled));
+        let refused = then.and_then(|then| rate(actor.refused, then.refused));
+        busy.push((handled.unwrap_or(actor.per_second), refused.unwrap_or(0), actor));
     }
     busy.sort_by_key(|(handled, _, _)| std::cmp::Reverse(*handled));
     let heads =
         ["PLACE", "STATE", "MSG/S", "MAILBOX", "IN-FLIGHT", "REFUSED/S", "SLOWEST", "HANDLING"];
     let mut rows = vec![heads.map(String::from).to_vec()];
-    let places: Vec<&Place> = busy.iter().map(|(_, _, place)| *place).collect();
-    for (handled, refused, place) in busy {
+    let places: Vec<&Place> = busy.iter().map(|(_, _, actor)| *actor).collect();
+    for (handled, refused, actor) in busy {
         rows.push(vec![
-            place.path.clone(),
-            place.state.clone(),
+            actor.path.clone(),
+            actor.state.clone(),
             handled.to_string(),
-            place.mailbox.to_string(),
-            place.in_flight.to_string(),
+            actor.mailbox.to_string(),
+            actor.in_flight.to_string(),
             refused.to_string(),
-            slowest(place),
-            format_current_message(place),
+            slowest(actor),
+            format_current_message(actor),
         ]);
     }
     shards::add_column(&mut rows, &places, tree);

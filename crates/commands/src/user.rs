@@ -13,7 +13,7 @@ use duramen_model::escape::one_line;
 #[derive(Debug, Args)]
 pub struct UserArgs {
     #[command(subcommand)]
-    act: UserCommand,
+    command: UserCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -31,38 +31,38 @@ struct UserNameArgs {
     /// The user name, as used in ACL rules.
     name: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
 pub fn run(args: UserArgs) -> Result<(), Failure> {
-    match args.act {
-        UserCommand::Add(UserNameArgs { name, about }) => {
+    match args.command {
+        UserCommand::Add(UserNameArgs { name, common }) => {
             let request = pb::SetUserRequest {
                 password: password::read_new_password(&name)?,
                 name: name.clone(),
             };
-            about
+            common
                 .request_blocking(async |admin| admin.set_user(request).await)
                 .map_err(with_advice)?;
             let text = format!(
                 "the password of user {} is set; `duramen acl add` grants permissions\n",
                 one_line(&name)
             );
-            about.shape.print(&serde_json::json!({ "name": name }), |_| text)
+            common.output_format.print(&serde_json::json!({ "name": name }), |_| text)
         }
-        UserCommand::Delete(UserNameArgs { name, about }) => {
+        UserCommand::Delete(UserNameArgs { name, common }) => {
             let request = pb::DeleteUserRequest { name: name.clone() };
-            about
+            common
                 .request_blocking(async |admin| admin.delete_user(request).await)
                 .map_err(with_advice)?;
             let text = format!("user {} is deleted\n", one_line(&name));
-            about.shape.print(&serde_json::json!({ "deleted": name }), |_| text)
+            common.output_format.print(&serde_json::json!({ "deleted": name }), |_| text)
         }
-        UserCommand::List(about) => {
-            let listed = about
+        UserCommand::List(common) => {
+            let listed = common
                 .request_blocking(async |admin| admin.list_users(pb::ListUsersRequest {}).await)?;
-            about.shape.print(&listed, table)
+            common.output_format.print(&listed, table)
         }
     }
 }

@@ -23,14 +23,14 @@ use std::time::Duration;
 pub const LIST_PATH: &str = "/.duramen/edge";
 /// The maximum time to wait for the origin to start a response. The same timeout applies to each further chunk of a
 /// body that is being buffered for the cache.
-pub const ANSWER_MAX: Duration = Duration::from_secs(30);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The response timeout for a request with a body. It is long, because the origin may read the whole body first.
-const UPLOAD_MAX: Duration = Duration::from_secs(3600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
 /// Headers that show that a local proxy is forwarding the request for another client.
-const OF_PROXIES: [HeaderName; 3] = [FORWARDED, VIA, X_FORWARDED_FOR];
+const PROXY_HEADERS: [HeaderName; 3] = [FORWARDED, VIA, X_FORWARDED_FOR];
 /// Headers that make a GET bypass the cache.
-const OF_THE_ORIGIN: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
+const BYPASS_HEADERS: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
 
 /// The source of a response, as reported in the `X-Cache` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,8 @@ impl EdgeCache {
         let has = |names: &[HeaderName], headers: &HeaderMap| {
             names.iter().any(|name| headers.contains_key(name))
         };
-        let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &head.headers);
+        let is_local =
+            peer.ip().to_canonical().is_loopback() && !has(&PROXY_HEADERS, &head.headers);
         if head.uri.path() == LIST_PATH && is_local {
             if uses_foreign_name(&head.headers, |_| false) {
                 return plain_text_response(
@@ -96,7 +97,7 @@ impl EdgeCache {
         add_forwarding_headers(&mut head, peer.ip());
         // A request with a body bypasses the cache, because the body may affect the response but is not in the key.
         let is_for_the_cache = matches!(head.method, Method::GET | Method::HEAD)
-            && !has(&OF_THE_ORIGIN, &head.headers)
+            && !has(&BYPASS_HEADERS, &head.headers)
             && body.is_end_stream();
         if !is_for_the_cache {
             return CacheStatus::Bypass
@@ -116,36 +117,38 @@ impl EdgeCache {
 
     /// Passes a request through to the origin. A successful request with an unsafe method invalidates the cached
     /// responses for its URL.
-    async fn pass_through(&self, asked: &CacheRequest, body: Incoming) -> Response<Body> {
-        let answer_max = if body.is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
-        let request = Request::from_parts(asked.head.clone(), body.boxed_unsync());
-        let (head, body) = match self.send_to_origin(asked, request, answer_max).await {
-            Ok(answer) => answer,
+    async fn pass_through(&self, cache_request: &CacheRequest, body: Incoming) -> Response<Body> {
+        let response_timeout = if body.is_end_stream() { RESPONSE_TIMEOUT } else { UPLOAD_TIMEOUT };
+        let request = Request::from_parts(cache_request.head.clone(), body.boxed_unsync());
+        let (head, body) = match self.send_to_origin(cache_request, request, response_timeout).await
+        {
+            Ok(response) => response,
             Err(error) => return self.origin_failure_response(&error, None),
         };
         let is_done = head.status.is_success() || head.status.is_redirection();
-        if is_done && !asked.head.method.is_safe() {
-            self.purge(&asked.url).await;
+        if is_done && !cache_request.head.method.is_safe() {
+            self.purge(&cache_request.url).await;
         }
         origin_response(head, body.boxed_unsync())
     }
 
     #[allow(clippy::disallowed_methods, reason = "one request to the origin")]
-    async fn get(self: &Arc<Self>, asked: CacheRequest) -> Response<Body> {
-        let Some(stored) = self.find(&asked).await else {
-            return self.fetch_coalesced(&asked).await;
+    async fn get(self: &Arc<Self>, cache_request: CacheRequest) -> Response<Body> {
+        let Some(stored) = self.find(&cache_request).await else {
+            return self.fetch_coalesced(&cache_request).await;
         };
         let now = self.now();
-        if let Some(fresh) = stored.serve(&asked, CacheReuseReason::Fresh, now) {
+        if let Some(fresh) = stored.serve(&cache_request, CacheReuseReason::Fresh, now) {
             return fresh;
         }
-        let Some(stale) = stored.serve(&asked, CacheReuseReason::WhileRevalidating, now) else {
-            return self.fetch_coalesced(&asked).await;
+        let Some(stale) = stored.serve(&cache_request, CacheReuseReason::WhileRevalidating, now)
+        else {
+            return self.fetch_coalesced(&cache_request).await;
         };
         if !stored.is_refreshing.swap(true, Ordering::Relaxed) {
             let edge = Arc::clone(self);
             tokio::spawn(async move {
-                edge.fetch_coalesced(&asked).await;
+                edge.fetch_coalesced(&cache_request).await;
                 stored.is_refreshing.store(false, Ordering::Relaxed);
             });
         }

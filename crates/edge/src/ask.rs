@@ -1,7 +1,7 @@
 //! Fetches responses from the origin, coalescing concurrent requests for the same URL into one.
 
 use super::EdgeCache;
-use super::answer::{ANSWER_MAX, CacheStatus, full, origin_response, plain_text_response};
+use super::answer::{CacheStatus, RESPONSE_TIMEOUT, full, origin_response, plain_text_response};
 use super::forwarded::rewrite_location;
 use super::headers::remove_hop_by_hop;
 use super::stored::{CacheRequest, CacheReuseReason, CachedResponse};
@@ -26,69 +26,70 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl EdgeCache {
     /// Returns the cached response that matches a request, whether or not it is fresh.
-    pub(super) async fn find(&self, asked: &CacheRequest) -> Option<Arc<CachedResponse>> {
-        self.stored.get(&asked.url).await?.find(asked).cloned()
+    pub(super) async fn find(&self, cache_request: &CacheRequest) -> Option<Arc<CachedResponse>> {
+        self.responses.get(&cache_request.url).await?.find(cache_request).cloned()
     }
 
     /// Fetches from the origin, or waits for a concurrent fetch of the same URL with the same client-facing host and
     /// protocol.
-    pub(super) async fn fetch_coalesced(&self, asked: &CacheRequest) -> Response<Body> {
-        let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
+    pub(super) async fn fetch_coalesced(&self, cache_request: &CacheRequest) -> Response<Body> {
+        let key = format!("{} {:x}", cache_request.url, self.hasher.hash_one(&cache_request.name));
         let mut own = None;
-        let asking = async {
-            let (response, is_stored) = self.fetch_from_origin(asked).await?;
+        let fetch = async {
+            let (response, is_stored) = self.fetch_from_origin(cache_request).await?;
             own = Some(response);
             Ok(is_stored.then_some(()))
         };
-        let asking = self.asking.get_or_fetch(&key, asking).await;
+        let fetch = self.in_flight_fetches.get_or_fetch(&key, fetch).await;
         if let Some(response) = own {
-            if let Ok(Some(())) = asking {
+            if let Ok(Some(())) = fetch {
                 // Remove the coalescing entry, so that the next request either finds the response in `stored` or
                 // starts a new fetch.
-                self.asking.delete(&key).await;
+                self.in_flight_fetches.delete(&key).await;
             }
             return response;
         }
-        if let Some(fresh) = self.serve_cached(asked, CacheReuseReason::Fresh).await {
+        if let Some(fresh) = self.serve_cached(cache_request, CacheReuseReason::Fresh).await {
             return fresh;
         }
-        let error = match asking {
+        let error = match fetch {
             Err(error) => error,
             // The response to the concurrent request cannot be reused, so this request needs its own fetch.
-            Ok(_) => match self.fetch_from_origin(asked).await {
+            Ok(_) => match self.fetch_from_origin(cache_request).await {
                 Ok((response, _)) => return response,
                 Err(error) => Arc::new(error),
             },
         };
-        let stale = self.serve_cached(asked, CacheReuseReason::IfError).await;
+        let stale = self.serve_cached(cache_request, CacheReuseReason::IfError).await;
         self.origin_failure_response(&error, stale)
     }
 
     /// Sends a request to the origin. All requests go through this function, including those that bypass the cache.
     pub(super) async fn send_to_origin(
         &self,
-        asked: &CacheRequest,
+        cache_request: &CacheRequest,
         request: Request<Body>,
-        answer_max: Duration,
+        response_timeout: Duration,
     ) -> Result<(response::Parts, Incoming), OriginError> {
-        let (mut head, body) = self.origin.send_request(request, answer_max).await?.into_parts();
+        let (mut head, body) =
+            self.origin.send_request(request, response_timeout).await?.into_parts();
         remove_hop_by_hop(&mut head.headers);
-        rewrite_location(&mut head.headers, &asked.head, self.origin.address());
+        rewrite_location(&mut head.headers, &cache_request.head, self.origin.address());
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-        if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
+        if is_refused && matches!(cache_request.head.method, Method::GET | Method::HEAD) {
             // Increment the purge counter, so that responses for this URL that are still in flight are not cached.
-            self.purge_counter(&asked.url).fetch_add(1, Ordering::SeqCst);
-            self.remove(asked).await;
+            self.purge_counter(&cache_request.url).fetch_add(1, Ordering::SeqCst);
+            self.remove(cache_request).await;
         }
         Ok((head, body))
     }
 
     async fn serve_cached(
         &self,
-        asked: &CacheRequest,
+        cache_request: &CacheRequest,
         reuse: CacheReuseReason,
     ) -> Option<Response<Body>> {
-        self.find(asked).await?.serve(asked, reuse, self.now())
+        self.find(cache_request).await?.serve(cache_request, reuse, self.now())
     }
 
     /// Fetches from the origin, and returns the response and whether it is cacheable.
@@ -98,20 +99,22 @@ impl EdgeCache {
     /// the new response uncacheable, because any client could otherwise evict it.
     async fn fetch_from_origin(
         &self,
-        asked: &CacheRequest,
+        cache_request: &CacheRequest,
     ) -> Result<(Response<Body>, bool), OriginError> {
-        let purges = self.purge_counter(&asked.url).load(Ordering::SeqCst);
+        let purges = self.purge_counter(&cache_request.url).load(Ordering::SeqCst);
         let sent = self.now();
-        let known = self.find(asked).await;
-        let mut request = Request::from_parts(asked.head.clone(), full(Bytes::new()));
+        let known = self.find(cache_request).await;
+        let mut request = Request::from_parts(cache_request.head.clone(), full(Bytes::new()));
         if let Some(known) = &known {
             request.headers_mut().extend(known.conditions());
         }
-        let (mut head, body) = self.send_to_origin(asked, request, ANSWER_MAX).await?;
+        let (mut head, body) =
+            self.send_to_origin(cache_request, request, RESPONSE_TIMEOUT).await?;
         let received = self.now();
         if is_failure(head.status) {
-            if known.is_some_and(|known| known.permits(asked, CacheReuseReason::IfError, received))
-            {
+            if known.is_some_and(|known| {
+                known.permits(cache_request, CacheReuseReason::IfError, received)
+            }) {
                 return Err(OriginError::Failed(head.status));
             }
             return Ok((
@@ -132,15 +135,15 @@ impl EdgeCache {
         } else {
             None
         };
-        let admitted = CachedResponse::admit(asked, &head, sent, received);
+        let admitted = CachedResponse::admit(cache_request, &head, sent, received);
         let is_outdated = match admitted {
             // If the new response is successful, keep the old one cached until the new body has arrived, because
             // reading the body can still fail.
             Some(_) => !head.status.is_success(),
-            None => CachedResponse::admit(&asked.plain(), &head, sent, received).is_none(),
+            None => CachedResponse::admit(&cache_request.plain(), &head, sent, received).is_none(),
         };
         if is_outdated {
-            self.remove(asked).await;
+            self.remove(cache_request).await;
         }
         let (source, body, hits) = match confirmed {
             Some((body, hits)) => (CacheStatus::Revalidated, Ok(body), hits),
@@ -151,41 +154,51 @@ impl EdgeCache {
             Ok(whole) => whole,
             Err(stream) => {
                 if admitted.is_some() {
-                    self.remove(asked).await;
+                    self.remove(cache_request).await;
                 }
                 return Ok((source.add_header(origin_response(head, stream)), false));
             }
         };
         let is_admitted = admitted.is_some();
         if let Some(admitted) = admitted {
-            self.replace(asked, Some(admitted.with_body(body.clone(), hits)), purges).await;
+            self.replace(cache_request, Some(admitted.with_body(body.clone(), hits)), purges).await;
         }
         head.headers.insert(CONTENT_LENGTH, body.len().into());
         Ok((source.add_header(origin_response(head, full(body))), is_admitted))
     }
 
     /// Removes the cached responses that match a request.
-    async fn remove(&self, asked: &CacheRequest) {
-        if self.find(asked).await.is_some() {
-            self.replace(asked, None, self.purge_counter(&asked.url).load(Ordering::SeqCst)).await;
+    async fn remove(&self, cache_request: &CacheRequest) {
+        if self.find(cache_request).await.is_some() {
+            self.replace(
+                cache_request,
+                None,
+                self.purge_counter(&cache_request.url).load(Ordering::SeqCst),
+            )
+            .await;
         }
     }
 
     /// Replaces the cached responses that match a request with `new`. `purges` is the value that the URL's purge
     /// counter had before the fetch began. If the counter has changed since then, `new` is discarded.
-    async fn replace(&self, asked: &CacheRequest, new: Option<CachedResponse>, purges: u64) {
-        let purges_now = || self.purge_counter(&asked.url).load(Ordering::SeqCst);
+    async fn replace(
+        &self,
+        cache_request: &CacheRequest,
+        new: Option<CachedResponse>,
+        purges: u64,
+    ) {
+        let purges_now = || self.purge_counter(&cache_request.url).load(Ordering::SeqCst);
         let before = purges_now();
-        let variants = self.stored.get(&asked.url).await.unwrap_or_default();
+        let variants = self.responses.get(&cache_request.url).await.unwrap_or_default();
         // Discard the new response if it may predate a purge.
         let new = if before == purges { new } else { None };
-        let variants = variants.with_replacement(asked, new);
+        let variants = variants.with_replacement(cache_request, new);
         let variants = variants.evict_to_fit(self.url_bytes_max, self.now());
         let is_empty = variants.all().next().is_none();
-        self.stored.insert(&asked.url, Arc::new(variants)).await;
+        self.responses.insert(&cache_request.url, Arc::new(variants)).await;
         // A concurrent purge may have been undone by the insertion, so check the purge counter again.
         if is_empty || purges_now() != before {
-            self.stored.delete(&asked.url).await;
+            self.responses.delete(&cache_request.url).await;
         }
     }
 
@@ -193,16 +206,17 @@ impl EdgeCache {
     /// up the buffer space, the inner `Err` returns the body as a stream instead.
     async fn buffer_body(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
         let mut bytes = Vec::new();
-        let mut room = self.room.try_acquire_many(0).ok();
+        let mut room = self.buffer_budget.try_acquire_many(0).ok();
         while room.is_some() && bytes.len() as u64 + body.size_hint().lower() <= BODY_BYTES_MAX {
-            let frame = tokio::time::timeout(ANSWER_MAX, body.frame()).await;
-            let frame = frame.map_err(|_| OriginError::Silent { after: ANSWER_MAX })?;
+            let frame = tokio::time::timeout(RESPONSE_TIMEOUT, body.frame()).await;
+            let frame = frame.map_err(|_| OriginError::TimedOut { after: RESPONSE_TIMEOUT })?;
             let Some(frame) = frame.transpose().map_err(OriginError::Broken)? else {
                 return Ok(Ok(bytes.into_boxed_slice().into()));
             };
             let Ok(data) = frame.into_data() else { continue };
             bytes.extend_from_slice(&data);
-            let more = self.room.try_acquire_many(u32::try_from(data.len()).unwrap_or(u32::MAX));
+            let more =
+                self.buffer_budget.try_acquire_many(u32::try_from(data.len()).unwrap_or(u32::MAX));
             room = room.zip(more.ok()).map(|(mut room, more)| {
                 room.merge(more);
                 room
@@ -218,7 +232,7 @@ impl EdgeCache {
         error: &OriginError,
         stale: Option<Response<Body>>,
     ) -> Response<Body> {
-        let mut logged = self.logged.lock();
+        let mut logged = self.log_throttle.lock();
         if logged.take(self.clock.monotonic(), LOG_INTERVAL) {
             warn!(self.logger, "no response from the origin"; "error" => with_causes(error));
         }
@@ -227,7 +241,7 @@ impl EdgeCache {
             return stale;
         }
         let status = match error {
-            OriginError::Silent { .. } => StatusCode::GATEWAY_TIMEOUT,
+            OriginError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
             _ => StatusCode::BAD_GATEWAY,
         };
         CacheStatus::Miss

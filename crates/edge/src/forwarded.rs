@@ -12,7 +12,7 @@ const X_FORWARDED_HOST: &str = "x-forwarded-host";
 const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
 /// The headers, besides `Forwarded`, from which web frameworks build links and redirects. Few frameworks list them in
 /// `Vary`, so the cache always keeps separate responses for different values.
-const OF_THE_NAME: [&str; 8] = [
+const PUBLIC_NAME_HEADERS: [&str; 8] = [
     X_FORWARDED_HOST,
     X_FORWARDED_PROTO,
     "x-forwarded-port",
@@ -26,14 +26,14 @@ const OF_THE_NAME: [&str; 8] = [
 /// The address under which a client sees the site (host, protocol, port and prefix), as the forwarding headers report
 /// it to the origin. Requests share cached responses only if their public names are equal.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub struct PublicName(Vec<u8>);
+pub struct PublicSiteAddress(Vec<u8>);
 
-impl PublicName {
+impl PublicSiteAddress {
     /// Returns the public name of a request that has passed through [`add_forwarding_headers`].
     pub fn of(headers: &HeaderMap) -> Self {
         // Line feeds and zero bytes are safe separators, because a header value contains neither.
         let mut text = Vec::new();
-        for name in OF_THE_NAME {
+        for name in PUBLIC_NAME_HEADERS {
             for line in headers.get_all(name) {
                 text.extend_from_slice(line.as_bytes());
                 text.push(b'\n');
@@ -67,35 +67,35 @@ impl PublicName {
 
 /// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. Existing `X-Forwarded-Host` and
 /// `X-Forwarded-Proto` headers are kept, because the edge has no TLS and often runs behind a proxy that sets them.
-pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
+pub fn add_forwarding_headers(request: &mut Parts, peer: IpAddr) {
     let misspelled: Vec<_> =
-        asked.headers.keys().filter(|name| resembles_forwarding_header(name)).cloned().collect();
+        request.headers.keys().filter(|name| resembles_forwarding_header(name)).cloned().collect();
     for name in misspelled {
-        asked.headers.remove(name);
+        request.headers.remove(name);
     }
-    let via = if asked.version == Version::HTTP_10 { "1.0 duramen" } else { "1.1 duramen" };
-    append(&mut asked.headers, VIA, via);
-    append(&mut asked.headers, X_FORWARDED_FOR, &peer.to_canonical().to_string());
+    let via = if request.version == Version::HTTP_10 { "1.0 duramen" } else { "1.1 duramen" };
+    append(&mut request.headers, VIA, via);
+    append(&mut request.headers, X_FORWARDED_FOR, &peer.to_canonical().to_string());
     // An absolute URL in the request line overrides `Host` (RFC 9112, 3.2.2).
-    let host = asked.uri.authority().map(|host| host.as_str().as_bytes());
-    let host = host.or_else(|| asked.headers.get(HOST).map(HeaderValue::as_bytes));
+    let host = request.uri.authority().map(|host| host.as_str().as_bytes());
+    let host = host.or_else(|| request.headers.get(HOST).map(HeaderValue::as_bytes));
     let host = host.and_then(|host| HeaderValue::from_bytes(&host.to_ascii_lowercase()).ok());
     if let Some(host) = host {
-        asked.headers.entry(X_FORWARDED_HOST).or_insert(host);
+        request.headers.entry(X_FORWARDED_HOST).or_insert(host);
     }
-    asked.headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
+    request.headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
 }
 
 /// Replaces the origin's address in `Location` with the address that the client requested. This is needed for origins
 /// that build redirects from `Host` alone.
-pub fn rewrite_location(answer: &mut HeaderMap, asked: &Parts, origin: &Uri) {
-    let location = answer.get(LOCATION).and_then(|old| public_location(old, asked, origin));
+pub fn rewrite_location(response: &mut HeaderMap, request: &Parts, origin: &Uri) {
+    let location = response.get(LOCATION).and_then(|old| public_location(old, request, origin));
     if let Some(location) = location {
-        answer.insert(LOCATION, location);
+        response.insert(LOCATION, location);
     }
 }
 
-fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Option<HeaderValue> {
+fn public_location(location: &HeaderValue, request: &Parts, origin: &Uri) -> Option<HeaderValue> {
     let location = location.as_bytes();
     let slashes = location.windows(3).position(|three| three == b"://")? + 3;
     let host_bytes = location[slashes..].iter().take_while(|byte| !b"/?#".contains(byte)).count();
@@ -103,7 +103,7 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
     let server = Uri::try_from(server).ok()?;
     // In a list, the first entry is from the proxy nearest to the client.
     let first = |name: &str| {
-        let list = asked.headers.get(name)?.as_bytes();
+        let list = request.headers.get(name)?.as_bytes();
         list.split(|byte| *byte == b',').next().map(<[u8]>::trim_ascii)
     };
     let protocol = first(X_FORWARDED_PROTO)?;
@@ -117,8 +117,8 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
         && port(&server) == port(origin);
     // If a redirect keeps the path, it changes only the host or protocol. Rewriting such a redirect would create a
     // loop.
-    let is_same_url = matches!(asked.method, Method::GET | Method::HEAD)
-        && asked.uri.path_and_query().is_some_and(|asked| asked.as_str().as_bytes() == path);
+    let is_same_url = matches!(request.method, Method::GET | Method::HEAD)
+        && request.uri.path_and_query().is_some_and(|request| request.as_str().as_bytes() == path);
     if !is_origin || is_same_url {
         return None;
     }
@@ -132,7 +132,7 @@ fn resembles_forwarding_header(name: &HeaderName) -> bool {
     const LIKE_A_HYPHEN: [char; 2] = ['_', '.'];
     name.as_str().contains(LIKE_A_HYPHEN) && {
         let read = name.as_str().replace(LIKE_A_HYPHEN, "-");
-        OF_THE_NAME.contains(&read.as_str()) || read == X_FORWARDED_FOR.as_str()
+        PUBLIC_NAME_HEADERS.contains(&read.as_str()) || read == X_FORWARDED_FOR.as_str()
     }
 }
 
@@ -171,10 +171,10 @@ mod tests {
     }
 
     fn rewritten(location: &str, origin: &str) -> String {
-        let mut answer = HeaderMap::new();
-        answer.insert(LOCATION, location.parse().unwrap());
-        rewrite_location(&mut answer, &asked(&[]), &origin.parse().unwrap());
-        String::from_utf8_lossy(answer[LOCATION].as_bytes()).into_owned()
+        let mut response = HeaderMap::new();
+        response.insert(LOCATION, location.parse().unwrap());
+        rewrite_location(&mut response, &asked(&[]), &origin.parse().unwrap());
+        String::from_utf8_lossy(response[LOCATION].as_bytes()).into_owned()
     }
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn the_name_does_not_depend_on_the_client() {
-        let name = |forwarded| PublicName::of(&asked(&[("forwarded", forwarded)]).headers);
+        let name = |forwarded| PublicSiteAddress::of(&asked(&[("forwarded", forwarded)]).headers);
         assert_eq!(name("for=192.0.2.2;host=a"), name("For=\"[2001:db8::1]\";host=a"));
         assert_eq!(name("host=a;for=192.0.2.2").host(), "shop.example");
     }
@@ -209,7 +209,7 @@ mod tests {
         ) {
             let name = |host: &str| {
                 let forwarded = format!("{before}host={host}{after}");
-                PublicName::of(&asked(&[("forwarded", &forwarded)]).headers)
+                PublicSiteAddress::of(&asked(&[("forwarded", &forwarded)]).headers)
             };
             prop_assert_ne!(name("one"), name("two"));
         }

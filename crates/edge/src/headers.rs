@@ -61,12 +61,12 @@ pub fn directive_time(headers: &HeaderMap, name: &str) -> Option<Duration> {
 
 /// Returns the age of a response on arrival (RFC 9111, 4.2.3). This is the larger of two estimates: the time since the
 /// `Date` header, and the `Age` header plus the request's round-trip time.
-pub fn initial_age(answer: &HeaderMap, sent: SystemTime, received: SystemTime) -> Duration {
-    let age = answer.get(AGE).and_then(|age| seconds(age.to_str().ok()?.split(',').next()?));
+pub fn initial_age(response: &HeaderMap, sent: SystemTime, received: SystemTime) -> Duration {
+    let age = response.get(AGE).and_then(|age| seconds(age.to_str().ok()?.split(',').next()?));
     let by_age = age.unwrap_or_default() + received.duration_since(sent).unwrap_or_default();
     // `Date` has a resolution of one second, so the fraction of the current second does not count as age.
     let now_s = received.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let by_date = answer.get(DATE).and_then(|date| {
+    let by_date = response.get(DATE).and_then(|date| {
         let date = DateTimeParser::new().relaxed_weekday(true).parse_timestamp(date.as_bytes());
         now_s.checked_sub(u64::try_from(date.ok()?.as_second()).unwrap_or(0))
     });
@@ -74,8 +74,8 @@ pub fn initial_age(answer: &HeaderMap, sent: SystemTime, received: SystemTime) -
 }
 
 /// Returns the request headers on which a response depends, or `None` if `Vary` contains `*` or is invalid.
-pub fn varies_by(answer: &HeaderMap) -> Option<Vec<HeaderName>> {
-    let lines = answer.get_all(VARY).iter().map(HeaderValue::as_bytes);
+pub fn varies_by(response: &HeaderMap) -> Option<Vec<HeaderName>> {
+    let lines = response.get_all(VARY).iter().map(HeaderValue::as_bytes);
     let names = lines.flat_map(|line| line.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
     let names = names.filter(|name| !name.is_empty());
     names.map(|name| HeaderName::from_bytes(name).ok().filter(|name| name != "*")).collect()
@@ -102,15 +102,15 @@ impl HttpPreconditions {
     }
 
     /// Returns whether the client already has the response with these headers.
-    pub fn is_not_modified(&self, answer: &HeaderMap) -> bool {
+    pub fn is_not_modified(&self, response: &HeaderMap) -> bool {
         let Some(tags) = &self.tags else {
-            return self.since.is_some() && self.since.as_ref() == answer.get(LAST_MODIFIED);
+            return self.since.is_some() && self.since.as_ref() == response.get(LAST_MODIFIED);
         };
         let strong = |tag: &str| tag.trim().trim_start_matches("W/").to_owned();
         let tags = tags.to_str().unwrap_or_default();
-        let tag = answer.get(ETAG);
+        let tag = response.get(ETAG);
         let tag = tag.and_then(|tag| tag.to_str().ok()).map(strong);
-        tag.is_some_and(|tag| tags.split(',').any(|one| strong(one) == tag))
+        tag.is_some_and(|tag| tags.split(',').any(|candidate| strong(candidate) == tag))
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_client_has_what_its_conditions_name() {
-        let answer = headers(&[("etag", "\"b\""), ("last-modified", "then")]);
+        let response = headers(&[("etag", "\"b\""), ("last-modified", "then")]);
         for (asked, has) in [
             (vec![("if-none-match", "\"a\", W/\"b\"")], true),
             (vec![("if-none-match", "\"a\""), ("if-modified-since", "then")], false),
@@ -166,7 +166,7 @@ mod tests {
             (vec![], false),
         ] {
             assert_eq!(
-                HttpPreconditions::take(&mut headers(&asked)).is_not_modified(&answer),
+                HttpPreconditions::take(&mut headers(&asked)).is_not_modified(&response),
                 has,
                 "{asked:?}"
             );

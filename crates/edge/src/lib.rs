@@ -31,7 +31,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use stored::KEPT_MAX;
+use stored::RETENTION_MAX;
 use tokio::sync::Semaphore;
 use variants::{CAPACITY_DIVISOR, ResponseVariants};
 
@@ -39,7 +39,7 @@ pub use answer::LIST_PATH;
 
 /// The maximum total size of the bodies being buffered for the cache, in bytes. Further bodies are streamed without
 /// being cached.
-const COLLECTED_BYTES_MAX: usize = 128 << 20;
+const BUFFERED_BYTES_MAX: usize = 128 << 20;
 /// The time for which the edge remembers that a URL's responses are uncacheable.
 const UNSTORABLE_FOR: Duration = Duration::from_secs(10);
 /// The maximum memory for remembering uncacheable URLs, in bytes.
@@ -53,20 +53,20 @@ const LISTED_MAX: usize = 10_000;
 /// The cache of one origin, shared by all connections.
 pub struct EdgeCache {
     origin: OriginClient,
-    stored: Cache<Arc<ResponseVariants>>,
+    responses: Cache<Arc<ResponseVariants>>,
     /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
-    /// Coalesces concurrent origin requests with the same URL and `PublicName`, unless the response is known to be
+    /// Coalesces concurrent origin requests with the same URL and `PublicSiteAddress`, unless the response is known to be
     /// uncacheable. This cache holds no data, because the responses are kept in `stored`.
-    asking: Cache<()>,
+    in_flight_fetches: Cache<()>,
     purges: [AtomicU64; PURGE_COUNTERS],
     hasher: RandomState,
     /// One permit for each byte that may be buffered for the cache.
-    room: Semaphore,
+    buffer_budget: Semaphore,
     clock: Arc<dyn Clock>,
     logger: Logger,
     /// Throttles log messages about origin failures.
-    logged: Mutex<LogThrottle>,
+    log_throttle: Mutex<LogThrottle>,
 }
 
 impl fmt::Debug for EdgeCache {
@@ -112,15 +112,15 @@ impl EdgeCache {
     ) -> Self {
         Self {
             origin,
-            stored: Cache::new(capacity_bytes, KEPT_MAX, |variants| variants.len_bytes()),
+            responses: Cache::new(capacity_bytes, RETENTION_MAX, |variants| variants.len_bytes()),
             url_bytes_max: capacity_bytes / CAPACITY_DIVISOR,
-            asking: Cache::new(UNSTORABLE_BYTES_MAX, UNSTORABLE_FOR, |()| 0),
+            in_flight_fetches: Cache::new(UNSTORABLE_BYTES_MAX, UNSTORABLE_FOR, |()| 0),
             purges: std::array::from_fn(|_| AtomicU64::new(0)),
             hasher: RandomState::new(),
-            room: Semaphore::new(COLLECTED_BYTES_MAX),
+            buffer_budget: Semaphore::new(BUFFERED_BYTES_MAX),
             clock,
             logger,
-            logged: Mutex::default(),
+            log_throttle: Mutex::default(),
         }
     }
 
@@ -128,7 +128,7 @@ impl EdgeCache {
     /// still in flight from the origin will not be cached either.
     pub async fn purge(&self, url: &str) {
         self.purge_counter(url).fetch_add(1, Ordering::SeqCst);
-        self.stored.delete(url).await;
+        self.responses.delete(url).await;
     }
 
     /// Purges all cached responses.
@@ -136,7 +136,7 @@ impl EdgeCache {
         for count in &self.purges {
             count.fetch_add(1, Ordering::SeqCst);
         }
-        self.stored.clear();
+        self.responses.clear();
     }
 
     fn purge_counter(&self, url: &str) -> &AtomicU64 {
@@ -151,7 +151,7 @@ impl EdgeCache {
         let mut entries = Vec::new();
         let mut left_out = 0;
         let now = self.now();
-        for (url, variants) in self.stored.entries() {
+        for (url, variants) in self.responses.entries() {
             for stored in variants.all() {
                 if entries.len() == LISTED_MAX {
                     left_out += 1;

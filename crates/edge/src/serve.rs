@@ -1,8 +1,8 @@
 //! Accepts and serves an edge's client connections.
 
 use super::EdgeCache;
-use duramen_frontends::net::drain::Drain;
-use duramen_frontends::net::listener::{Admitted, Listener};
+use duramen_frontends::net::drain::DrainWatch;
+use duramen_frontends::net::listener::{AcceptedConnection, Listener};
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -29,23 +29,23 @@ impl EdgeCache {
     ///
     /// # Errors
     /// Fails if the socket cannot be used.
-    pub async fn serve(self: Arc<Self>, socket: TcpListener, drain: Drain) -> io::Result<()> {
+    pub async fn serve(self: Arc<Self>, socket: TcpListener, drain: DrainWatch) -> io::Result<()> {
         let listener = Listener {
             sockets: vec![socket],
             connections_max: CONNECTIONS_MAX,
-            kept: 0,
+            reserved_connections: 0,
             grace: GRACE,
             counters: Arc::default(),
             clock: Arc::clone(&self.clock),
             logger: self.logger.clone(),
             drain,
-            secured: None,
+            tls_config: None,
         };
         listener.run(|admitted| Arc::clone(&self).serve_connection(admitted)).await
     }
 
-    async fn serve_connection(self: Arc<Self>, admitted: Admitted) {
-        let Admitted { stream, peer, drain, slot, .. } = admitted;
+    async fn serve_connection(self: Arc<Self>, admitted: AcceptedConnection) {
+        let AcceptedConnection { stream, peer, drain, slot, .. } = admitted;
         let service = service_fn(move |request| {
             let edge = Arc::clone(&self);
             let call = slot.call().authorized();

@@ -5,12 +5,12 @@ use super::keys::KeyRequestHandler;
 use super::queue::QueueRouter;
 use super::route::PartitionRouter;
 use crate::net::authenticator::Authenticator;
-use crate::net::drain::Drain;
-use crate::net::handshake::Secured;
+use crate::net::drain::DrainWatch;
+use crate::net::handshake::PortTlsConfig;
 use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
-use crate::peers::forward::Forwarder;
-use crate::peers::links::NodeLinks;
+use crate::peers::forward::ProduceForwarder;
+use crate::peers::links::PeerConnectionPool;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
 use duramen_api::readiness::{NodeInfo, Readiness};
@@ -49,7 +49,7 @@ pub struct Backend {
     /// The TLS certificates. If `None`, traffic is unencrypted and clients present no certificate.
     pub tls: Option<Arc<Tls>>,
     /// Makes calls to other nodes.
-    pub links: NodeLinks,
+    pub links: PeerConnectionPool,
     /// The faults that tests have injected for Kafka clients.
     pub kafka_faults: KafkaFaults,
     /// The logger for diagnostics.
@@ -59,24 +59,24 @@ pub struct Backend {
 impl Backend {
     /// Creates the router that sends requests to partitions. If `forward` is set, appends of at most `bytes_max` bytes
     /// are forwarded to leaders on other nodes.
-    pub(super) fn route(&self, forward: bool, bytes_max: usize) -> PartitionRouter {
-        let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
+    pub(super) fn partition_router(&self, forward: bool, bytes_max: usize) -> PartitionRouter {
+        let forwarder = forward.then(|| ProduceForwarder::new(bytes_max, self.links.clone()));
         PartitionRouter { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
     /// Creates the handler of requests that get or put a record by its key.
-    pub(super) fn keys(&self, route: PartitionRouter) -> KeyRequestHandler {
+    pub(super) fn key_handler(&self, route: PartitionRouter) -> KeyRequestHandler {
         KeyRequestHandler { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 
     /// Creates the router for work queue requests. If `forward` is set, requests are forwarded to leaders on other
     /// nodes.
-    pub(super) fn queue(
+    pub(super) fn queue_router(
         &self,
         queue: Arc<dyn QueueApi>,
         forward: bool,
         wait_max: Duration,
-        drain: &Drain,
+        drain: &DrainWatch,
     ) -> QueueRouter {
         let links = forward.then(|| self.links.clone());
         let quotas = self.quotas.clone();
@@ -91,18 +91,18 @@ impl Backend {
             drain,
             tracer,
             clock,
-            merging: Arc::default(),
+            merge_state: Arc::default(),
         }
     }
 
     /// Creates the listener that accepts the port's connections on `socket`. To enable TLS, pass the configuration that
-    /// [`secured`](Self::secured) returns.
+    /// [`tls_config`](Self::secured) returns.
     pub fn listener(
         &self,
         socket: TcpListener,
-        secured: Option<Arc<Secured>>,
+        tls_config: Option<Arc<PortTlsConfig>>,
         connections_max: usize,
-        drain: &Drain,
+        drain: &DrainWatch,
         grace: Duration,
     ) -> Listener {
         let counters = Arc::clone(&self.counters);
@@ -112,25 +112,25 @@ impl Backend {
         Listener {
             sockets: vec![socket],
             connections_max,
-            kept: 0,
+            reserved_connections: 0,
             grace,
             counters,
             clock,
             logger,
             drain,
-            secured,
+            tls_config,
         }
     }
 
     /// Returns the port's TLS configuration, or `None` without TLS. `alpn` names the protocol in the handshake.
-    pub fn secured(
+    pub fn tls_config(
         &self,
         alpn: &'static str,
         handshake_max: Duration,
         rotation_grace: Duration,
-    ) -> Option<Arc<Secured>> {
+    ) -> Option<Arc<PortTlsConfig>> {
         let tls = self.tls.clone()?;
         let clock = Arc::clone(&self.clock);
-        Some(Arc::new(Secured { tls, alpn, handshake_max, rotation_grace, clock }))
+        Some(Arc::new(PortTlsConfig { tls, alpn, handshake_max, rotation_grace, clock }))
     }
 }

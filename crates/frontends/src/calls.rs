@@ -56,8 +56,8 @@ impl CallRecorder {
 
     /// Starts recording a request, and returns a guard for it. If the guard is dropped before `finish` is called, the
     /// request is recorded as cancelled.
-    pub fn open(self: &Arc<Self>, head: CallLabels) -> OpenCall {
-        OpenCall { begun: self.begin(head), calls: Some(Arc::clone(self)) }
+    pub fn open(self: &Arc<Self>, head: CallLabels) -> InFlightCallGuard {
+        InFlightCallGuard { started_call: self.begin(head), recorder: Some(Arc::clone(self)) }
     }
 
     /// Starts recording a request for metrics and tracing.
@@ -71,9 +71,9 @@ impl CallRecorder {
         enter_scope(WorkScope::of_call(self.frontend, call))
     }
 
-    /// Records a completed request. `why` builds the error text, which is only needed if a traced request failed.
-    pub fn finish(&self, begun: &Begun, outcome: Outcome, why: impl FnOnce() -> String) {
-        self.instruments.finish(&self.metrics, begun, outcome, why);
+    /// Records a completed request. `error_text` builds the error text, which is only needed if a traced request failed.
+    pub fn finish(&self, begun: &Begun, outcome: Outcome, error_text: impl FnOnce() -> String) {
+        self.instruments.finish(&self.metrics, begun, outcome, error_text);
     }
 
     /// Records a request as cancelled.
@@ -86,30 +86,30 @@ impl CallRecorder {
 
 /// A guard for a request in progress. If it is dropped unfinished, the request is recorded as cancelled.
 #[derive(Debug)]
-pub struct OpenCall {
-    begun: Begun,
+pub struct InFlightCallGuard {
+    started_call: Begun,
     /// The recorder to which the outcome is reported, or `None` once the request has finished.
-    calls: Option<Arc<CallRecorder>>,
+    recorder: Option<Arc<CallRecorder>>,
 }
 
-impl OpenCall {
+impl InFlightCallGuard {
     /// Returns the request's id and trace context.
     pub fn call(&self) -> Call {
-        self.begun.call
+        self.started_call.call
     }
 
     /// Records the request as completed.
-    pub fn finish(mut self, outcome: Outcome, why: impl FnOnce() -> String) {
-        if let Some(calls) = self.calls.take() {
-            calls.finish(&self.begun, outcome, why);
+    pub fn finish(mut self, outcome: Outcome, error_text: impl FnOnce() -> String) {
+        if let Some(calls) = self.recorder.take() {
+            calls.finish(&self.started_call, outcome, error_text);
         }
     }
 }
 
-impl Drop for OpenCall {
+impl Drop for InFlightCallGuard {
     fn drop(&mut self) {
-        if let Some(calls) = self.calls.take() {
-            calls.cancel(&self.begun);
+        if let Some(calls) = self.recorder.take() {
+            calls.cancel(&self.started_call);
         }
     }
 }

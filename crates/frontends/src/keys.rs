@@ -3,14 +3,16 @@
 //! `KeyRequestHandler::put`.
 
 use crate::net::authenticator::AuthContext;
-use crate::peers::links::{CallError, NodeLinks, with_topic_id};
+use crate::peers::links::{PeerCallError, PeerConnectionPool, with_topic_id};
 use crate::refusal::Refusal;
 use crate::route::PartitionRouter;
 use bytes::Bytes;
 use duramen_api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
-use duramen_api::keys::{ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written};
+use duramen_api::keys::{
+    ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyWriteOutcome, KeyedTopic,
+};
 use duramen_api::partition::{PartitionApi, ProduceError};
-use duramen_api::topics::Found;
+use duramen_api::topics::PartitionLookup;
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -33,7 +35,7 @@ const PARTITIONS_AT_ONCE: usize = 8;
 pub struct KeyRequestContext<'a> {
     pub auth: &'a AuthContext,
     /// How long the request may take.
-    pub time: Duration,
+    pub timeout: Duration,
     /// Whether another node forwarded the request, in which case it is not forwarded again.
     pub is_forwarded: bool,
     /// The id that the forwarding node knows the topic by.
@@ -50,7 +52,7 @@ impl KeyRequestContext<'_> {
 #[derive(Clone)]
 pub struct KeyRequestHandler {
     pub route: PartitionRouter,
-    pub links: NodeLinks,
+    pub links: PeerConnectionPool,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -59,17 +61,17 @@ impl KeyRequestHandler {
     pub async fn get(
         &self,
         by: &KeyRequestContext<'_>,
-        asked: pb::GetKeysRequest,
+        request: pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
-        by.auth.check(Action::Consume, &asked.topic)?;
-        if !(1..=KEYS_MAX).contains(&asked.keys.len()) {
+        by.auth.check(Action::Consume, &request.topic)?;
+        if !(1..=KEYS_MAX).contains(&request.keys.len()) {
             return Err(Refusal::invalid(format!("a request must have 1 to {KEYS_MAX} keys")));
         }
         self.route.quotas.admit_read(by.client_to_charge())?;
-        let found = timeout(by.time, self.find(by, &asked)).await;
+        let found = timeout(by.timeout, self.find(by, &request)).await;
         let found = found.map_err(|_| Refusal::search_deadline())??;
         // Check again, because the permission may have been revoked during a long search.
-        by.auth.check(Action::Consume, &asked.topic)?;
+        by.auth.check(Action::Consume, &request.topic)?;
         self.route
             .quotas
             .count_read(by.client_to_charge(), || found.iter().map(Message::encoded_len).sum());
@@ -79,30 +81,30 @@ impl KeyRequestHandler {
     async fn find(
         &self,
         by: &KeyRequestContext<'_>,
-        asked: &pb::GetKeysRequest,
+        request: &pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
-        let to_read = if asked.stale {
-            let partition = asked.partition.unwrap_or(0);
-            TopicToRead::stale(&self.route.topics, &asked.topic, partition).await?
+        let to_read = if request.stale {
+            let partition = request.partition.unwrap_or(0);
+            TopicToRead::stale(&self.route.topics, &request.topic, partition).await?
         } else {
-            TopicToRead::Current(self.current_topic(by, &asked.topic).await?)
+            TopicToRead::Current(self.current_topic(by, &request.topic).await?)
         };
         let topic = to_read.layout();
-        let all = || (0..asked.keys.len()).collect::<Vec<_>>();
+        let all = || (0..request.keys.len()).collect::<Vec<_>>();
         let mut places: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
-        match asked.partition {
+        match request.partition {
             Some(partition) => places.extend([(partition, all())]),
-            None if topic.is_table => (asked.keys.iter().enumerate()).for_each(|(place, key)| {
+            None if topic.is_table => (request.keys.iter().enumerate()).for_each(|(place, key)| {
                 places.entry(partition_of_key(key, topic.partitions)).or_default().push(place);
             }),
             None => places.extend((0..topic.partitions).map(|partition| (partition, all()))),
         }
         let reads = stream::iter(places).map(|(partition, places)| async move {
-            let keys = places.iter().map(|place| asked.keys[*place].clone()).collect();
-            (self.find_in(by, asked, to_read, partition, keys).await, places)
+            let keys = places.iter().map(|place| request.keys[*place].clone()).collect();
+            (self.find_in(by, request, to_read, partition, keys).await, places)
         });
         let mut reads = reads.buffered(PARTITIONS_AT_ONCE);
-        let mut found = vec![pb::KeyState::default(); asked.keys.len()];
+        let mut found = vec![pb::KeyState::default(); request.keys.len()];
         while let Some((states, places)) = reads.next().await {
             places
                 .into_iter()
@@ -116,11 +118,11 @@ impl KeyRequestHandler {
         }
         // Do not report a key as missing from a stale read while this node is catching up. Its replicas may hold the
         // record without knowing yet that it is committed.
-        if asked.stale
+        if request.stale
             && !self.route.topics.is_current()
             && found.iter().any(|state| state.record.is_none())
         {
-            return Err(ResolveError::NotCaughtUp { topic: asked.topic.clone() }.into());
+            return Err(ResolveError::NotCaughtUp { topic: request.topic.clone() }.into());
         }
         Ok(found)
     }
@@ -130,7 +132,7 @@ impl KeyRequestHandler {
     async fn find_in(
         &self,
         by: &KeyRequestContext<'_>,
-        asked: &pb::GetKeysRequest,
+        args: &pb::GetKeysRequest,
         to_read: TopicToRead,
         partition: u32,
         keys: Vec<Bytes>,
@@ -139,16 +141,16 @@ impl KeyRequestHandler {
         // Prefer the topic id that the forwarding node sent. For a stale read, nothing has checked yet that this node's
         // catalogue has the same topic under that name.
         let id = by.topic_id.unwrap_or(topic.id);
-        let found = partition_by_id(&self.route.topics, &asked.topic, id, partition)?;
+        let found = partition_by_id(&self.route.topics, &args.topic, id, partition)?;
         let (mut refusal, mut others) = match found {
-            Found::Here(here) => match here.read_keys(&keys, to_read).await {
+            PartitionLookup::Here(here) => match here.read_keys(&keys, to_read).await {
                 Ok(records) => {
                     return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
                 }
                 Err(KeyError::Read(error)) if here.leads().is_none() => (error.into(), Vec::new()),
                 Err(error) => return Err(error.into()),
             },
-            Found::Elsewhere(mut there) => {
+            PartitionLookup::Elsewhere(mut there) => {
                 there.nodes.sort_by_key(|node| !node.is_there);
                 (
                     Refusal::unavailable(there.sentence()),
@@ -159,15 +161,15 @@ impl KeyRequestHandler {
         if by.is_forwarded {
             return Err(refusal);
         }
-        if let Some(leader) = self.route.topics.leader(&asked.topic, partition) {
+        if let Some(leader) = self.route.topics.leader(&args.topic, partition) {
             others.retain(|address| *address != leader.rpc_addr);
             others.insert(0, leader.rpc_addr);
         }
         let request = pb::GetKeysRequest {
-            topic: asked.topic.clone(),
+            topic: args.topic.clone(),
             keys,
             partition: Some(partition),
-            stale: asked.stale,
+            stale: args.stale,
         };
         for address in others {
             let send = |channel, request| async move {
@@ -176,8 +178,14 @@ impl KeyRequestHandler {
                     .get_keys(with_topic_id(request, id))
                     .await
             };
-            match self.links.ask(&address, by.time, by.auth.name(), request.clone(), send).await {
-                Ok(answer) if answer.keys.len() == request.keys.len() => return Ok(answer.keys),
+            match self
+                .links
+                .call_idempotent(&address, by.timeout, by.auth.name(), request.clone(), send)
+                .await
+            {
+                Ok(response) if response.keys.len() == request.keys.len() => {
+                    return Ok(response.keys);
+                }
                 Ok(_) => {
                     refusal =
                         Refusal::unavailable(format!("the node at {address} has left out keys"))
@@ -185,7 +193,7 @@ impl KeyRequestHandler {
                 Err(error) if error.code() == Some(Code::Unimplemented) => {
                     refusal = too_old(&address)
                 }
-                Err(error @ CallError::Refused { .. }) => return Err(remote_rejection(error)),
+                Err(error @ PeerCallError::Refused { .. }) => return Err(remote_rejection(error)),
                 Err(error) => refusal = error.into(),
             }
         }
@@ -195,19 +203,19 @@ impl KeyRequestHandler {
     pub async fn put(
         &self,
         by: &KeyRequestContext<'_>,
-        asked: pb::PutKeyRequest,
+        request: pb::PutKeyRequest,
     ) -> Result<pb::PutKeyResponse, Refusal> {
-        let name = &asked.topic;
+        let name = &request.topic;
         by.auth.check(Action::Produce, name)?;
         // A conditional write also requires the `consume` permission, because its response reveals whether the key
         // exists.
-        if asked.condition.is_some() {
+        if request.condition.is_some() {
             by.auth.check(Action::Consume, name)?;
         }
         let record =
-            record_from_duramen(asked.record.clone().unwrap_or_default(), self.clock.wall());
+            record_from_duramen(request.record.clone().unwrap_or_default(), self.clock.wall());
         let Some(key) = &record.key else { return Err(Refusal::invalid("the record needs a key")) };
-        if asked.producer_id.is_some_and(|id| id < 0) || asked.sequence < 0 {
+        if request.producer_id.is_some_and(|id| id < 0) || request.sequence < 0 {
             return Err(Refusal::invalid("producer_id and sequence must not be negative"));
         }
         let current = self.current_topic(by, name).await?;
@@ -219,33 +227,36 @@ impl KeyRequestHandler {
             )));
         }
         let partition = partition_of_key(key, topic.partitions);
-        let condition =
-            asked.condition.as_ref().map(|it| condition(it, name, topic, partition)).transpose()?;
+        let condition = request
+            .condition
+            .as_ref()
+            .map(|it| condition(it, name, topic, partition))
+            .transpose()?;
         self.route.quotas.admit_write(by.client_to_charge(), || record.len_bytes())?;
         self.route.admit_flood(name, partition, by.client_to_charge(), || record.len_bytes())?;
         let here = match partition_by_id(&self.route.topics, name, topic.id, partition)? {
-            Found::Here(here) if !here.is_follower() => here,
-            _ => return self.forward(by, asked, current, partition).await,
+            PartitionLookup::Here(here) if !here.is_follower() => here,
+            _ => return self.forward(by, request, current, partition).await,
         };
         let has_value = record.value.is_some();
         let write = KeyWrite {
             record,
             condition,
-            number: asked.producer_id.map(|id| (id, asked.sequence)),
+            producer_sequence: request.producer_id.map(|id| (id, request.sequence)),
         };
         let version = |offset: Option<Offset>| {
             offset.map(|at| topic.version(partition, at)).unwrap_or_default()
         };
-        let written = timeout(by.time, here.write_key(write, current)).await;
+        let written = timeout(by.timeout, here.write_key(write, current)).await;
         match written.unwrap_or(Err(ProduceError::Deadline.into())) {
-            Ok(Written::Stored(ack)) => Ok(pb::PutKeyResponse {
+            Ok(KeyWriteOutcome::Stored(ack)) => Ok(pb::PutKeyResponse {
                 stored: true,
                 version: version(has_value.then_some(ack.base_offset)),
                 partition,
                 offset: ack.base_offset.0,
                 durability: pb::Durability::from(ack.durability) as i32,
             }),
-            Ok(Written::Conflict(current)) => Ok(pb::PutKeyResponse {
+            Ok(KeyWriteOutcome::Conflict(current)) => Ok(pb::PutKeyResponse {
                 version: version(current),
                 partition,
                 ..Default::default()
@@ -258,23 +269,23 @@ impl KeyRequestHandler {
     async fn forward(
         &self,
         by: &KeyRequestContext<'_>,
-        asked: pb::PutKeyRequest,
+        args: pb::PutKeyRequest,
         topic: CurrentTopic,
         partition: u32,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let leader =
-            self.route.topics.leader(&asked.topic, partition).filter(|it| !it.rpc_addr.is_empty());
-        let may_forward = self.route.forwarder.is_some() && !by.is_forwarded && !asked.no_forward;
+            self.route.topics.leader(&args.topic, partition).filter(|it| !it.rpc_addr.is_empty());
+        let may_forward = self.route.forwarder.is_some() && !by.is_forwarded && !args.no_forward;
         let target = if may_forward { leader.as_ref() } else { None };
         let Some(address) = target.map(|it| &it.rpc_addr) else {
-            return Err(self.route.not_leader(&asked.topic, partition, leader).into());
+            return Err(self.route.not_leader(&args.topic, partition, leader).into());
         };
         let send = |channel, request| async move {
             KeysClient::new(channel).put_key(with_topic_id(request, topic.layout().id)).await
         };
-        let answer = self.links.call(address, by.time, by.auth.name(), asked, send).await;
-        answer.map_err(|error| match error {
-            CallError::Unanswered { .. } => {
+        let response = self.links.call(address, by.timeout, by.auth.name(), args, send).await;
+        response.map_err(|error| match error {
+            PeerCallError::NoResponse { .. } => {
                 let message =
                     format!("{error}; the write may be stored: read the key before you repeat it");
                 ProduceError::Unknown { message }.into()
@@ -298,12 +309,12 @@ impl KeyRequestHandler {
 }
 
 fn condition(
-    asked: &pb::put_key_request::Condition,
+    request: &pb::put_key_request::Condition,
     name: &str,
     topic: KeyedTopic,
     partition: u32,
 ) -> Result<Condition, Refusal> {
-    match asked {
+    match request {
         _ if !topic.is_table => Err(Refusal::invalid(format!(
             "{name} is not a table, so it takes no conditional writes: `duramen topic create NAME --set \
              cleanup=compact --set key_index=true` makes one"
@@ -345,7 +356,7 @@ fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
 
 /// Converts another node's error. That node may not know the topic yet, or may no longer know it, so its `NOT_FOUND` is
 /// reported to the client as a temporary error.
-fn remote_rejection(error: CallError) -> Refusal {
+fn remote_rejection(error: PeerCallError) -> Refusal {
     match error.code() {
         Some(Code::NotFound) => Refusal::unavailable(error.to_string()),
         _ => error.into(),
@@ -353,7 +364,7 @@ fn remote_rejection(error: CallError) -> Refusal {
 }
 
 fn too_old(address: &str) -> Refusal {
-    Refusal::not_now(format!(
+    Refusal::failed_precondition(format!(
         "the node at {address} has the partition, but does not support requests by key: upgrade it"
     ))
 }

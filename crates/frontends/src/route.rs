@@ -3,7 +3,7 @@
 
 use crate::net::authenticator::AuthContext;
 use crate::net::quota::{OverQuota, Quotas};
-use crate::peers::forward::Forwarder;
+use crate::peers::forward::ProduceForwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
@@ -11,7 +11,7 @@ use duramen_api::current_topic::{CurrentTopic, partition_by_id};
 use duramen_api::partition::{
     LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
 };
-use duramen_api::topics::{Found, TopicError, Topics};
+use duramen_api::topics::{PartitionLookup, TopicError, Topics};
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
@@ -26,7 +26,7 @@ pub struct PartitionRouter {
     /// Finds partitions and their leaders.
     pub topics: Topics,
     /// Forwards appends to leaders on other nodes; `None` if that is turned off.
-    pub forwarder: Option<Forwarder>,
+    pub forwarder: Option<ProduceForwarder>,
     /// Limits what each client appends and reads.
     pub quotas: Quotas,
 }
@@ -117,21 +117,21 @@ impl PartitionRouter {
     ) -> Result<PendingAck, RouteAppendError> {
         self.admit_flood(topic, partition, client, || what.len_bytes())?;
         let leader = match self.topics.partition(topic, partition)? {
-            Found::Here(here) if !here.is_follower() => {
+            PartitionLookup::Here(here) if !here.is_follower() => {
                 let request = match what {
                     AppendPayload::Records(records) => AppendRequest::Records(records),
                     AppendPayload::Batches(batches) => AppendRequest::Batches(batches),
                 };
                 return Ok(here.propose_append(request)?);
             }
-            Found::Here(_) => self.topics.leader(topic, partition),
-            Found::Elsewhere(there) => there.leader,
+            PartitionLookup::Here(_) => self.topics.leader(topic, partition),
+            PartitionLookup::Elsewhere(there) => there.leader,
         };
         let leader = leader.filter(|leader| !leader.rpc_addr.is_empty());
         match (&self.forwarder, leader, forward_for) {
             (Some(forwarder), Some(leader), Some(auth)) => {
                 let name = format!("{topic}/{partition}");
-                let topic_id = self.topics.keyed(topic).map_or(0, |known| known.id);
+                let topic_id = self.topics.keyed_topic(topic).map_or(0, |known| known.id);
                 let request = request(topic, topic_id, partition, what, auth);
                 Ok(forwarder.forward(
                     &leader,
@@ -177,15 +177,15 @@ impl PartitionRouter {
     ) -> Result<Partition, RouteReadError> {
         self.quotas.admit_read(Some(client))?;
         match self.topics.partition(topic, partition)? {
-            Found::Here(here) => Ok(here),
+            PartitionLookup::Here(here) => Ok(here),
             // The only replica is assigned to this node, which has not created it yet.
-            Found::Elsewhere(there)
+            PartitionLookup::Elsewhere(there)
                 if there.nodes.is_empty() && self.topics.topic_id(topic, partition) == 0 =>
             {
                 let message = format!("{topic}/{partition} is being created: retry the request");
                 Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }.into())
             }
-            Found::Elsewhere(there) => {
+            PartitionLookup::Elsewhere(there) => {
                 Err(ReadError::Elsewhere { message: there.sentence() }.into())
             }
         }

@@ -68,7 +68,7 @@ pub struct Admission {
 enum BreakerMode {
     Closed { failures: u32 },
     Open { until: Duration },
-    HalfOpen { successes: u32, is_trying: bool },
+    HalfOpen { successes: u32, is_probing: bool },
 }
 
 /// The breaker's state machine. All times must come from one monotonic clock.
@@ -76,13 +76,13 @@ enum BreakerMode {
 pub struct CircuitBreaker {
     options: BreakerOptions,
     mode: BreakerMode,
-    turns: u64,
+    transition_count: u64,
 }
 
 impl CircuitBreaker {
     /// Creates a closed breaker.
     pub const fn new(options: BreakerOptions) -> Self {
-        Self { options, mode: BreakerMode::Closed { failures: 0 }, turns: 0 }
+        Self { options, mode: BreakerMode::Closed { failures: 0 }, transition_count: 0 }
     }
 
     /// Returns the current state. An open breaker stays open until a probe call is admitted.
@@ -96,32 +96,33 @@ impl CircuitBreaker {
 
     /// Admits or rejects a call. Also returns the breaker's state transition, if the call caused one.
     pub fn admit(&mut self, now: Duration) -> (Result<Admission, BreakerOpen>, Option<Transition>) {
-        let mut turn = None;
+        let mut transition = None;
         match &mut self.mode {
             BreakerMode::Closed { .. } => {}
             BreakerMode::Open { until } if now < *until => {
                 return (Err(BreakerOpen { retry_after: *until - now }), None);
             }
             BreakerMode::Open { .. } => {
-                turn = self.transition_to(BreakerMode::HalfOpen { successes: 0, is_trying: true });
+                transition =
+                    self.transition_to(BreakerMode::HalfOpen { successes: 0, is_probing: true });
             }
-            BreakerMode::HalfOpen { is_trying: true, .. } => {
+            BreakerMode::HalfOpen { is_probing: true, .. } => {
                 return (Err(BreakerOpen { retry_after: Duration::ZERO }), None);
             }
-            BreakerMode::HalfOpen { is_trying, .. } => *is_trying = true,
+            BreakerMode::HalfOpen { is_probing: is_trying, .. } => *is_trying = true,
         }
-        (Ok(Admission { since_transition: self.turns }), turn)
+        (Ok(Admission { since_transition: self.transition_count }), transition)
     }
 
     /// Records the success of an admitted call.
     pub fn succeeded(&mut self, call: Admission) -> Option<Transition> {
-        if call.since_transition != self.turns {
+        if call.since_transition != self.transition_count {
             return None;
         }
         match &mut self.mode {
             BreakerMode::Closed { failures } => *failures = 0,
             BreakerMode::Open { .. } => {}
-            BreakerMode::HalfOpen { successes, is_trying } => {
+            BreakerMode::HalfOpen { successes, is_probing: is_trying } => {
                 *is_trying = false;
                 *successes += 1;
                 if *successes >= self.options.successes_to_close {
@@ -134,7 +135,7 @@ impl CircuitBreaker {
 
     /// Records the failure of an admitted call.
     pub fn failed(&mut self, call: Admission, now: Duration) -> Option<Transition> {
-        if call.since_transition != self.turns {
+        if call.since_transition != self.transition_count {
             return None;
         }
         let open = BreakerMode::Open { until: now + self.options.open_for };
@@ -150,8 +151,8 @@ impl CircuitBreaker {
 
     /// Records that the caller abandoned an admitted call, which counts as neither success nor failure.
     pub fn abandoned(&mut self, call: Admission) {
-        if call.since_transition == self.turns
-            && let BreakerMode::HalfOpen { is_trying, .. } = &mut self.mode
+        if call.since_transition == self.transition_count
+            && let BreakerMode::HalfOpen { is_probing: is_trying, .. } = &mut self.mode
         {
             *is_trying = false;
         }
@@ -160,7 +161,7 @@ impl CircuitBreaker {
     fn transition_to(&mut self, to: BreakerMode) -> Option<Transition> {
         let from = self.state();
         self.mode = to;
-        self.turns += 1;
+        self.transition_count += 1;
         Some((from, self.state()))
     }
 }
@@ -218,8 +219,8 @@ impl Breaker {
     /// # Errors
     /// [`BreakerOpen`].
     pub fn enter(&self) -> Result<Permit, BreakerOpen> {
-        let (admitted, turn) = self.breaker().admit(self.0.clock.monotonic());
-        self.notify(turn);
+        let (admitted, transition) = self.breaker().admit(self.0.clock.monotonic());
+        self.notify(transition);
         admitted.map(|call| Permit { breaker: self.clone(), call: Some(call) })
     }
 
@@ -227,8 +228,8 @@ impl Breaker {
         self.0.breaker.lock()
     }
 
-    fn notify(&self, turn: Option<Transition>) {
-        if let (Some((from, to)), Some(on_change)) = (turn, &self.0.on_change) {
+    fn notify(&self, transition: Option<Transition>) {
+        if let (Some((from, to)), Some(on_change)) = (transition, &self.0.on_change) {
             on_change(from, to);
         }
     }
@@ -245,8 +246,8 @@ impl Permit {
     /// Records that the call succeeded.
     pub fn succeeded(mut self) {
         if let Some(call) = self.call.take() {
-            let turn = self.breaker.breaker().succeeded(call);
-            self.breaker.notify(turn);
+            let transition = self.breaker.breaker().succeeded(call);
+            self.breaker.notify(transition);
         }
     }
 
@@ -254,8 +255,8 @@ impl Permit {
     pub fn failed(mut self) {
         if let Some(call) = self.call.take() {
             let now = self.breaker.0.clock.monotonic();
-            let turn = self.breaker.breaker().failed(call, now);
-            self.breaker.notify(turn);
+            let transition = self.breaker.breaker().failed(call, now);
+            self.breaker.notify(transition);
         }
     }
 }
@@ -335,19 +336,19 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum BreakerOperation {
         Begin,
         End { which: usize, well: bool },
         Abandon { which: usize },
         Wait(u64),
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = BreakerOperation> {
         prop_oneof![
-            4 => Just(Step::Begin),
-            4 => (any::<usize>(), any::<bool>()).prop_map(|(which, well)| Step::End { which, well }),
-            1 => any::<usize>().prop_map(|which| Step::Abandon { which }),
-            2 => (0u64..20).prop_map(Step::Wait),
+            4 => Just(BreakerOperation::Begin),
+            4 => (any::<usize>(), any::<bool>()).prop_map(|(which, well)| BreakerOperation::End { which, well }),
+            1 => any::<usize>().prop_map(|which| BreakerOperation::Abandon { which }),
+            2 => (0u64..20).prop_map(BreakerOperation::Wait),
         ]
     }
 
@@ -366,7 +367,7 @@ mod tests {
             for step in steps {
                 let before = breaker.state();
                 let turn = match step {
-                    Step::Begin => {
+                    BreakerOperation::Begin => {
                         let (admitted, turn) = breaker.admit(now);
                         if before == Open && let Some(at) = opened_at {
                             prop_assert_eq!(admitted.is_ok(), now >= at + Duration::from_secs(10));
@@ -379,21 +380,21 @@ mod tests {
                         prop_assert!(before != Closed || admitted.is_ok());
                         turn
                     }
-                    Step::End { which, well } if !calls.is_empty() => {
+                    BreakerOperation::End { which, well } if !calls.is_empty() => {
                         let call = calls.swap_remove(which % calls.len());
-                        let is_current = call.since_transition == breaker.turns;
+                        let is_current = call.since_transition == breaker.transition_count;
                         let turn =
                             if well { breaker.succeeded(call) } else { breaker.failed(call, now) };
                         if is_current { trials = trials.saturating_sub(1); }
                         turn
                     }
-                    Step::Abandon { which } if !calls.is_empty() => {
+                    BreakerOperation::Abandon { which } if !calls.is_empty() => {
                         let call = calls.swap_remove(which % calls.len());
-                        if call.since_transition == breaker.turns { trials = trials.saturating_sub(1); }
+                        if call.since_transition == breaker.transition_count { trials = trials.saturating_sub(1); }
                         breaker.abandoned(call);
                         None
                     }
-                    Step::Wait(seconds) => { now += Duration::from_secs(seconds); None }
+                    BreakerOperation::Wait(seconds) => { now += Duration::from_secs(seconds); None }
                     _ => None,
                 };
                 prop_assert!(breaker.state() != HalfOpen || trials <= 1, "one trial at a time");

@@ -67,10 +67,10 @@ impl Guarded {
         &self,
         mut call: impl AsyncFnMut() -> Result<T, E>,
     ) -> Outcome<T, GuardedError<E>> {
-        let began = self.clock.monotonic();
-        let mut chance = chance_of_machine();
+        let started_at = self.clock.monotonic();
+        let mut rng = chance_of_machine();
         let mut attempts = 0;
-        let tries = retry(self.retry, &*self.clock, &mut chance, async || {
+        let tries = retry(self.retry, &*self.clock, &mut rng, async || {
             if let Some(limiter) = &self.limiter {
                 limiter.wait().await;
             }
@@ -87,7 +87,7 @@ impl Guarded {
             Ok(outcome) => outcome.result,
             Err(_) => Err(GuardedError::Deadline { after: self.deadline }),
         };
-        Outcome { result, attempts, elapsed: self.clock.monotonic().saturating_sub(began) }
+        Outcome { result, attempts, elapsed: self.clock.monotonic().saturating_sub(started_at) }
     }
 }
 

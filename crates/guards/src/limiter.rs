@@ -14,7 +14,7 @@ struct LimiterInner {
     bucket: Mutex<TokenBucket>,
     clock: Arc<dyn Clock>,
     /// The lock that a caller holds while it waits for a token, so that callers get their tokens in order of arrival.
-    turn: tokio::sync::Mutex<()>,
+    waiter_queue: tokio::sync::Mutex<()>,
 }
 
 impl Limiter {
@@ -24,7 +24,7 @@ impl Limiter {
     /// Panics like [`TokenBucket::new`].
     pub fn new(options: TokenBucketOptions, clock: Arc<dyn Clock>) -> Self {
         let bucket = Mutex::new(TokenBucket::new(options, clock.monotonic()));
-        Self(Arc::new(LimiterInner { bucket, clock, turn: tokio::sync::Mutex::new(()) }))
+        Self(Arc::new(LimiterInner { bucket, clock, waiter_queue: tokio::sync::Mutex::new(()) }))
     }
 
     /// Takes a token if one is available, without waiting. Returns whether it did.
@@ -35,7 +35,7 @@ impl Limiter {
 
     /// Waits for a token and takes it. Dropping the future ends the wait and takes nothing.
     pub async fn wait(&self) {
-        let _turn = self.0.turn.lock().await;
+        let _guard = self.0.waiter_queue.lock().await;
         while !self.allow() {
             let now = self.0.clock.monotonic();
             let wait = self.bucket().wait(now);

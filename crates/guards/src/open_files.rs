@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The divisor for the reserve of file descriptors: client connections must leave `limit / KEPT_SHARE` of them free.
-const KEPT_SHARE: usize = 8;
+const RESERVE_DIVISOR: usize = 8;
 /// The lower bound on the number of file descriptors that client connections must leave free.
-const KEPT_MIN: usize = 16;
+const RESERVED_FILES_MIN: usize = 16;
 /// The upper bound on the number of file descriptors that client connections must leave free.
-const KEPT_MAX: usize = 512;
+const RESERVED_FILES_MAX: usize = 512;
 /// How long the count of open files is cached. Caching is needed because, before Linux 6.2, counting many open files
 /// takes milliseconds.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
@@ -48,7 +48,7 @@ pub enum FileClaim {
 /// between threads.
 pub struct OpenFiles {
     count: fn() -> Option<Usage>,
-    known: Mutex<Option<(Duration, Usage)>>,
+    cached_usage: Mutex<Option<(Duration, Usage)>>,
     connections: AtomicUsize,
     /// The number of logs that are being opened.
     opening: AtomicUsize,
@@ -75,7 +75,7 @@ impl OpenFiles {
     pub const fn new(count: fn() -> Option<Usage>) -> Self {
         let connections = AtomicUsize::new(0);
         let opening = AtomicUsize::new(0);
-        Self { count, known: Mutex::new(None), connections, opening }
+        Self { count, cached_usage: Mutex::new(None), connections, opening }
     }
 
     /// Records that a connection was opened.
@@ -98,7 +98,7 @@ impl OpenFiles {
 
     /// Whether a file may be opened for this purpose at `now` (monotonic time). If so, it counts as open at once.
     pub fn admit(&self, claim: FileClaim, now: Duration) -> bool {
-        let mut known = self.known.lock();
+        let mut known = self.cached_usage.lock();
         let is_fresh = known.is_some_and(|(at, _)| now.saturating_sub(at) < COUNT_INTERVAL);
         if !is_fresh {
             let opening = self.opening.load(Ordering::Relaxed) * FileClaim::Log.files();
@@ -106,8 +106,8 @@ impl OpenFiles {
                 .map(|usage| (now, Usage { open: usage.open + opening, limit: usage.limit }));
         }
         let Some((_, usage)) = &mut *known else { return true };
-        let kept = claim.reserved_files(usage.limit, self.connections.load(Ordering::Relaxed));
-        let is_admitted = usage.limit.saturating_sub(usage.open) > kept;
+        let reserved = claim.reserved_files(usage.limit, self.connections.load(Ordering::Relaxed));
+        let is_admitted = usage.limit.saturating_sub(usage.open) > reserved;
         usage.open += if is_admitted { claim.files() } else { 0 };
         is_admitted
     }
@@ -140,12 +140,12 @@ impl FileClaim {
 
     /// Returns the number of descriptors that this kind of claim must leave free.
     fn reserved_files(self, limit: usize, connections: usize) -> usize {
-        let kept = (limit / KEPT_SHARE).clamp(KEPT_MIN, KEPT_MAX);
+        let reserved = (limit / RESERVE_DIVISOR).clamp(RESERVED_FILES_MIN, RESERVED_FILES_MAX);
         match self {
-            Self::Client => kept,
-            Self::Node => kept * 3 / 4,
-            Self::Probe => kept / 2,
-            Self::Log => kept / 2 + (kept * 3 / 4).saturating_sub(connections),
+            Self::Client => reserved,
+            Self::Node => reserved * 3 / 4,
+            Self::Probe => reserved / 2,
+            Self::Log => reserved / 2 + (reserved * 3 / 4).saturating_sub(connections),
         }
     }
 }
@@ -168,9 +168,9 @@ mod tests {
                 files.admit(claim, now)
             })
         };
-        let kept = [FileClaim::Client, FileClaim::Node, FileClaim::Probe]
+        let reserved = [FileClaim::Client, FileClaim::Node, FileClaim::Probe]
             .map(|c| c.reserved_files(800, 0));
-        assert_eq!(kept, [100, 75, 50]);
+        assert_eq!(reserved, [100, 75, 50]);
         assert_eq!(admitted(674), [true, true, true]);
         assert_eq!(admitted(675), [true, true, false], "connections may still come");
         (0..200).for_each(|_| files.connected());
@@ -186,7 +186,7 @@ mod tests {
     fn between_two_counts_what_was_admitted_counts_as_open() {
         let files = OpenFiles::new(|| Some(Usage { open: 77, limit: 100 }));
         let admitted = (0..20).filter(|_| files.admit(FileClaim::Client, Duration::ZERO)).count();
-        assert_eq!(admitted, 100 - 77 - KEPT_MIN);
+        assert_eq!(admitted, 100 - 77 - RESERVED_FILES_MIN);
         assert!(files.admit(FileClaim::Client, COUNT_INTERVAL));
     }
 

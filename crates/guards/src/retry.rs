@@ -63,10 +63,10 @@ pub struct Outcome<T, E> {
 pub async fn retry<T, E: Classify>(
     policy: RetryPolicy,
     clock: &dyn Clock,
-    chance: &mut Chance,
+    rng: &mut Chance,
     mut call: impl AsyncFnMut() -> Result<T, E>,
 ) -> Outcome<T, E> {
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let mut attempts = 0;
     loop {
         let result = call().await;
@@ -79,12 +79,12 @@ pub async fn retry<T, E: Classify>(
             }
             _ => None,
         };
-        let Some(asked) = again else {
-            let elapsed = clock.monotonic().saturating_sub(began);
+        let Some(requested_delay) = again else {
+            let elapsed = clock.monotonic().saturating_sub(started_at);
             return Outcome { result, attempts, elapsed };
         };
-        let pause = policy.pause(attempts - 1, chance.fraction());
-        tokio::time::sleep(pause.max(asked.unwrap_or_default())).await;
+        let pause = policy.pause(attempts - 1, rng.fraction());
+        tokio::time::sleep(pause.max(requested_delay.unwrap_or_default())).await;
     }
 }
 
@@ -109,9 +109,9 @@ mod tests {
     #[tokio::test]
     async fn what_may_pass_is_tried_again_and_what_will_not_is_not() {
         let clock = SystemClock::new();
-        let mut chance = Chance::new(7);
+        let mut rng = Chance::new(7);
         let mut left = 2;
-        let outcome = retry(quick(), &clock, &mut chance, async || {
+        let outcome = retry(quick(), &clock, &mut rng, async || {
             left -= 1;
             if left < 0 { Ok("at last") } else { Err(retryable("not yet")) }
         });
@@ -119,20 +119,20 @@ mod tests {
         assert_eq!((outcome.result, outcome.attempts), (Ok("at last"), 3));
 
         let no = async || Err::<(), _>(retryable("never"));
-        assert_eq!(retry(quick(), &clock, &mut chance, no).await.attempts, 4);
+        assert_eq!(retry(quick(), &clock, &mut rng, no).await.attempts, 4);
         let no = async || Err::<(), _>(permanent("never"));
-        let outcome = retry(quick(), &clock, &mut chance, no).await;
+        let outcome = retry(quick(), &clock, &mut rng, no).await;
         assert_eq!((outcome.result, outcome.attempts), (Err(permanent("never")), 1));
     }
 
     #[tokio::test]
     async fn dropping_it_ends_the_wait() {
         let clock = SystemClock::new();
-        let mut chance = Chance::new(7);
+        let mut rng = Chance::new(7);
         let mut calls = 0;
         {
             let policy = RetryPolicy { initial: Duration::from_secs(30), ..RetryPolicy::default() };
-            let mut retrying = Box::pin(retry(policy, &clock, &mut chance, async || {
+            let mut retrying = Box::pin(retry(policy, &clock, &mut rng, async || {
                 calls += 1;
                 Err::<(), _>(retryable("no"))
             }));

@@ -28,7 +28,7 @@ pub struct TokenBucket {
     options: TokenBucketOptions,
     /// The fill level in billionths of a token. It is negative after tokens were taken in advance.
     level: i128,
-    at: Duration,
+    refilled_at: Duration,
 }
 
 impl TokenBucket {
@@ -41,7 +41,7 @@ impl TokenBucket {
             options.capacity > 0 && options.refill_per_second > 0,
             "the capacity and the refill rate must be positive"
         );
-        Self { options, level: i128::from(options.capacity) * TOKEN, at: now }
+        Self { options, level: i128::from(options.capacity) * TOKEN, refilled_at: now }
     }
 
     /// Takes a token if one is available. Returns whether it did.
@@ -83,10 +83,10 @@ impl TokenBucket {
     }
 
     fn refill(&mut self, now: Duration) {
-        let elapsed = now.saturating_sub(self.at).as_nanos() as i128;
+        let elapsed = now.saturating_sub(self.refilled_at).as_nanos() as i128;
         let full = i128::from(self.options.capacity) * TOKEN;
         self.level = full.min(self.level + elapsed * i128::from(self.options.refill_per_second));
-        self.at = self.at.max(now);
+        self.refilled_at = self.refilled_at.max(now);
     }
 }
 

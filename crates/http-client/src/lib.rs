@@ -38,7 +38,7 @@ pub enum OriginError {
     Broken(#[source] hyper::Error),
     /// The server did not respond in time.
     #[error("the origin did not respond within {after:?}")]
-    Silent {
+    TimedOut {
         /// The timeout that elapsed.
         after: Duration,
     },
@@ -92,11 +92,11 @@ impl OriginClient {
     /// Sends a request, using only the path and query of its URI. Returns as soon as the response head has arrived.
     ///
     /// # Errors
-    /// The server is unreachable, or does not respond within `answer_max`.
+    /// The server is unreachable, or does not respond within `response_timeout`.
     pub async fn send_request(
         &self,
         request: Request<Body>,
-        answer_max: Duration,
+        response_timeout: Duration,
     ) -> Result<Response<Incoming>, OriginError> {
         let (head, body) = request.into_parts();
         let mut uri = self.address.clone().into_parts();
@@ -113,9 +113,9 @@ impl OriginClient {
             request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
             request.headers_mut().remove(CONTENT_LENGTH);
         }
-        match tokio::time::timeout(answer_max, self.client.request(request)).await {
-            Ok(answered) => answered.map_err(OriginError::Unreachable),
-            Err(_) => Err(OriginError::Silent { after: answer_max }),
+        match tokio::time::timeout(response_timeout, self.client.request(request)).await {
+            Ok(response_result) => response_result.map_err(OriginError::Unreachable),
+            Err(_) => Err(OriginError::TimedOut { after: response_timeout }),
         }
     }
 }

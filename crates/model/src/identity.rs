@@ -78,12 +78,12 @@ pub enum NodeNotFound {
 /// first, and means id 3 only if no node is or was called `n3`.
 ///
 /// # Errors
-/// Returns [`NodeNotFound`] if `asked` matches no node, or is ambiguous.
+/// Returns [`NodeNotFound`] if `query` matches no node, or is ambiguous.
 pub fn find_node<'a>(
     nodes: impl DoubleEndedIterator<Item = NodeNames<'a>> + Clone,
-    asked: &str,
+    query: &str,
 ) -> Result<NodeId, NodeNotFound> {
-    if let Some(node) = nodes.clone().find(|node| node.uuid == asked) {
+    if let Some(node) = nodes.clone().find(|node| node.uuid == query) {
         return Ok(node.id);
     }
     let by_number = |digits: &str| {
@@ -94,20 +94,20 @@ pub fn find_node<'a>(
         let number = NodeId(digits.parse().ok()?);
         nodes.clone().find(|node| node.id == number)
     };
-    let named = nodes.clone().find(|node| node.is_member && node.name == asked);
-    let numbered = by_number(asked);
+    let named = nodes.clone().find(|node| node.is_member && node.name == query);
+    let numbered = by_number(query);
     match (named, numbered) {
         (Some(named), Some(numbered)) if numbered.is_member && named.id != numbered.id => {
             Err(NodeNotFound::Ambiguous {
-                asked: asked.into(),
+                asked: query.into(),
                 numbered: numbered.name.into(),
                 named: named.id,
             })
         }
         (Some(node), _) | (None, Some(node)) => Ok(node.id),
         (None, None) => {
-            let gone = nodes.clone().rfind(|node| node.name == asked);
-            let found = gone.or_else(|| by_number(asked.strip_prefix('n')?));
+            let gone = nodes.clone().rfind(|node| node.name == query);
+            let found = gone.or_else(|| by_number(query.strip_prefix('n')?));
             found.map(|node| node.id).ok_or(NodeNotFound::Unknown)
         }
     }

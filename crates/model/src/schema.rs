@@ -55,7 +55,7 @@ pub struct Definition {
 /// The compatibility that a new version of a subject must have with earlier versions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Level {
+pub enum CompatibilityLevel {
     /// No compatibility is required.
     None,
     /// The new version can read data written with the latest version.
@@ -73,7 +73,7 @@ pub enum Level {
     FullTransitive,
 }
 
-impl Level {
+impl CompatibilityLevel {
     /// Returns whether a new schema version must be able to read data written with earlier versions.
     pub const fn is_backward(self) -> bool {
         !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive)
@@ -90,7 +90,7 @@ impl Level {
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for CompatibilityLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }

@@ -227,7 +227,7 @@ impl SerializedRecorderEntry {
             waited_ns: entry.waited_ns(),
             handled_ns: entry.handled_ns,
             outcome: entry.outcome.name(),
-            answer: entry.answer.map(|(answer, _)| answer.name()),
+            answer: entry.answer.map(|(response, _)| response.name()),
             answered_after_ns: entry.answer.map(|(_, after_ns)| after_ns),
             items: entry.items,
             bytes: entry.bytes,

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The maximum number of tracked clients. A new client evicts the one whose last invalid request is oldest.
 const CLIENTS_MAX: usize = 64;
 /// The minimum interval between log lines about one client. In between, its invalid requests are only counted.
-const LOG_AGAIN: Duration = Duration::from_secs(10);
+const CLIENT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between log lines across all clients. With only a per-client limit, many clients together could
 /// flood the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,7 +96,8 @@ impl InvalidRequestLog {
         entry.invalid.last = now;
         entry.unlogged += 1;
         *unlogged += 1;
-        if entry.last_logged.is_due(now, LOG_AGAIN) && last_logged.take(now, LOG_INTERVAL) {
+        if entry.last_logged.is_due(now, CLIENT_LOG_INTERVAL) && last_logged.take(now, LOG_INTERVAL)
+        {
             warn!(self.logger, "a client sends invalid requests"; "peer" => %peer,
                 "requests" => entry.unlogged, "reason" => &reason,
                 "untold_of_others" => unlogged.saturating_sub(entry.unlogged));
@@ -132,9 +133,9 @@ mod tests {
 
     /// Counts warnings.
     #[derive(Default)]
-    struct Warnings(AtomicUsize);
+    struct WarningCounter(AtomicUsize);
 
-    impl Drain for Warnings {
+    impl Drain for WarningCounter {
         type Ok = ();
         type Err = Infallible;
 
@@ -145,9 +146,9 @@ mod tests {
         }
     }
 
-    fn noted() -> (Arc<InvalidRequestLog>, Arc<ManualClock>, Arc<Warnings>) {
+    fn noted() -> (Arc<InvalidRequestLog>, Arc<ManualClock>, Arc<WarningCounter>) {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
-        let warnings = Arc::<Warnings>::default();
+        let warnings = Arc::<WarningCounter>::default();
         let logger = Logger::root(Arc::clone(&warnings), o!());
         (InvalidRequestLog::new(Arc::clone(&clock) as _, logger), clock, warnings)
     }

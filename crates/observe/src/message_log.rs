@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The maximum number of messages queued for the logging thread.
 const WAITING_MAX: usize = 4096;
 /// The batching interval, which is also the maximum delay of a line.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The queue that feeds the logging thread. Dropping it waits until the queued messages have been logged.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ impl MessageLog {
     }
 
     /// Queues a message. Returns false if the queue is full.
-    pub fn try_enqueue(&self, seen: TappedMessage) -> bool {
-        self.messages.as_ref().is_some_and(|messages| messages.try_send(seen).is_ok())
+    pub fn try_enqueue(&self, tapped: TappedMessage) -> bool {
+        self.messages.as_ref().is_some_and(|messages| messages.try_send(tapped).is_ok())
     }
 }
 
@@ -47,18 +47,18 @@ fn write_all(logger: &Logger, waiting: &Receiver<TappedMessage>) {
         write(logger, &first);
         let mut wrote = true;
         while wrote {
-            std::thread::sleep(GATHER);
-            wrote = waiting.try_iter().inspect(|seen| write(logger, seen)).count() > 0;
+            std::thread::sleep(BATCH_INTERVAL);
+            wrote = waiting.try_iter().inspect(|tapped| write(logger, tapped)).count() > 0;
         }
     }
 }
 
-fn write(logger: &Logger, seen: &TappedMessage) {
-    let Entry { id, cause, request, sender, message, .. } = seen.entry;
-    let elapsed_us = seen.entry.took_ns() / 1000;
-    let outcome = seen.entry.outcome_name();
-    trace!(logger, "{}", if seen.shown.is_empty() { "answer" } else { "message" };
-        "actor" => &*seen.path, "message" => message, "id" => id.0, "cause" => cause.0,
+fn write(logger: &Logger, tapped: &TappedMessage) {
+    let Entry { id, cause, request, sender, message, .. } = tapped.entry;
+    let elapsed_us = tapped.entry.took_ns() / 1000;
+    let outcome = tapped.entry.outcome_name();
+    trace!(logger, "{}", if tapped.shown.is_empty() { "answer" } else { "message" };
+        "actor" => &*tapped.path, "message" => message, "id" => id.0, "cause" => cause.0,
         "request" => request, "from" => &*sender.path(), "elapsed_us" => elapsed_us,
-        "outcome" => outcome, "shown" => &seen.shown);
+        "outcome" => outcome, "shown" => &tapped.shown);
 }

@@ -10,34 +10,34 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: Box<str>,
-    steps: Box<[PatternSegment]>,
+    segments: Box<[PatternSegment]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum PatternSegment {
     /// The wildcard `**`, which matches any number of path segments, even none.
-    Any,
+    ZeroOrMore,
     /// The wildcard `*`, which matches one or more path segments.
-    Some,
+    OneOrMore,
     One(Box<str>),
 }
 
 /// The maximum number of segments in a pattern. The matcher's `u64` state needs a bit for each segment, and one for the
 /// end.
-const STEPS_MAX: usize = 63;
+const SEGMENTS_MAX: usize = 63;
 
 impl Pattern {
     /// Parses a pattern. Returns `None` if it is empty or has more than 63 segments.
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim_matches('/');
         let step = |step: &str| match step {
-            "**" => PatternSegment::Any,
-            "*" => PatternSegment::Some,
+            "**" => PatternSegment::ZeroOrMore,
+            "*" => PatternSegment::OneOrMore,
             name => PatternSegment::One(name.into()),
         };
         let steps: Box<[PatternSegment]> = text.split('/').map(step).collect();
-        let is_sound = !text.is_empty() && steps.len() <= STEPS_MAX;
-        is_sound.then(|| Self { text: text.into(), steps })
+        let is_sound = !text.is_empty() && steps.len() <= SEGMENTS_MAX;
+        is_sound.then(|| Self { text: text.into(), segments: steps })
     }
 
     /// Returns whether the pattern covers this path. Does not allocate.
@@ -54,13 +54,13 @@ impl Pattern {
 
     /// Returns whether the pattern's first segment is `name`.
     pub fn begins_with(&self, name: &str) -> bool {
-        matches!(self.steps.first(), Some(PatternSegment::One(step)) if **step == *name)
+        matches!(self.segments.first(), Some(PatternSegment::One(step)) if **step == *name)
     }
 
     /// Returns whether the pattern covers the given path segments. To avoid backtracking, all partial matches are
     /// tracked at once, as in an NFA. Bit n of the state is set if the pattern's first n segments have matched.
     fn covers_steps<'a>(&self, path: impl Iterator<Item = &'a str>) -> bool {
-        let end = 1_u64 << self.steps.len();
+        let end = 1_u64 << self.segments.len();
         // A match can begin at every segment of the path.
         let begin = self.past_any(1);
         let mut reached = begin;
@@ -69,14 +69,14 @@ impl Pattern {
                 return true;
             }
             let mut next = begin;
-            for (at, step) in self.steps.iter().enumerate() {
+            for (at, step) in self.segments.iter().enumerate() {
                 let here = 1_u64 << at;
                 if reached & here == 0 {
                     continue;
                 }
                 next |= match step {
-                    PatternSegment::Any => here,
-                    PatternSegment::Some => here | here << 1,
+                    PatternSegment::ZeroOrMore => here,
+                    PatternSegment::OneOrMore => here | here << 1,
                     PatternSegment::One(pattern)
                         if step_matches(pattern.as_bytes(), name.as_bytes()) =>
                     {
@@ -92,8 +92,8 @@ impl Pattern {
 
     /// Adds the states that are reachable without consuming a segment of the path, because `**` may match nothing.
     fn past_any(&self, mut reached: u64) -> u64 {
-        for (at, step) in self.steps.iter().enumerate() {
-            if *step == PatternSegment::Any {
+        for (at, step) in self.segments.iter().enumerate() {
+            if *step == PatternSegment::ZeroOrMore {
                 reached |= (reached & (1 << at)) << 1;
             }
         }

@@ -100,7 +100,7 @@ impl Entry {
 
     /// Returns the name of the response's outcome if there is one, or else of the handler's.
     pub fn outcome_name(&self) -> &'static str {
-        self.answer.map_or(self.outcome.name(), |(answer, _)| answer.name())
+        self.answer.map_or(self.outcome.name(), |(response, _)| response.name())
     }
 
     /// Returns the time that the message waited in the mailbox.
@@ -271,13 +271,13 @@ impl Recorder {
                 sent_ns: nanos(stamp.sent_at),
                 taken_ns,
                 handled_ns: 0,
-                answered_ns: 0,
+                responded_ns: 0,
                 sender: stamp.sender,
                 bytes: u32::try_from(load.bytes).unwrap_or(u32::MAX),
                 items: load.items,
                 kind: kind as u16,
                 outcome: Outcome::Handling,
-                answer: None,
+                response: None,
             };
             let slot = state.keep(packed, self.entries_max.min(self.hub.entries_per_recorder()));
             (slot, kind, interest)
@@ -291,7 +291,8 @@ impl Recorder {
             slot: slot as u32,
             call: stamp.call,
         });
-        let at = Some(ActiveHandler { slot, kind, id: stamp.id, taken_ns, interest, shown });
+        let at =
+            Some(ActiveHandler { slot, kind, id: stamp.id, taken_ns, interest, debug_text: shown });
         Handled { at, recorder: self, _scope: scope }
     }
 
@@ -317,16 +318,16 @@ impl Recorder {
     }
 
     /// Records responses to requests, all sent at `now` (monotonic time).
-    pub fn answered(&self, now: Duration, answers: impl IntoIterator<Item = (Receipt, Answer)>) {
+    pub fn answered(&self, now: Duration, responses: impl IntoIterator<Item = (Receipt, Answer)>) {
         let now_ns = nanos(now);
         let mut state = self.state.lock();
-        for (Receipt { slot, id }, answer) in answers {
+        for (Receipt { slot, id }, response) in responses {
             let Some(packed) = state.ring.get_mut(slot as usize).filter(|packed| packed.id == id)
             else {
                 continue; // the entry was overwritten
             };
-            packed.answer = Some(answer);
-            packed.answered_ns = now_ns.saturating_sub(packed.sent_ns);
+            packed.response = Some(response);
+            packed.responded_ns = now_ns.saturating_sub(packed.sent_ns);
             let packed = *packed;
             let entry = state.entry(&packed);
             let (_, interest) = state.kind(entry.message, &self.hub, &self.text);
@@ -344,11 +345,11 @@ impl Recorder {
     pub fn answer_after(
         &self,
         cause: Receipt,
-        answers: impl IntoIterator<Item = (Receipt, Answer)>,
+        responses: impl IntoIterator<Item = (Receipt, Answer)>,
     ) {
         let stamp = Stamp { cause: cause.id, ..Stamp::now(&*self.clock) };
         let _handled = self.begin(&stamp, "Answer", MailLoad::default(), String::new);
-        self.answered(self.clock.monotonic(), answers);
+        self.answered(self.clock.monotonic(), responses);
     }
 
     /// Whether a tap or the log wants to see messages of this name, or a test has planned a fault.
@@ -423,7 +424,7 @@ impl Recorder {
 
     fn record_handler_end(&self, at: ActiveHandler, outcome: Outcome) {
         let now_ns = self.now_ns();
-        let ActiveHandler { slot, kind, id, taken_ns, interest, shown } = at;
+        let ActiveHandler { slot, kind, id, taken_ns, interest, debug_text: shown } = at;
         let handled_ns = now_ns.saturating_sub(taken_ns);
         let mut state = self.state.lock();
         // Clear the current message only if it is still this one. A hung thread may get here long after the actor has
@@ -477,7 +478,7 @@ struct ActiveHandler {
     taken_ns: u64,
     interest: TapInterest,
     /// The message's `Debug` output, if a tap or the log needs it.
-    shown: Option<String>,
+    debug_text: Option<String>,
 }
 
 /// A guard that is held while a message is handled. Dropping it records whether the handler returned or panicked.

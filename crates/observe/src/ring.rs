@@ -50,23 +50,23 @@ impl MessageRateWindow {
 #[derive(Debug, Default)]
 pub(super) struct SlowestMessageTracker {
     pub since_ns: u64,
-    pub present: Option<(&'static str, u64)>,
-    pub before: Option<(&'static str, u64)>,
+    pub current: Option<(&'static str, u64)>,
+    pub previous: Option<(&'static str, u64)>,
 }
 
 impl SlowestMessageTracker {
     pub fn note(&mut self, message: &'static str, took_ns: u64, now_ns: u64) {
         if now_ns.saturating_sub(self.since_ns) >= SLOWEST_WINDOW_NS {
             self.since_ns = now_ns;
-            self.before = self.present.take();
+            self.previous = self.current.take();
         }
-        if self.present.is_none_or(|(_, slowest)| took_ns > slowest) {
-            self.present = Some((message, took_ns));
+        if self.current.is_none_or(|(_, slowest)| took_ns > slowest) {
+            self.current = Some((message, took_ns));
         }
     }
 
     pub fn read(&self) -> Option<(&'static str, u64)> {
-        self.present.into_iter().chain(self.before).max_by_key(|(_, took_ns)| *took_ns)
+        self.current.into_iter().chain(self.previous).max_by_key(|(_, took_ns)| *took_ns)
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) struct PackedEntry {
     pub sent_ns: u64,
     pub taken_ns: u64,
     pub handled_ns: u64,
-    pub answered_ns: u64,
+    pub responded_ns: u64,
     pub sender: PathId,
     /// The payload size in bytes. A `u32` suffices, because no message reaches 4 GiB.
     pub bytes: u32,
@@ -87,7 +87,7 @@ pub(super) struct PackedEntry {
     /// The message's index in [`RecorderState::kinds`].
     pub kind: u16,
     pub outcome: Outcome,
-    pub answer: Option<Answer>,
+    pub response: Option<Answer>,
 }
 
 #[derive(Debug, Default)]
@@ -113,7 +113,7 @@ impl RecorderState {
             taken_ns: packed.taken_ns,
             handled_ns: packed.handled_ns,
             outcome: packed.outcome,
-            answer: packed.answer.map(|answer| (answer, packed.answered_ns)),
+            answer: packed.response.map(|response| (response, packed.responded_ns)),
             items: packed.items,
             bytes: u64::from(packed.bytes),
         }

@@ -283,14 +283,14 @@ impl Instruments {
         self.tracer.begin(method, incoming)
     }
 
-    /// Counts a completed request and records its span, if it is sampled. `why` builds the error text if the request
+    /// Counts a completed request and records its span, if it is sampled. `error_text` builds the error text if the request
     /// failed.
     pub fn finish(
         &self,
         metrics: &ProtocolMetrics,
         begun: &Begun,
         outcome: Outcome,
-        why: impl FnOnce() -> String,
+        error_text: impl FnOnce() -> String,
     ) {
         let Begun { call, method, parent_id, at } = *begun;
         let now = self.tracer.now();
@@ -304,7 +304,7 @@ impl Instruments {
             ("duramen.request", call.request.into()),
             ("duramen.outcome", outcome.name().into()),
         ];
-        let error = (outcome != Outcome::Ok).then(|| Cow::Owned(why()));
+        let error = (outcome != Outcome::Ok).then(|| Cow::Owned(error_text()));
         self.tracer.submit(name, SpanKind::Server, place, parent_id, at..now, attributes, error);
     }
 }

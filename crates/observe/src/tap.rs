@@ -139,14 +139,14 @@ impl fmt::Debug for Tap {
 impl Drop for Tap {
     fn drop(&mut self) {
         self.hub.taps.lock().retain(|tap| tap.number != self.number);
-        self.hub.attention.changed();
+        self.hub.filter_epoch.changed();
     }
 }
 
 /// The number of messages that all recorders of a node may keep together (about 1 MiB). With 64 recorders, for example,
 /// each keeps 256 messages.
-const ENTRIES_IN_ALL: usize = 16 << 10;
-/// The minimum number of messages per recorder, which takes precedence over `ENTRIES_IN_ALL`.
+const TOTAL_ENTRIES_MAX: usize = 16 << 10;
+/// The minimum number of messages per recorder, which takes precedence over `TOTAL_ENTRIES_MAX`.
 const ENTRIES_EACH_MIN: usize = 8;
 
 /// Limits on how many actor messages are recorded and logged.
@@ -205,7 +205,7 @@ impl LogLineLimiter {
 pub struct Hub {
     logger: Logger,
     filter: Option<Arc<dyn MessageFilter>>,
-    attention: Arc<Attention>,
+    filter_epoch: Arc<Attention>,
     limits: HubLimits,
     rate: LogLineLimiter,
     /// The logging thread, which is started for the first logged message.
@@ -240,7 +240,7 @@ impl Hub {
         Arc::new(Self {
             logger,
             filter,
-            attention,
+            filter_epoch: attention,
             limits,
             rate: LogLineLimiter::default(),
             message_log: OnceLock::new(),
@@ -268,7 +268,7 @@ impl Hub {
         let bit = 1 << taken.trailing_ones();
         senders.push(TapSender { number, bit, filter, queue: sender, counts: Arc::clone(&counts) });
         drop(senders);
-        self.attention.changed();
+        self.filter_epoch.changed();
         Ok(Tap { number, queue, counts, hub: Arc::clone(self) })
     }
 
@@ -281,7 +281,7 @@ impl Hub {
         let recorder =
             Recorder::new(path, Arc::clone(clock), Arc::clone(self), self.limits.entries_max);
         recorders.insert(Arc::clone(recorder.path_text()), Arc::downgrade(&recorder));
-        let each = (ENTRIES_IN_ALL / recorders.len()).max(ENTRIES_EACH_MIN);
+        let each = (TOTAL_ENTRIES_MAX / recorders.len()).max(ENTRIES_EACH_MIN);
         self.entries_each.store(each, Ordering::Relaxed);
         recorder
     }
@@ -327,7 +327,7 @@ impl Hub {
     }
 
     pub(super) fn epoch(&self) -> u64 {
-        self.attention.epoch()
+        self.filter_epoch.epoch()
     }
 
     /// Returns which outputs (taps and the log) want the messages named `message` of the actor at `path`.

@@ -252,7 +252,7 @@ fn taps_are_limited() {
 fn messages_beyond_the_rate_are_counted_and_not_logged() {
     let manual = Arc::new(ManualClock::at(Timestamp(0)));
     let clock: Arc<dyn Clock> = Arc::clone(&manual) as _;
-    let logged = Arc::<Lines>::default();
+    let logged = Arc::<LogLineCounter>::default();
     let logger = Logger::root(slog::Fuse(Arc::clone(&logged)), o!());
     let limits = HubLimits { lines_per_second_max: 100, ..HubLimits::default() };
     let hub = Hub::new(logger, None, limits);
@@ -279,9 +279,9 @@ fn messages_beyond_the_rate_are_counted_and_not_logged() {
 
 /// Counts lines by level.
 #[derive(Default)]
-struct Lines(std::panic::AssertUnwindSafe<parking_lot::Mutex<Vec<Level>>>);
+struct LogLineCounter(std::panic::AssertUnwindSafe<parking_lot::Mutex<Vec<Level>>>);
 
-impl Lines {
+impl LogLineCounter {
     /// Waits until this many messages are logged, which happens on another thread.
     fn until_messages(&self, count: usize) {
         for _ in 0..10_000 {
@@ -298,7 +298,7 @@ impl Lines {
     }
 }
 
-impl Drain for Lines {
+impl Drain for LogLineCounter {
     type Ok = ();
     type Err = slog::Never;
 

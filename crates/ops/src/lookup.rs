@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for all lookups together.
-const LOOKUP_MAX: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The resolved addresses of each host name. A name that could not be resolved has an empty list, or no entry.
 pub type HostAddresses = BTreeMap<String, Vec<IpAddr>>;
@@ -32,6 +32,6 @@ pub fn resolve<'a>(names: impl IntoIterator<Item = &'a str>) -> HostAddresses {
     }
     let (results, changed) = &*shared;
     let mut results = results.lock();
-    changed.wait_while_for(&mut results, |results| results.len() < started, LOOKUP_MAX);
+    changed.wait_while_for(&mut results, |results| results.len() < started, LOOKUP_TIMEOUT);
     results.clone()
 }

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 /// Sends notices to the service manager, if there is one.
 #[derive(Debug, Clone)]
-pub struct Notifier {
+pub struct ServiceManagerNotifier {
     logger: Logger,
 }
 
-impl Notifier {
+impl ServiceManagerNotifier {
     /// Creates a notifier that logs failures to `logger`.
     pub fn new(logger: Logger) -> Self {
         Self { logger }
@@ -26,7 +26,7 @@ impl Notifier {
         self.send(&[NotifyState::Ready, NotifyState::Status(status)]);
     }
 
-    /// Reports that a reload has begun. [`Notifier::ready`] completes it.
+    /// Reports that a reload has begun. [`ServiceManagerNotifier::ready`] completes it.
     pub fn reloading(&self) {
         // The service manager treats a reload as failed unless the notification includes the reload's start time.
         match NotifyState::monotonic_usec_now() {
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn without_a_service_manager_notices_go_nowhere_and_the_watchdog_asks_for_nothing() {
-        let notifier = Notifier::new(Logger::root(slog::Discard, slog::o!()));
+        let notifier = ServiceManagerNotifier::new(Logger::root(slog::Discard, slog::o!()));
         notifier.ready("serving");
         notifier.reloading();
         notifier.stopping();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The maximum time for a command to exit after a signal that it handles with [`wait_for_stop_signal`].
-const EXIT_MAX: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A signal that stops the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub async fn wait_for_stop_signal() -> StopSignal {
 fn exit_after_signal() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let signal = runtime.block_on(next_stop_signal());
-    std::thread::sleep(EXIT_MAX);
+    std::thread::sleep(EXIT_TIMEOUT);
     std::process::exit(signal.exit_code().into())
 }
 
@@ -95,7 +95,7 @@ pub struct Signals {
     terminate: Signal,
     hangup: Signal,
     quit: Signal,
-    user_one: Signal,
+    usr1: Signal,
     draining: bool,
 }
 
@@ -110,7 +110,7 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
             quit: signal(SignalKind::quit())?,
-            user_one: signal(SignalKind::user_defined1())?,
+            usr1: signal(SignalKind::user_defined1())?,
             draining: false,
         })
     }
@@ -124,7 +124,7 @@ impl Signals {
             _ = self.terminate.recv() => self.stop(StopSignal::Terminate),
             _ = self.quit.recv() => SignalAction::DumpTree,
             _ = self.hangup.recv() => SignalAction::Reload,
-            _ = self.user_one.recv() => SignalAction::ReopenFiles,
+            _ = self.usr1.recv() => SignalAction::ReopenFiles,
         }
     }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 /// The maximum number of schema ids in the decoder's cache. Beyond this limit, the cache is cleared before another
 /// schema is added.
-const KEPT_MAX: usize = 10_000;
+const CACHED_SCHEMAS_MAX: usize = 10_000;
 /// The total size of schema texts beyond which the cache is cleared. The limit is low, because a parsed schema can need
 /// 200 times as much memory as its text.
-const KEPT_BYTES_MAX: usize = 1 << 20;
+const CACHED_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the schema id of a record's key or value, or `None` if the bytes are not in Confluent's wire format.
 pub fn schema_id(bytes: &[u8]) -> Option<u32> {
@@ -41,7 +41,7 @@ impl Decoder {
         fetch: impl FnOnce(u32) -> Result<Schema, Error>,
     ) -> Option<DecodedPayload> {
         let id = schema_id(bytes)?;
-        let is_full = self.schemas.len() > KEPT_MAX || self.bytes > KEPT_BYTES_MAX;
+        let is_full = self.schemas.len() > CACHED_SCHEMAS_MAX || self.bytes > CACHED_BYTES_MAX;
         if is_full && !self.schemas.contains_key(&id) {
             *self = Self::default();
         }

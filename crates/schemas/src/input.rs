@@ -74,7 +74,7 @@ impl Schema {
     /// # Errors
     /// Fails if the row does not match the schema. The error names the offending field.
     pub fn encode_row(&self, id: u32, row: &[u8]) -> Result<Vec<u8>, Error> {
-        let Ok(Row(cells)) = serde_json::from_slice(row) else { return self.encode(id, row) };
+        let Ok(CsvRow(cells)) = serde_json::from_slice(row) else { return self.encode(id, row) };
         let mut members = Vec::with_capacity(cells.len());
         for (column, cell) in cells {
             if let Some(json) = self.json_of_cell(&column, &cell) {
@@ -119,15 +119,15 @@ fn is_json(text: &str) -> bool {
 }
 
 /// A JSON object that preserves the order of its members, because JSON Schema records keep that order.
-struct Row(Vec<(String, Value)>);
+struct CsvRow(Vec<(String, Value)>);
 
-impl<'de> Deserialize<'de> for Row {
+impl<'de> Deserialize<'de> for CsvRow {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         input.deserialize_map(Self(Vec::new()))
     }
 }
 
-impl<'de> Visitor<'de> for Row {
+impl<'de> Visitor<'de> for CsvRow {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

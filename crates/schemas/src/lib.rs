@@ -19,13 +19,13 @@ mod tests;
 
 pub use avro::without_comments;
 pub use decoder::{DecodedPayload, Decoder, schema_id};
-pub use duramen_model::schema::{Definition, Format, Level, Reference};
+pub use duramen_model::schema::{CompatibilityLevel, Definition, Format, Reference};
 pub use error::Error;
 pub use imports::{Import, imports};
 pub use input::TopLevelTypes;
 pub use limits::SchemaWorkBudget;
 
-use limits::{OBSTACLES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
+use limits::{INCOMPATIBILITIES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
 
 /// The first byte of a record in Confluent's wire format. The schema's id follows, in four bytes.
 const MAGIC: u8 = 0;
@@ -117,7 +117,7 @@ impl Schema {
             }
             _ => Err(Error::new(format!("{} cannot read {}", self.format(), writer.format()))),
         };
-        found.truncate(OBSTACLES_MAX);
+        found.truncate(INCOMPATIBILITIES_MAX);
         found.extend(compared.err());
         found
     }

@@ -18,7 +18,7 @@ pub const DEPTH_MAX: usize = 100;
 /// for [`DEPTH_MAX`] nesting levels.
 pub const STACK_BYTES: usize = 32 << 20;
 /// The maximum number of incompatibilities that one comparison reports.
-pub const OBSTACLES_MAX: usize = 10;
+pub const INCOMPATIBILITIES_MAX: usize = 10;
 const STEPS_MAX: u64 = 5_000_000;
 /// The work budget, in steps, for searching a subject's versions for an equivalent schema with different text. It is
 /// enough to parse 8 MB.
@@ -44,7 +44,7 @@ impl SchemaWorkBudget {
         self.0 == 0
     }
 
-    pub(crate) fn of(steps: u64) -> Self {
+    pub(crate) fn with_steps(steps: u64) -> Self {
         Self(steps)
     }
 

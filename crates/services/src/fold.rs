@@ -39,12 +39,12 @@ pub struct ServiceStep<A> {
     pub changes: Vec<KeyChange>,
     /// Responses to this request and to earlier ones. They are sent once the changes of this step, and of all earlier
     /// steps, are committed. If the changes cannot be stored, the clients are told to retry instead.
-    pub answers: Vec<(RequestTicket, A)>,
+    pub responses: Vec<(RequestTicket, A)>,
 }
 
 impl<A> Default for ServiceStep<A> {
     fn default() -> Self {
-        Self { changes: Vec::new(), answers: Vec::new() }
+        Self { changes: Vec::new(), responses: Vec::new() }
     }
 }
 
@@ -52,7 +52,7 @@ impl<A> Default for ServiceStep<A> {
 /// handles requests.
 pub trait Service: Send + Sync + 'static {
     type Request: Send + 'static;
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
     /// The key of a record, as it is kept in memory.
     type Key: Eq + Hash + Send + Sync + for<'a> From<&'a [u8]> + 'static;
 
@@ -66,7 +66,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Called when this replica becomes the leader and has applied all previously committed records. State that is not
     /// in the log (sessions, waiting requests) starts afresh.
-    fn lead(&mut self, now: StepTime);
+    fn become_leader(&mut self, now: StepTime);
 
     /// Handles a request. Its response may come in a later step.
     fn handle(
@@ -74,14 +74,14 @@ pub trait Service: Send + Sync + 'static {
         ticket: RequestTicket,
         request: Self::Request,
         now: StepTime,
-    ) -> ServiceStep<Self::Answer>;
+    ) -> ServiceStep<Self::Response>;
 
     /// Returns the monotonic time at which [`Service::tick`] is next needed, or `None` if it is not needed before the
     /// next request.
     fn next_tick(&self) -> Option<Duration>;
 
     /// Performs the work that is due at `now`.
-    fn tick(&mut self, now: StepTime) -> ServiceStep<Self::Answer>;
+    fn tick(&mut self, now: StepTime) -> ServiceStep<Self::Response>;
 
     /// Returns a request's name and subject for `duramen tap`, or `None` for a request that only polls.
     fn describe(_request: &Self::Request) -> Option<(&'static str, &str)> {
@@ -91,12 +91,16 @@ pub trait Service: Send + Sync + 'static {
     /// Returns whether a response is only a hint, such as one for a task on this node. A hint may be sent without first
     /// confirming leadership with a majority. Otherwise, a polling task would keep the partition's Raft group from ever
     /// becoming idle.
-    fn is_hint(_answer: &Self::Answer) -> bool {
+    fn is_hint(_response: &Self::Response) -> bool {
         false
     }
 
     /// Undoes the effects of a response that was not delivered because its client had stopped waiting.
-    fn take_back(&mut self, _answer: Self::Answer, _now: StepTime) -> ServiceStep<Self::Answer> {
+    fn undo_undelivered(
+        &mut self,
+        _response: Self::Response,
+        _now: StepTime,
+    ) -> ServiceStep<Self::Response> {
         ServiceStep::default()
     }
 }
@@ -115,8 +119,8 @@ pub struct StepTime {
 pub(crate) struct LiveRecords<K> {
     /// The tracked records in offset order. The first entry is always live. Entries for superseded records are removed
     /// lazily, when they reach the front or become too numerous.
-    places: VecDeque<LiveRecord<K>>,
-    /// The sequence number of the first entry in `places`. Sequence numbers wrap around.
+    records: VecDeque<LiveRecord<K>>,
+    /// The sequence number of the first entry in `records`. Sequence numbers wrap around.
     first: u32,
     /// The sequence numbers of the live entries, hashed by key.
     by_key: HashTable<u32>,
@@ -143,8 +147,8 @@ impl<K> LiveRecord<K> {
 impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
     /// Creates the tracker for an empty log that begins at `start`.
     pub fn from(start: Offset) -> Self {
-        let (places, first, by_key, hasher) = Default::default();
-        Self { places, first, by_key, hasher, next: start }
+        let (records, first, by_key, hasher) = Default::default();
+        Self { records, first, by_key, hasher, next: start }
     }
 
     /// Returns the offset of the next record.
@@ -154,12 +158,12 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 
     /// Returns the offset from which the log is still needed.
     pub fn needed_from(&self) -> Offset {
-        self.places.front().map_or(self.next, LiveRecord::offset)
+        self.records.front().map_or(self.next, LiveRecord::offset)
     }
 
     /// Returns the offset of a key's newest record.
     pub fn offset_of(&self, key: &K) -> Option<Offset> {
-        let place = |number: &u32| &self.places[number.wrapping_sub(self.first) as usize];
+        let place = |number: &u32| &self.records[number.wrapping_sub(self.first) as usize];
         let number = self.by_key.find(self.hasher.hash_one(key), |at| place(at).key == *key)?;
         Some(place(number).offset())
     }
@@ -175,41 +179,42 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         if key.is_empty() {
             return;
         }
-        let Self { places, first, by_key, hasher, .. } = self;
+        let Self { records, first, by_key, hasher, .. } = self;
         let key = K::from(key);
         let hash = hasher.hash_one(&key);
         let index = |number: &u32| number.wrapping_sub(*first) as usize;
-        if let Ok(known) = by_key.find_entry(hash, |at| places[index(at)].key == key) {
-            places[index(&known.remove().0)].offset = OUTDATED;
+        if let Ok(known) = by_key.find_entry(hash, |at| records[index(at)].key == key) {
+            records[index(&known.remove().0)].offset = OUTDATED;
         }
         if !is_removed {
-            let number = first.wrapping_add(places.len() as u32);
-            places.push_back(LiveRecord { key, offset: offset.0.to_ne_bytes() });
-            by_key.insert_unique(hash, number, |at| hasher.hash_one(&places[index(at)].key));
+            let number = first.wrapping_add(records.len() as u32);
+            records.push_back(LiveRecord { key, offset: offset.0.to_ne_bytes() });
+            by_key.insert_unique(hash, number, |at| hasher.hash_one(&records[index(at)].key));
         }
         self.drop_outdated();
     }
 
     fn drop_outdated(&mut self) {
-        let Self { places, first, by_key, hasher, .. } = self;
-        while places.front().is_some_and(|place| place.offset == OUTDATED) {
-            places.pop_front();
+        let Self { records, first, by_key, hasher, .. } = self;
+        while records.front().is_some_and(|place| place.offset == OUTDATED) {
+            records.pop_front();
             *first = first.wrapping_add(1);
         }
         // Release memory after many keys have been removed.
-        if places.capacity() as u64 > 8 * (places.len() as u64 + LOG_SLACK) {
-            places.shrink_to(2 * places.len());
-            let hash_of = |at: &u32| hasher.hash_one(&places[at.wrapping_sub(*first) as usize].key);
+        if records.capacity() as u64 > 8 * (records.len() as u64 + LOG_SLACK) {
+            records.shrink_to(2 * records.len());
+            let hash_of =
+                |at: &u32| hasher.hash_one(&records[at.wrapping_sub(*first) as usize].key);
             by_key.shrink_to(2 * by_key.len(), hash_of);
         }
         // Drop all outdated entries if too many have accumulated. This is rare, because the leader normally rewrites
         // the oldest live records before that happens.
-        if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
-            places.retain(|place| place.offset != OUTDATED);
+        if records.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
+            records.retain(|place| place.offset != OUTDATED);
             *first = 0;
-            *by_key = HashTable::with_capacity(places.len());
-            let hash_of = |number: &u32| hasher.hash_one(&places[*number as usize].key);
-            for number in 0..places.len() as u32 {
+            *by_key = HashTable::with_capacity(records.len());
+            let hash_of = |number: &u32| hasher.hash_one(&records[*number as usize].key);
+            for number in 0..records.len() as u32 {
                 by_key.insert_unique(hash_of(&number), number, hash_of);
             }
         }
@@ -273,22 +278,22 @@ mod tests {
 
     #[test]
     fn it_agrees_with_a_plain_list_of_records() {
-        let mut chance = duramen_model::Chance::new(3);
+        let mut rng = duramen_model::Chance::new(3);
         let mut live = LiveRecords::<Box<[u8]>>::from(Offset(0));
         live.first = u32::MAX - 100;
         let mut plain = std::collections::BTreeMap::new();
         for offset in (0..20_000).map(Offset) {
             // Half of the keys stay unchanged for a long time, so that outdated entries pile up behind them.
-            let key = [chance.below(if offset.0 % 10_000 < 2_000 { 40 } else { 20 }) as u8];
-            let is_removed = chance.below(3) == 0;
+            let key = [rng.below(if offset.0 % 10_000 < 2_000 { 40 } else { 20 }) as u8];
+            let is_removed = rng.below(3) == 0;
             live.track_record(offset, &key, is_removed);
             plain.remove(&key);
             if !is_removed {
                 plain.insert(key, offset);
             }
             assert_eq!(live.needed_from(), plain.values().min().copied().unwrap_or(offset.next()));
-            let asked = [chance.below(40) as u8];
-            assert_eq!(live.offset_of(&asked[..].into()), plain.get(&asked).copied());
+            let queried = [rng.below(40) as u8];
+            assert_eq!(live.offset_of(&queried[..].into()), plain.get(&queried).copied());
         }
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The maximum number of queued requests for one service.
-const WAITING_MAX: usize = 10_000;
+const QUEUED_REQUESTS_MAX: usize = 10_000;
 /// The maximum number of requests that the leader handles in one round, before it stores their changes together.
 const ROUND_REQUESTS_MAX: usize = 1_000;
 /// The total size of unstored changes, in bytes, at which the leader stops adding requests to the current round.
@@ -33,11 +33,11 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The number of old records that the leader examines in one round to shorten the log. It appends the live ones again.
 /// A round with many changes examines more records, so that the log still shrinks.
-const MOVED_MAX: usize = 500;
+const REWRITTEN_RECORDS_MAX: usize = 500;
 /// The approximate maximum size of the old records that one round rewrites.
-const MOVED_BYTES_MAX: usize = 4 << 20;
+const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The interval at which an idle leader checks whether it still leads.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reason why a service did not respond. None of the request's changes are known to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -46,21 +46,21 @@ pub enum ServiceUnavailable {
     #[error("this node does not lead the service: send the request to the leader, or try again")]
     NotLeader,
     /// The request queue is full.
-    #[error("{WAITING_MAX} requests are queued for this service: try again in a moment")]
+    #[error("{QUEUED_REQUESTS_MAX} requests are queued for this service: try again in a moment")]
     Busy,
 }
 
-enum Request<S: Service> {
+enum HostRequest<S: Service> {
     /// A request for the service.
-    Ask(S::Request, Stamp, oneshot::Sender<S::Answer>),
+    Call(S::Request, Stamp, oneshot::Sender<S::Response>),
     /// A request for the service, whose response needs no leadership confirmation.
-    Hint(S::Request, Stamp, oneshot::Sender<S::Answer>),
+    Hint(S::Request, Stamp, oneshot::Sender<S::Response>),
     /// A request to the host for the offset of each key's newest record.
     Locate(Vec<S::Key>, oneshot::Sender<Vec<Option<Offset>>>),
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
-pub struct ServiceHandle<S: Service>(mpsc::Sender<Request<S>>, ServiceRecorder);
+pub struct ServiceHandle<S: Service>(mpsc::Sender<HostRequest<S>>, ServiceRecorder);
 
 impl<S: Service> Clone for ServiceHandle<S> {
     fn clone(&self) -> Self {
@@ -79,10 +79,10 @@ impl<S: Service> ServiceHandle<S> {
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
-    pub async fn request(&self, request: S::Request) -> Result<S::Answer, ServiceUnavailable> {
-        let (answer, answered) = oneshot::channel();
-        self.send(Request::Ask(request, self.1.stamp(), answer))?;
-        answered.await.map_err(|_| ServiceUnavailable::NotLeader)
+    pub async fn request(&self, request: S::Request) -> Result<S::Response, ServiceUnavailable> {
+        let (sender, receiver) = oneshot::channel();
+        self.send(HostRequest::Call(request, self.1.stamp(), sender))?;
+        receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
     /// Like [`ServiceHandle::request`], but skips the leadership confirmation if the service responds immediately. A
@@ -91,10 +91,13 @@ impl<S: Service> ServiceHandle<S> {
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
-    pub async fn request_hint(&self, request: S::Request) -> Result<S::Answer, ServiceUnavailable> {
-        let (answer, answered) = oneshot::channel();
-        self.send(Request::Hint(request, self.1.stamp(), answer))?;
-        answered.await.map_err(|_| ServiceUnavailable::NotLeader)
+    pub async fn request_hint(
+        &self,
+        request: S::Request,
+    ) -> Result<S::Response, ServiceUnavailable> {
+        let (sender, receiver) = oneshot::channel();
+        self.send(HostRequest::Hint(request, self.1.stamp(), sender))?;
+        receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
     /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
@@ -106,12 +109,12 @@ impl<S: Service> ServiceHandle<S> {
         &self,
         keys: Vec<S::Key>,
     ) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
-        let (answer, answered) = oneshot::channel();
-        self.send(Request::Locate(keys, answer))?;
-        answered.await.map_err(|_| ServiceUnavailable::NotLeader)
+        let (sender, receiver) = oneshot::channel();
+        self.send(HostRequest::Locate(keys, sender))?;
+        receiver.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
-    fn send(&self, request: Request<S>) -> Result<(), ServiceUnavailable> {
+    fn send(&self, request: HostRequest<S>) -> Result<(), ServiceUnavailable> {
         self.0.try_send(request).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ServiceUnavailable::Busy,
             mpsc::error::TrySendError::Closed(_) => ServiceUnavailable::NotLeader,
@@ -120,14 +123,14 @@ impl<S: Service> ServiceHandle<S> {
 }
 
 /// The receiving end of a [`ServiceHandle`].
-pub struct ServiceRequestReceiver<S: Service>(mpsc::Receiver<Request<S>>, ServiceRecorder);
+pub struct ServiceRequestReceiver<S: Service>(mpsc::Receiver<HostRequest<S>>, ServiceRecorder);
 
 /// Creates the channel that connects front ends with a service.
 #[must_use]
 pub fn channel<S: Service>(
     recorder: Option<Arc<Recorder>>,
 ) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
-    let (sender, receiver) = mpsc::channel(WAITING_MAX);
+    let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let recording = ServiceRecorder(recorder);
     (ServiceHandle(sender, recording.clone()), ServiceRequestReceiver(receiver, recording))
 }
@@ -149,7 +152,7 @@ pub async fn run<S: Service>(
             committed: partition.watch(),
             partition: partition.clone(),
             clock: Arc::clone(&clock),
-            recording: requests.1.clone(),
+            recorder: requests.1.clone(),
             round: None,
         };
         match replica.follow(&mut requests, first.take()).await {
@@ -159,7 +162,7 @@ pub async fn run<S: Service>(
                 // replay of the log.
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            FollowOutcome::Overtaken(request) => first = request,
+            FollowOutcome::LogTruncated(request) => first = request,
             FollowOutcome::Gone => return,
         }
     }
@@ -168,9 +171,9 @@ pub async fn run<S: Service>(
 /// The reason why a replica stopped following the log.
 enum FollowOutcome<S: Service> {
     /// A request arrived, and this replica is the leader.
-    ToLead(Term, Request<S>),
+    ToLead(Term, HostRequest<S>),
     /// The next record is no longer in the log, so the state must be rebuilt.
-    Overtaken(Option<Request<S>>),
+    LogTruncated(Option<HostRequest<S>>),
     /// The partition left this node, or all handles were dropped.
     Gone,
 }
@@ -181,7 +184,7 @@ enum LogApplyOutcome {
     /// All requested records were applied.
     Done,
     /// The log no longer has the next record.
-    Overtaken,
+    LogTruncated,
     /// The log cannot be read now. Retry after this delay.
     Failed(Duration),
 }
@@ -194,7 +197,7 @@ struct ServiceReplica<S: Service> {
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
-    recording: ServiceRecorder,
+    recorder: ServiceRecorder,
     /// Identifies the current round in the flight recorder, so that its completion can be recorded. It is set only if
     /// the round stored changes and its responses have not been sent yet.
     round: Option<Receipt>,
@@ -205,7 +208,7 @@ impl<S: Service> ServiceReplica<S> {
     async fn follow(
         &mut self,
         requests: &mut ServiceRequestReceiver<S>,
-        mut next: Option<Request<S>>,
+        mut next: Option<HostRequest<S>>,
     ) -> FollowOutcome<S> {
         loop {
             let end = *self.committed.borrow_and_update();
@@ -227,7 +230,7 @@ impl<S: Service> ServiceReplica<S> {
             }
             match folded {
                 LogApplyOutcome::Done => {}
-                LogApplyOutcome::Overtaken => return FollowOutcome::Overtaken(next),
+                LogApplyOutcome::LogTruncated => return FollowOutcome::LogTruncated(next),
                 LogApplyOutcome::Failed(pause) => {
                     // The failure may last a while, so drop the queued requests, which makes their clients retry.
                     next = None;
@@ -273,7 +276,7 @@ impl<S: Service> ServiceReplica<S> {
                         .for_each(|(offset, record)| self.apply_record(offset, record));
                     self.live.skip_to(page.next);
                 }
-                Err(ReadError::OutOfRange { .. }) => return LogApplyOutcome::Overtaken,
+                Err(ReadError::OutOfRange { .. }) => return LogApplyOutcome::LogTruncated,
                 Err(ReadError::Unavailable { retry_after, .. }) => {
                     return LogApplyOutcome::Failed(retry_after);
                 }
@@ -301,14 +304,14 @@ impl<S: Service> ServiceReplica<S> {
     async fn lead(
         &mut self,
         term: Term,
-        first: Request<S>,
+        first: HostRequest<S>,
         requests: &mut ServiceRequestReceiver<S>,
     ) {
-        self.service.lead(self.now());
+        self.service.become_leader(self.now());
         let mut waiting = PendingServiceResponses {
             next: 0,
-            answers: HashMap::new(),
-            recording: self.recording.clone(),
+            senders: HashMap::new(),
+            recorder: self.recorder.clone(),
         };
         let mut next = Some(first);
         let mut round = ServiceStep::default();
@@ -317,19 +320,19 @@ impl<S: Service> ServiceReplica<S> {
             let mut bytes = round.bytes();
             let mut hints = Vec::new();
             while let Some(request) = next.take() {
-                let is_hint = matches!(request, Request::Hint(..));
+                let is_hint = matches!(request, HostRequest::Hint(..));
                 match request {
-                    Request::Ask(request, stamp, answer)
-                    | Request::Hint(request, stamp, answer) => {
-                        let (ticket, step) = self.handle(request, &stamp, answer, &mut waiting);
+                    HostRequest::Call(request, stamp, sender)
+                    | HostRequest::Hint(request, stamp, sender) => {
+                        let (ticket, step) = self.handle(request, &stamp, sender, &mut waiting);
                         hints.extend(is_hint.then_some(ticket));
                         bytes += step.bytes();
                         round.add(step);
                     }
-                    Request::Locate(keys, answer) => {
+                    HostRequest::Locate(keys, sender) => {
                         let offsets = keys.iter().map(|key| self.live.offset_of(key));
                         // The client may have stopped waiting for the response.
-                        let _ = answer.send(offsets.collect());
+                        let _ = sender.send(offsets.collect());
                     }
                 }
                 taken += 1;
@@ -344,22 +347,24 @@ impl<S: Service> ServiceReplica<S> {
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
             }
-            let ServiceStep { changes, answers } = round;
-            let has_claims = !answers
+            let ServiceStep { changes, responses } = round;
+            let needs_confirmation = !responses
                 .iter()
-                .all(|(ticket, answer)| S::is_hint(answer) || hints.contains(ticket));
-            if !self.finish(term, changes, has_claims).await {
+                .all(|(ticket, sender)| S::is_hint(sender) || hints.contains(ticket));
+            if !self.finish(term, changes, needs_confirmation).await {
                 return;
             }
             round = ServiceStep::default();
-            for answer in waiting.send_responses(answers, self.round.take()) {
-                round.add(self.service.take_back(answer, self.now()));
+            for sender in waiting.send_responses(responses, self.round.take()) {
+                round.add(self.service.undo_undelivered(sender, self.now()));
             }
-            if is_tick_deferred || !round.changes.is_empty() || !round.answers.is_empty() {
+            if is_tick_deferred || !round.changes.is_empty() || !round.responses.is_empty() {
                 continue;
             }
             let due = self.service.next_tick().map(|due| due.saturating_sub(now.monotonic));
-            let timer = tokio::time::sleep(due.unwrap_or(LOOK_INTERVAL).min(LOOK_INTERVAL));
+            let timer = tokio::time::sleep(
+                due.unwrap_or(LEADERSHIP_CHECK_INTERVAL).min(LEADERSHIP_CHECK_INTERVAL),
+            );
             self.committed.mark_unchanged();
             tokio::select! {
                 request = requests.0.recv() => match request {
@@ -377,15 +382,15 @@ impl<S: Service> ServiceReplica<S> {
         &mut self,
         request: S::Request,
         stamp: &Stamp,
-        answer: oneshot::Sender<S::Answer>,
-        waiting: &mut PendingServiceResponses<S::Answer>,
-    ) -> (RequestTicket, ServiceStep<S::Answer>) {
+        response: oneshot::Sender<S::Response>,
+        waiting: &mut PendingServiceResponses<S::Response>,
+    ) -> (RequestTicket, ServiceStep<S::Response>) {
         let handled = S::describe(&request).and_then(|(name, subject)| {
             let show =
                 || if subject.is_empty() { name.into() } else { format!("{name}({subject:?})") };
-            self.recording.begin(stamp, name, MailLoad::default(), show)
+            self.recorder.begin(stamp, name, MailLoad::default(), show)
         });
-        let ticket = waiting.add(answer, handled.as_ref().map(|_| Receipt::of_current()));
+        let ticket = waiting.add(response, handled.as_ref().map(|_| Receipt::of_current()));
         (ticket, self.service.handle(ticket, request, self.now()))
     }
 
@@ -395,19 +400,24 @@ impl<S: Service> ServiceReplica<S> {
 
     /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's responses
     /// may be sent.
-    async fn finish(&mut self, term: Term, changes: Vec<KeyChange>, has_claims: bool) -> bool {
+    async fn finish(
+        &mut self,
+        term: Term,
+        changes: Vec<KeyChange>,
+        needs_confirmation: bool,
+    ) -> bool {
         if self.partition.leads() != Some(term) {
             return false;
         }
         let stores = !changes.is_empty();
-        self.store(changes).await && (stores || !has_claims || self.is_current(term).await)
+        self.store(changes).await && (stores || !needs_confirmation || self.is_current(term).await)
     }
 
     /// Stores `changes` in the log, and returns whether that succeeded. If the log has grown long, also appends the
     /// oldest live records again, so that the beginning of the log can be deleted.
     async fn store(&mut self, mut changes: Vec<KeyChange>) -> bool {
         if self.live.needs_rewrite() {
-            let wanted = MOVED_MAX.max(2 * changes.len());
+            let wanted = REWRITTEN_RECORDS_MAX.max(2 * changes.len());
             // Append large changes separately, because together with the rewritten old records they could exceed the
             // size limit of an append.
             let is_large = changes.iter().map(KeyChange::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
@@ -431,14 +441,14 @@ impl<S: Service> ServiceReplica<S> {
             let bytes = changes.iter().map(KeyChange::bytes).sum::<usize>() as u64;
             let load = MailLoad { items: changes.len() as u32, bytes };
             let show = || format!("Round({} changes, {bytes}B)", changes.len());
-            let handled = self.recording.begin(&self.recording.stamp(), "Round", load, show);
+            let handled = self.recorder.begin(&self.recorder.stamp(), "Round", load, show);
             (
                 handled.as_ref().map(|_| Receipt::of_current()),
                 self.partition.propose_records(records),
             )
         };
         let stored = async { proposed?.await }.await;
-        self.recording
+        self.recorder
             .record_replies(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
         self.round = round;
         let ack = match stored {
@@ -471,7 +481,7 @@ impl<S: Service> ServiceReplica<S> {
         let mut next = self.live.needed_from();
         let mut left = wanted;
         let mut bytes = 0;
-        while left > 0 && next < self.live.next() && bytes < MOVED_BYTES_MAX {
+        while left > 0 && next < self.live.next() && bytes < REWRITTEN_BYTES_MAX {
             let read = self.partition.read_records(next, left, READ_BYTES_MAX).await;
             let read =
                 read.inspect_err(|error| self.partition.service_failed(Some(&error.to_string())));
@@ -496,7 +506,7 @@ impl<S: Service> ServiceReplica<S> {
 impl<A> ServiceStep<A> {
     fn add(&mut self, other: Self) {
         self.changes.extend(other.changes);
-        self.answers.extend(other.answers);
+        self.responses.extend(other.responses);
     }
 
     fn bytes(&self) -> usize {
@@ -533,10 +543,10 @@ impl ServiceRecorder {
         Some(self.0.as_ref()?.begin_work(stamp, name, load, show))
     }
 
-    fn record_replies(&self, receipts: impl IntoIterator<Item = Receipt>, answer: Answer) {
+    fn record_replies(&self, receipts: impl IntoIterator<Item = Receipt>, response: Answer) {
         if let Some(recorder) = &self.0 {
-            let answers = receipts.into_iter().map(|receipt| (receipt, answer));
-            recorder.answered(recorder.clock().monotonic(), answers);
+            let responses = receipts.into_iter().map(|receipt| (receipt, response));
+            recorder.answered(recorder.clock().monotonic(), responses);
         }
     }
 }
@@ -544,29 +554,29 @@ impl ServiceRecorder {
 /// The requests that a service has received but not yet responded to.
 struct PendingServiceResponses<A> {
     next: u64,
-    answers: HashMap<RequestTicket, (oneshot::Sender<A>, Option<Receipt>)>,
-    recording: ServiceRecorder,
+    senders: HashMap<RequestTicket, (oneshot::Sender<A>, Option<Receipt>)>,
+    recorder: ServiceRecorder,
 }
 
 impl<A> PendingServiceResponses<A> {
-    fn add(&mut self, answer: oneshot::Sender<A>, receipt: Option<Receipt>) -> RequestTicket {
+    fn add(&mut self, sender: oneshot::Sender<A>, receipt: Option<Receipt>) -> RequestTicket {
         self.next += 1;
-        self.answers.insert(RequestTicket(self.next), (answer, receipt));
+        self.senders.insert(RequestTicket(self.next), (sender, receipt));
         RequestTicket(self.next)
     }
 
     /// Sends the responses, and returns those whose clients have stopped waiting.
     fn send_responses(
         &mut self,
-        answers: Vec<(RequestTicket, A)>,
+        responses: Vec<(RequestTicket, A)>,
         round: Option<Receipt>,
     ) -> Vec<A> {
-        let receipts = answers.iter().filter_map(|(ticket, _)| self.answers.get(ticket)?.1);
-        if let Some((recorder, first)) = self.recording.0.as_ref().zip(receipts.clone().next()) {
+        let receipts = responses.iter().filter_map(|(ticket, _)| self.senders.get(ticket)?.1);
+        if let Some((recorder, first)) = self.recorder.0.as_ref().zip(receipts.clone().next()) {
             recorder.answer_after(round.unwrap_or(first), receipts.map(|it| (it, Answer::Ok)));
         }
-        let sent = answers.into_iter().filter_map(|(ticket, answer)| {
-            self.answers.remove(&ticket).and_then(|(waiting, _)| waiting.send(answer).err())
+        let sent = responses.into_iter().filter_map(|(ticket, response)| {
+            self.senders.remove(&ticket).and_then(|(waiting, _)| waiting.send(response).err())
         });
         sent.collect()
     }
@@ -574,7 +584,7 @@ impl<A> PendingServiceResponses<A> {
 
 impl<A> Drop for PendingServiceResponses<A> {
     fn drop(&mut self) {
-        let receipts = self.answers.values().filter_map(|(_, receipt)| *receipt);
-        self.recording.record_replies(receipts, Answer::Unknown);
+        let receipts = self.senders.values().filter_map(|(_, receipt)| *receipt);
+        self.recorder.record_replies(receipts, Answer::Unknown);
     }
 }

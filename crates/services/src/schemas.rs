@@ -3,7 +3,7 @@
 
 use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
-use duramen_api::schemas::{Registry, RegistryEdit};
+use duramen_api::schemas::{RegistryEdit, RegistryState};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,23 +14,23 @@ use std::time::Duration;
 pub enum SchemaStoreRequest {
     Read,
     /// Applies the edits if this snapshot is still the current registry.
-    Write(Arc<Registry>, Vec<RegistryEdit>),
+    Write(Arc<RegistryState>, Vec<RegistryEdit>),
 }
 
 #[derive(Debug)]
 pub enum SchemaStoreResponse {
-    Snapshot(Arc<Registry>),
+    Snapshot(Arc<RegistryState>),
     Written,
     Conflict,
 }
 
 /// The registry's state. Edits are copy-on-write, so comparing pointers shows whether a snapshot is still current.
 #[derive(Debug, Default)]
-pub struct SchemaStoreService(Arc<Registry>);
+pub struct SchemaStoreService(Arc<RegistryState>);
 
 impl Service for SchemaStoreService {
     type Request = SchemaStoreRequest;
-    type Answer = SchemaStoreResponse;
+    type Response = SchemaStoreResponse;
     type Key = Box<[u8]>;
 
     fn describe(request: &SchemaStoreRequest) -> Option<(&'static str, &str)> {
@@ -54,7 +54,7 @@ impl Service for SchemaStoreService {
         Some(stored.clone())
     }
 
-    fn lead(&mut self, _: StepTime) {}
+    fn become_leader(&mut self, _: StepTime) {}
 
     fn handle(
         &mut self,
@@ -63,7 +63,7 @@ impl Service for SchemaStoreService {
         _: StepTime,
     ) -> ServiceStep<SchemaStoreResponse> {
         let is_ignored = is_injected(InjectedBug::IgnoreSchemaConflicts);
-        let (changes, answer) = match request {
+        let (changes, response) = match request {
             SchemaStoreRequest::Read => {
                 (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.0)))
             }
@@ -76,7 +76,7 @@ impl Service for SchemaStoreService {
             }
             SchemaStoreRequest::Write(..) => (Vec::new(), SchemaStoreResponse::Conflict),
         };
-        ServiceStep { changes, answers: vec![(ticket, answer)] }
+        ServiceStep { changes, responses: vec![(ticket, response)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
@@ -123,9 +123,9 @@ pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<RegistryEdit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_api::schemas::{Mode, SchemaIdCounter, SubjectVersion};
+    use duramen_api::schemas::{RegistryMode, SchemaIdCounter, SubjectVersion};
     use duramen_model::Timestamp;
-    use duramen_model::schema::Level;
+    use duramen_model::schema::CompatibilityLevel;
 
     const NOW: StepTime = StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) };
 
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(registry.version("a/b", 2), Some(SubjectVersion { id: 7, deleted: true }));
         assert_eq!(
             (registry.level("a"), registry.mode("a")),
-            (Level::FullTransitive, Mode::ReadOnlyOverride)
+            (CompatibilityLevel::FullTransitive, RegistryMode::ReadOnlyOverride)
         );
         assert!(registry.referrers("s", 1).eq([7]) && registry.ids(&"d".into()).eq([7]));
         RECORDS.iter().for_each(|(key, _)| service.apply(key.as_bytes(), None));

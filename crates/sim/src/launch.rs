@@ -135,10 +135,10 @@ impl SeedLauncher {
         Self::new(seed, [name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
     }
 
-    /// Pins the child process to the allowed CPU with index `place`, so that parallel simulations do not share a CPU.
+    /// Pins the child process to the allowed CPU with index `cpu_index`, so that parallel simulations do not share a CPU.
     #[must_use]
-    pub fn on_processor(self, place: usize) -> Self {
-        self.env(PROCESSOR_VARIABLE, place.to_string())
+    pub fn on_processor(self, cpu_index: usize) -> Self {
+        self.env(PROCESSOR_VARIABLE, cpu_index.to_string())
     }
 
     /// Sets an environment variable for the child process, which does not inherit this process's environment.

@@ -82,7 +82,7 @@ impl Machine {
         with_kernel_mut(|kernel| {
             kernel.machine(self).is_off = true;
             kernel.kill(self);
-            kernel.files.cut_power(self, cut, &mut kernel.chance);
+            kernel.files.cut_power(self, cut, &mut kernel.rng);
         });
     }
 
@@ -137,8 +137,8 @@ impl Machine {
     }
 
     /// Makes the machine's disk full or failing. `None` clears the fault.
-    pub fn set_disk_fault(self, trouble: Option<SimulatedDiskFault>) {
-        with_kernel_mut(|kernel| kernel.machine(self).disk_trouble = trouble);
+    pub fn set_disk_fault(self, fault: Option<SimulatedDiskFault>) {
+        with_kernel_mut(|kernel| kernel.machine(self).disk_fault = fault);
     }
 
     /// Cuts or restores the link from this machine to `other`, in this direction only. While it is cut, TCP data is

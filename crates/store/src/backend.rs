@@ -17,7 +17,7 @@ pub(crate) trait Backend: Send + Sync {
     }
 
     /// Sets the retry budget. Backends that do not retry requests ignore it.
-    fn set_patience(&self, _: Patience) {}
+    fn set_retry_budget(&self, _: Patience) {}
 
     /// Returns whether the store is known to keep deleted objects as older versions. A backend learns this only from
     /// the response to a deletion.

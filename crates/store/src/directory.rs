@@ -25,7 +25,7 @@ use std::time::Duration;
 pub(crate) const UPLOADS: &str = ".uploads";
 const PART_BYTES: usize = 1 << 20;
 /// The timeout of one file system operation, which can hang on a network file system whose server is gone.
-const STEP_MAX: Duration = Duration::from_secs(300);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 /// An upload that has not been written to for this long counts as abandoned, even if it is locked.
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of attempts to move a finished upload to its final path. An attempt can fail because a concurrent
@@ -41,7 +41,7 @@ impl DirectoryBackend {
         Self { root: Path::new(root).into() }
     }
 
-    /// Runs `step` on a thread that may block, with a timeout of `STEP_MAX`.
+    /// Runs `step` on a thread that may block, with a timeout of `OPERATION_TIMEOUT`.
     async fn run<T: Send + 'static>(
         &self,
         step: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
@@ -52,7 +52,7 @@ impl DirectoryBackend {
             move || drop(done.send(step(&root).map_err(|error| classify_io_error(&root, &error))));
         // The task is boxed so that tokio's generic task code is instantiated only once.
         tokio::task::spawn_blocking(Box::new(task) as Box<dyn FnOnce() + Send>);
-        match tokio::time::timeout(STEP_MAX, result).await {
+        match tokio::time::timeout(OPERATION_TIMEOUT, result).await {
             Ok(Ok(result)) => result,
             _ => Err(BackendError::new(
                 StoreErrorKind::Unavailable,

@@ -34,18 +34,18 @@ impl HttpService for BucketHttpService {
 impl BucketHttpService {
     async fn send(&self, mut request: HttpRequest) -> Result<Response<Bytes>, BackendError> {
         for _ in 0..=REDIRECTS_MAX {
-            let answer = self.transport.send(request.clone()).await?;
-            if answer.status().is_success() {
-                if header(&answer, "x-amz-delete-marker") == Some("true") {
+            let response = self.transport.send(request.clone()).await?;
+            if response.status().is_success() {
+                if header(&response, "x-amz-delete-marker") == Some("true") {
                     self.keeps_versions.store(true, Relaxed);
                 }
-                return validate_response(&request, answer);
+                return validate_response(&request, response);
             }
             // Follow redirects, which Amazon S3 sends during the first hours after a bucket is created.
-            let is_redirect = matches!(answer.status().as_u16(), 307 | 308);
-            match header(&answer, "location") {
+            let is_redirect = matches!(response.status().as_u16(), 307 | 308);
+            match header(&response, "location") {
                 Some(location) if is_redirect => self.redirect(&mut request, location).await?,
-                _ => return Err(rejection(&answer)),
+                _ => return Err(rejection(&response)),
             }
         }
         let cause =
@@ -100,42 +100,42 @@ fn redirect_target(from: &Uri, location: &str) -> Option<Uri> {
 /// send it with its own web page, and S3 itself sends it with some errors.
 fn validate_response(
     request: &HttpRequest,
-    answer: Response<Bytes>,
+    response: Response<Bytes>,
 ) -> Result<Response<Bytes>, BackendError> {
-    let text = || String::from_utf8_lossy(answer.body());
+    let text = || String::from_utf8_lossy(response.body());
     let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
-    let has = |name: &str| answer.headers().contains_key(name);
+    let has = |name: &str| response.headers().contains_key(name);
     let (is_right, wanted) = match *request.method() {
         Method::GET if is_listing => {
             let page = xml::listing_page(&text());
-            let page = page.ok_or_else(|| unexpected_response(&answer, "a whole listing"))?;
-            return Ok(answer.map(|_| page.into()));
+            let page = page.ok_or_else(|| unexpected_response(&response, "a whole listing"))?;
+            return Ok(response.map(|_| page.into()));
         }
         Method::GET => {
             // duramen stores no HTML or XML, so such a body is probably a proxy's web page. However, another program
             // may have overwritten the object, so accept the body if the response has S3's headers.
-            let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
-                || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
+            let is_markup = response.body().trim_ascii_start().starts_with(b"<")
+                || header(&response, "content-type").is_some_and(|it| it.starts_with("text/html"));
             let is_object = if is_markup {
                 has("x-amz-request-id") && has("last-modified")
             } else {
                 has("x-amz-request-id") || has("last-modified") || has("etag")
             };
-            (is_object || answer.status() == StatusCode::PARTIAL_CONTENT, "the object")
+            (is_object || response.status() == StatusCode::PARTIAL_CONTENT, "the object")
         }
         Method::PUT if request.headers().contains_key("x-amz-copy-source") => (
             xml::root(&text()).is_some_and(|root| root.starts_with("CopyObject")),
             "a confirmation",
         ),
         _ => {
-            let is_empty = answer.body().trim_ascii().is_empty();
+            let is_empty = response.body().trim_ascii().is_empty();
             let is_result =
                 |root: &str| root.starts_with("PutObject") || root.starts_with("Delete");
             let is_stored = has("etag") || request.method() != Method::PUT;
             (is_stored && (is_empty || xml::root(&text()).is_some_and(is_result)), "a confirmation")
         }
     };
-    if is_right { Ok(answer) } else { Err(unexpected_response(&answer, wanted)) }
+    if is_right { Ok(response) } else { Err(unexpected_response(&response, wanted)) }
 }
 
 #[cfg(test)]

@@ -171,24 +171,24 @@ impl HttpService for CredentialHttpService {
         }
         let path = request.uri().path();
         let is_word = path.ends_with("/api/token") || path.ends_with("/security-credentials/");
-        let answer = self.transport.send(request).await?;
-        if !answer.status().is_success() {
-            return Err(credential_rejection(&answer).into());
+        let response = self.transport.send(request).await?;
+        if !response.status().is_success() {
+            return Err(credential_rejection(&response).into());
         }
-        let answer = answer.map(|body| Bytes::copy_from_slice(body.trim_ascii()));
+        let response = response.map(|body| Bytes::copy_from_slice(body.trim_ascii()));
         // The metadata service's token and role name end up in the next request's header or URL, so validate their
         // characters.
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(byte);
-        if is_word && !answer.body().iter().all(is_plain) {
-            return Err(unexpected_response(&answer, "a token or the name of a role").into());
+        if is_word && !response.body().iter().all(is_plain) {
+            return Err(unexpected_response(&response, "a token or the name of a role").into());
         }
-        Ok(answer.map(Into::into))
+        Ok(response.map(Into::into))
     }
 }
 
-fn credential_rejection(answer: &Response<Bytes>) -> BackendError {
-    let cause = rejection(answer);
-    match answer.status().as_u16() {
+fn credential_rejection(response: &Response<Bytes>) -> BackendError {
+    let cause = rejection(response);
+    match response.status().as_u16() {
         400 | 401 | 403 | 404 => BackendError::new(StoreErrorKind::Denied, cause.to_string()),
         _ => cause,
     }
@@ -220,7 +220,7 @@ impl CredentialProvider for RoleCredentialProvider {
                 })
             }),
         };
-        let cause = cause.reworded(|why| format!("no keys from {}: {why}", self.source));
+        let cause = cause.reworded(|reason| format!("no keys from {}: {reason}", self.source));
         let cause =
             cause.with_advice("check the role of this machine or pod, and the token for it");
         Err(object_store::Error::Generic { store: "S3", source: Box::new(cause) })

@@ -47,7 +47,7 @@ impl Faults {
 
     /// Simulates an outage. While `is_away` is set, every request fails as unavailable.
     pub fn set_away(&self, is_away: bool) {
-        self.memory.state.lock().is_away = is_away;
+        self.memory.state.lock().is_unavailable = is_away;
     }
 
     /// Blocks all requests while `is_holding` is set, and releases them when it is cleared.
@@ -97,7 +97,7 @@ struct MemoryBackend {
 struct MemoryBackendState {
     /// The content and the modification time of each object, by key.
     objects: BTreeMap<String, (Bytes, i64)>,
-    is_away: bool,
+    is_unavailable: bool,
     changes_to_failure: u64,
     requests: u64,
     bytes_read: u64,
@@ -110,7 +110,7 @@ impl MemoryBackend {
         if *self.is_holding.borrow() {
             let _ = self.is_holding.subscribe().wait_for(|is_holding| !is_holding).await;
         }
-        if self.state.lock().is_away {
+        if self.state.lock().is_unavailable {
             return Err(BackendError::new(StoreErrorKind::Unavailable, "the store is unavailable"));
         }
         Ok(())

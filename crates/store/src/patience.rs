@@ -10,24 +10,24 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The idle timeout of the first attempt. It is doubled after an attempt has timed out.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a node retries a failed request within one call to the store. It is short because the node's
 /// components retry failed calls on their own schedule.
-const NODE_SPAN: Duration = Duration::from_secs(3);
+const NODE_RETRY_DURATION: Duration = Duration::from_secs(3);
 /// The time for which a command-line tool retries a failed request.
-const COMMAND_SPAN: Duration = Duration::from_secs(5 * 60);
+const COMMAND_RETRY_DURATION: Duration = Duration::from_secs(5 * 60);
 /// The maximum total time for all attempts of a request that should fail fast, because a user is waiting for a first
 /// result.
-const PROMPT_MAX: Duration = Duration::from_secs(25);
+const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(25);
 /// The idle timeout of the first attempt of a request that should fail fast.
-const PROMPT_SILENCE: Duration = Duration::from_secs(10);
+const FAIL_FAST_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time that must be left to start an attempt. A shorter attempt could time out and hide the real cause of
 /// the failure.
-const TRY_MIN: Duration = Duration::from_secs(3);
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+const ATTEMPT_DURATION_MIN: Duration = Duration::from_secs(3);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// The minimum interval between two messages about retries.
-const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
     /// The idle timeout of the current attempt. It is task-local because the retry loop calls the transport through
@@ -37,7 +37,7 @@ tokio::task_local! {
 
 /// Returns the idle timeout of the current attempt.
 pub(crate) fn current_idle_timeout() -> Duration {
-    CURRENT_IDLE_TIMEOUT.try_with(|silence| *silence).unwrap_or(SILENCE)
+    CURRENT_IDLE_TIMEOUT.try_with(|idle_timeout| *idle_timeout).unwrap_or(IDLE_TIMEOUT)
 }
 
 type RetryCallback = Arc<dyn Fn(&str) + Send + Sync>;
@@ -46,23 +46,28 @@ type RetryCallback = Arc<dyn Fn(&str) + Send + Sync>;
 #[derive(Clone)]
 pub struct Patience {
     /// The time to keep retrying, counted from a request's first failure.
-    span: Duration,
-    silence: Duration,
-    prompt: FailFastScope,
+    retry_duration: Duration,
+    idle_timeout: Duration,
+    fail_fast: FailFastScope,
     on_retry: Option<RetryCallback>,
 }
 
-/// Selects the requests that must complete within [`PROMPT_MAX`].
+/// Selects the requests that must complete within [`FAIL_FAST_TIMEOUT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FailFastScope {
     None,
-    UntilFirstAnswer,
+    UntilFirstResponse,
     All,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { span: NODE_SPAN, silence: SILENCE, prompt: FailFastScope::None, on_retry: None }
+        Self {
+            retry_duration: NODE_RETRY_DURATION,
+            idle_timeout: IDLE_TIMEOUT,
+            fail_fast: FailFastScope::None,
+            on_retry: None,
+        }
     }
 }
 
@@ -72,35 +77,40 @@ impl Patience {
     ///
     /// `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
     pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        let prompt = FailFastScope::UntilFirstAnswer;
+        let prompt = FailFastScope::UntilFirstResponse;
         let on_retry = Some(Arc::new(on_retry) as RetryCallback);
-        Self { span: COMMAND_SPAN, silence: SILENCE, prompt, on_retry }
+        Self {
+            retry_duration: COMMAND_RETRY_DURATION,
+            idle_timeout: IDLE_TIMEOUT,
+            fail_fast: prompt,
+            on_retry,
+        }
     }
 
     /// Returns a budget of less than 30 seconds for each request.
     pub fn short(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self { prompt: FailFastScope::All, ..Self::long(on_retry) }
+        Self { fail_fast: FailFastScope::All, ..Self::long(on_retry) }
     }
 
-    /// Overrides the time to keep retrying (`span`) and the idle timeout (`silence`).
+    /// Overrides the time to keep retrying (`retry_duration`) and the idle timeout (`idle_timeout`).
     #[must_use]
-    pub fn with_times(self, span: Duration, silence: Duration) -> Self {
-        Self { span, silence, ..self }
+    pub fn with_times(self, retry_duration: Duration, idle_timeout: Duration) -> Self {
+        Self { retry_duration, idle_timeout, ..self }
     }
 }
 
 impl fmt::Debug for Patience {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Patience({:?}, {:?})", self.span, self.prompt)
+        write!(f, "Patience({:?}, {:?})", self.retry_duration, self.fail_fast)
     }
 }
 
 /// The retry state that all requests to one bucket share.
 #[derive(Default)]
 pub(crate) struct BucketRetryState {
-    pub patience: Mutex<Patience>,
-    has_answered: AtomicBool,
-    noted_at: Mutex<Option<Instant>>,
+    pub budget: Mutex<Patience>,
+    has_responded: AtomicBool,
+    reported_at: Mutex<Option<Instant>>,
 }
 
 impl BucketRetryState {
@@ -109,29 +119,29 @@ impl BucketRetryState {
     where
         F: Future<Output = Result<T, BackendError>>,
     {
-        let mut schedule = RetrySchedule::new(self.patience.lock().clone(), &self.has_answered);
+        let mut schedule = RetrySchedule::new(self.budget.lock().clone(), &self.has_responded);
         loop {
             let cause = match CURRENT_IDLE_TIMEOUT.scope(schedule.idle_timeout(), attempt()).await {
                 Err(cause) if cause.kind == StoreErrorKind::Unavailable => cause,
                 outcome => {
-                    self.has_answered.store(true, Relaxed);
+                    self.has_responded.store(true, Relaxed);
                     return outcome;
                 }
             };
             let Some((pause, left)) = schedule.after_failure() else {
-                let seconds = schedule.begun.elapsed().as_secs();
-                return Err(cause.reworded(|why| format!("{why} (tried for {seconds} s)")));
+                let seconds = schedule.started_at.elapsed().as_secs();
+                return Err(cause.reworded(|reason| format!("{reason} (tried for {seconds} s)")));
             };
-            self.report_retry(&schedule.patience, &cause, left);
+            self.report_retry(&schedule.budget, &cause, left);
             sleep(pause).await;
             schedule.tried_at = Instant::now();
         }
     }
 
-    fn report_retry(&self, patience: &Patience, cause: &BackendError, left: Duration) {
-        let mut noted_at = self.noted_at.lock();
-        if let Some(on_retry) = &patience.on_retry
-            && noted_at.is_none_or(|at| at.elapsed() >= NOTE_INTERVAL)
+    fn report_retry(&self, budget: &Patience, cause: &BackendError, left: Duration) {
+        let mut noted_at = self.reported_at.lock();
+        if let Some(on_retry) = &budget.on_retry
+            && noted_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
         {
             *noted_at = Some(Instant::now());
             let seconds = left.as_secs_f64().ceil();
@@ -144,49 +154,54 @@ impl BucketRetryState {
 
 /// The retry schedule of one request.
 struct RetrySchedule {
-    patience: Patience,
-    begun: Instant,
+    budget: Patience,
+    started_at: Instant,
     tried_at: Instant,
     failed_at: Option<Instant>,
     deadline: Option<Instant>,
-    silence: Duration,
-    pause: Duration,
+    idle_timeout: Duration,
+    backoff: Duration,
 }
 
 impl RetrySchedule {
-    fn new(patience: Patience, has_answered: &AtomicBool) -> Self {
-        let is_prompt = match patience.prompt {
-            FailFastScope::UntilFirstAnswer => !has_answered.load(Relaxed),
+    fn new(budget: Patience, has_responded: &AtomicBool) -> Self {
+        let is_prompt = match budget.fail_fast {
+            FailFastScope::UntilFirstResponse => !has_responded.load(Relaxed),
             prompt => prompt == FailFastScope::All,
         };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         Self {
-            begun,
-            tried_at: begun,
+            started_at,
+            tried_at: started_at,
             failed_at: None,
-            deadline: is_prompt.then_some(begun + PROMPT_MAX),
-            silence: patience.silence.min(if is_prompt { PROMPT_SILENCE } else { Duration::MAX }),
-            pause: PAUSE_MIN,
-            patience,
+            deadline: is_prompt.then_some(started_at + FAIL_FAST_TIMEOUT),
+            idle_timeout: budget.idle_timeout.min(if is_prompt {
+                FAIL_FAST_IDLE_TIMEOUT
+            } else {
+                Duration::MAX
+            }),
+            backoff: BACKOFF_MIN,
+            budget,
         }
     }
 
     fn idle_timeout(&self) -> Duration {
-        self.deadline.map_or(self.silence, |end| self.silence.min(end - Instant::now()))
+        self.deadline.map_or(self.idle_timeout, |end| self.idle_timeout.min(end - Instant::now()))
     }
 
     /// Returns the backoff before the next attempt and the remaining budget, or `None` if the budget is spent.
     fn after_failure(&mut self) -> Option<(Duration, Duration)> {
         let now = Instant::now();
-        let end = *self.failed_at.get_or_insert(now) + self.patience.span;
-        let left = self.deadline.map_or(end, |deadline| end.min(deadline - TRY_MIN)) - now;
-        if now - self.tried_at >= self.silence {
-            self.silence = (2 * self.silence).min(2 * self.patience.silence);
+        let end = *self.failed_at.get_or_insert(now) + self.budget.retry_duration;
+        let left =
+            self.deadline.map_or(end, |deadline| end.min(deadline - ATTEMPT_DURATION_MIN)) - now;
+        if now - self.tried_at >= self.idle_timeout {
+            self.idle_timeout = (2 * self.idle_timeout).min(2 * self.budget.idle_timeout);
         }
         // Add jitter, so that requests that failed together do not retry together.
         let percent = 50 + (RandomState::new().hash_one(0) % 51) as u32;
-        let pause = (self.pause * percent / 100).min(left);
-        self.pause = (2 * self.pause).min(PAUSE_MAX);
+        let pause = (self.backoff * percent / 100).min(left);
+        self.backoff = (2 * self.backoff).min(BACKOFF_MAX);
         (!left.is_zero()).then_some((pause, left))
     }
 }
@@ -198,21 +213,21 @@ mod tests {
     /// Sends a request to a store that fails for `bad` seconds, either by timing out or immediately. Returns the
     /// elapsed seconds.
     async fn request(retries: &BucketRetryState, bad: u64, is_silent: bool) -> Result<u64, u64> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let outcome = retries.run(|| async move {
-            if begun.elapsed().as_secs() >= bad {
+            if started_at.elapsed().as_secs() >= bad {
                 return Ok(());
             }
             sleep(if is_silent { current_idle_timeout() } else { Duration::ZERO }).await;
             Err(BackendError::new(StoreErrorKind::Unavailable, "slow down"))
         });
         let is_ok = outcome.await.is_ok();
-        let seconds = begun.elapsed().as_secs();
+        let seconds = started_at.elapsed().as_secs();
         if is_ok { Ok(seconds) } else { Err(seconds) }
     }
 
-    fn retries(patience: Patience) -> BucketRetryState {
-        BucketRetryState { patience: Mutex::new(patience), ..BucketRetryState::default() }
+    fn retries(budget: Patience) -> BucketRetryState {
+        BucketRetryState { budget: Mutex::new(budget), ..BucketRetryState::default() }
     }
 
     #[tokio::test(start_paused = true)]

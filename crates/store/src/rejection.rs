@@ -10,7 +10,7 @@ use http::Response;
 
 const MESSAGE_CHARS_MAX: usize = 300;
 /// The error codes that indicate a transient failure, whatever the HTTP status.
-const PASSING: [&str; 8] = [
+const TRANSIENT_CODES: [&str; 8] = [
     "InternalError",
     "ServiceUnavailable",
     "SlowDown",
@@ -21,25 +21,26 @@ const PASSING: [&str; 8] = [
     "BadDigest",
 ];
 
-const ENDPOINT: &str = "check the store's endpoint, and any proxy in front of it";
-const PERMISSIONS: &str = "check the keys' permissions, and the bucket's policy";
-const CLOCK: &str = "set this machine's clock, or the server's: they differ too much";
-const ARCHIVED: &str = "a lifecycle rule has archived the object; have the store bring it back \
+const ENDPOINT_ADVICE: &str = "check the store's endpoint, and any proxy in front of it";
+const PERMISSIONS_ADVICE: &str = "check the keys' permissions, and the bucket's policy";
+const CLOCK_ADVICE: &str = "set this machine's clock, or the server's: they differ too much";
+const ARCHIVED_ADVICE: &str = "a lifecycle rule has archived the object; have the store bring it back \
     (aws s3api restore-object), and exempt this prefix from the rule";
-const LOCKED: &str = "the bucket locks the object; try again once its retention period has expired";
-const ROOM: &str = "make room in the store, or raise the bucket's quota";
-const ENCRYPTION: &str =
+const OBJECT_LOCK_ADVICE: &str =
+    "the bucket locks the object; try again once its retention period has expired";
+const QUOTA_ADVICE: &str = "make room in the store, or raise the bucket's quota";
+const ENCRYPTION_ADVICE: &str =
     "check that the bucket's KMS key is enabled, and that its policy allows this";
 
-pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
-    let document = String::from_utf8_lossy(answer.body());
-    let status = answer.status();
+pub(crate) fn rejection(response: &Response<Bytes>) -> BackendError {
+    let document = String::from_utf8_lossy(response.body());
+    let status = response.status();
     let code = element(&document, "Code");
     let message = element(&document, "Message");
-    let mut said = format!("the server returned {status}");
+    let mut description = format!("the server returned {status}");
     for text in [code, message].into_iter().filter(|text| !text.is_empty()) {
-        said.push_str(": ");
-        said.extend(text.trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX));
+        description.push_str(": ");
+        description.extend(text.trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX));
     }
     let words = format!("{code} {message}").to_ascii_lowercase();
     let says = |any: &[&str]| any.iter().any(|word| words.contains(word));
@@ -51,77 +52,79 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
         (404, "NoSuchKey") => return BackendError::not_found(),
         (416, _) => return BackendError::too_short(),
         (301, _) | (_, "IllegalLocationConstraintException" | "InvalidRegion") => {
-            return wrong_region(said, answer, &document);
+            return wrong_region(description, response, &document);
         }
         (_, "AuthorizationHeaderMalformed") if says(&["region"]) => {
-            return wrong_region(said, answer, &document);
+            return wrong_region(description, response, &document);
         }
         (_, "RequestTimeTooSkewed" | "RequestExpired") => {
-            let time = header(answer, "date").unwrap_or(element(&document, "ServerTime"));
+            let time = header(response, "date").unwrap_or(element(&document, "ServerTime"));
             if !time.is_empty() {
-                said += &format!(" (its time is {time:.40})");
+                description += &format!(" (its time is {time:.40})");
             }
-            (StoreErrorKind::Denied, CLOCK)
+            (StoreErrorKind::Denied, CLOCK_ADVICE)
         }
         (_, "InvalidObjectState" | "ObjectNotInActiveTierError") => {
-            (StoreErrorKind::Archived, ARCHIVED)
+            (StoreErrorKind::Archived, ARCHIVED_ADVICE)
         }
-        (507, _) => (StoreErrorKind::Rejected, ROOM),
+        (507, _) => (StoreErrorKind::Rejected, QUOTA_ADVICE),
         (408 | 429 | 500 | 502.., _) => {
-            return BackendError::new(StoreErrorKind::Unavailable, said);
+            return BackendError::new(StoreErrorKind::Unavailable, description);
         }
-        _ if PASSING.contains(&code) => {
-            return BackendError::new(StoreErrorKind::Unavailable, said);
+        _ if TRANSIENT_CODES.contains(&code) => {
+            return BackendError::new(StoreErrorKind::Unavailable, description);
         }
         (400 | 501, _) if says(&["checksum", "md5", "notimplemented"]) => {
-            (StoreErrorKind::ChecksumHeader, ENDPOINT)
+            (StoreErrorKind::ChecksumHeader, ENDPOINT_ADVICE)
         }
         _ if says(&["object lock", "objectlock", "worm ", "retention", "legal hold"]) => {
-            (StoreErrorKind::Denied, LOCKED)
+            (StoreErrorKind::Denied, OBJECT_LOCK_ADVICE)
         }
-        (401 | 403, _) if says(&["quota", "cap exceeded"]) => (StoreErrorKind::Denied, ROOM),
-        _ if says(&["quota"]) => (StoreErrorKind::Rejected, ROOM),
-        (401 | 403, _) if says(&["kms"]) => (StoreErrorKind::Denied, ENCRYPTION),
-        _ if says(&["kms"]) => (StoreErrorKind::Rejected, ENCRYPTION),
+        (401 | 403, _) if says(&["quota", "cap exceeded"]) => {
+            (StoreErrorKind::Denied, QUOTA_ADVICE)
+        }
+        _ if says(&["quota"]) => (StoreErrorKind::Rejected, QUOTA_ADVICE),
+        (401 | 403, _) if says(&["kms"]) => (StoreErrorKind::Denied, ENCRYPTION_ADVICE),
+        _ if says(&["kms"]) => (StoreErrorKind::Rejected, ENCRYPTION_ADVICE),
         (_, "ExpiredToken" | "TokenRefreshRequired") => {
             (StoreErrorKind::Denied, "the temporary keys have expired; get new ones")
         }
         (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken") => {
             (StoreErrorKind::Denied, "check the keys")
         }
-        (401 | 403, "") => (StoreErrorKind::Denied, ENDPOINT),
-        (_, "AccessDenied") => (StoreErrorKind::Forbidden, PERMISSIONS),
-        (401 | 403, _) => (StoreErrorKind::Denied, PERMISSIONS),
+        (401 | 403, "") => (StoreErrorKind::Denied, ENDPOINT_ADVICE),
+        (_, "AccessDenied") => (StoreErrorKind::Forbidden, PERMISSIONS_ADVICE),
+        (401 | 403, _) => (StoreErrorKind::Denied, PERMISSIONS_ADVICE),
         // A 404 without an S3 error code does not prove that the object is missing. A proxy sends such a response while
         // the server behind it is starting.
-        (404, "") => (StoreErrorKind::Unavailable, ENDPOINT),
-        (200..=299, _) => (StoreErrorKind::Unavailable, ENDPOINT),
-        _ => (StoreErrorKind::Rejected, ENDPOINT),
+        (404, "") => (StoreErrorKind::Unavailable, ENDPOINT_ADVICE),
+        (200..=299, _) => (StoreErrorKind::Unavailable, ENDPOINT_ADVICE),
+        _ => (StoreErrorKind::Rejected, ENDPOINT_ADVICE),
     };
-    BackendError::new(kind, said).with_advice(advice)
+    BackendError::new(kind, description).with_advice(advice)
 }
 
 /// Returns the error for a successful response that lacks the requested content: an error document with status 200, or
 /// another server's page.
-pub(crate) fn unexpected_response(answer: &Response<Bytes>, wanted: &str) -> BackendError {
-    if !element(&String::from_utf8_lossy(answer.body()), "Code").is_empty() {
-        return rejection(answer);
+pub(crate) fn unexpected_response(response: &Response<Bytes>, wanted: &str) -> BackendError {
+    if !element(&String::from_utf8_lossy(response.body()), "Code").is_empty() {
+        return rejection(response);
     }
     let reason =
-        format!("the server returned {} with a page that is not {wanted}", answer.status());
-    BackendError::new(StoreErrorKind::Unavailable, reason).with_advice(ENDPOINT)
+        format!("the server returned {} with a page that is not {wanted}", response.status());
+    BackendError::new(StoreErrorKind::Unavailable, reason).with_advice(ENDPOINT_ADVICE)
 }
 
-pub(crate) fn header<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
-    answer.headers().get(name)?.to_str().ok()
+pub(crate) fn header<'a>(response: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    response.headers().get(name)?.to_str().ok()
 }
 
 pub(crate) fn is_region(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
-fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> BackendError {
-    let region = header(answer, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
+fn wrong_region(description: String, response: &Response<Bytes>, document: &str) -> BackendError {
+    let region = header(response, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
     let advice = if is_region(region) {
         format!(
             "the bucket is in the region {region:.64}; set AWS_REGION={region:.64} or \
@@ -130,5 +133,5 @@ fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> Backe
     } else {
         "the bucket is elsewhere; check its region and the endpoint".into()
     };
-    BackendError::new(StoreErrorKind::Misconfigured, said).with_advice(advice)
+    BackendError::new(StoreErrorKind::Misconfigured, description).with_advice(advice)
 }

@@ -144,8 +144,8 @@ impl BucketBackend {
 
 #[async_trait]
 impl Backend for BucketBackend {
-    fn set_patience(&self, patience: Patience) {
-        *self.retries.patience.lock() = patience;
+    fn set_retry_budget(&self, budget: Patience) {
+        *self.retries.budget.lock() = budget;
     }
 
     fn keeps_versions(&self) -> bool {

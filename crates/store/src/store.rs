@@ -68,8 +68,8 @@ impl Store {
     /// Sets the retry budget for requests to a bucket. The budget is shared with all clones of this store, and with the
     /// stores that `child` returns.
     #[must_use]
-    pub fn with_patience(self, patience: Patience) -> Self {
-        self.backend.set_patience(patience);
+    pub fn with_patience(self, budget: Patience) -> Self {
+        self.backend.set_retry_budget(budget);
         self
     }
 

@@ -17,7 +17,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-const NAME_THE_FILE: &str = "give a file with its CA, or with the certificate itself if it is \
+const CA_FILE_ADVICE: &str = "give a file with its CA, or with the certificate itself if it is \
     self-signed, in AWS_CA_BUNDLE or --store-ca-file (for a node: store.ca_file)";
 
 /// The remedy for every defect that [`outdated_certificate`] names.
@@ -59,7 +59,7 @@ impl CaFileVerifier {
     fn read(file: &Path) -> io::Result<Self> {
         let certificates = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
         let trusted = certificates.map_err(|error| error.to_string()).and_then(Self::new);
-        trusted.map_err(|why| io::Error::other(format!("{}: {why}", file.display())))
+        trusted.map_err(|reason| io::Error::other(format!("{}: {reason}", file.display())))
     }
 
     /// Creates a verifier that trusts `certificates`.
@@ -188,9 +188,9 @@ pub(crate) fn permanent_tls_failure(
     }
     let (what, advice) = match wrong {
         Wrong::UnknownIssuer | Wrong::BadSignature => {
-            ("is not signed by a trusted CA".into(), NAME_THE_FILE)
+            ("is not signed by a trusted CA".into(), CA_FILE_ADVICE)
         }
-        _ if is_ca(wrong) => ("is self-signed, and not trusted".into(), NAME_THE_FILE),
+        _ if is_ca(wrong) => ("is self-signed, and not trusted".into(), CA_FILE_ADVICE),
         Wrong::NotValidForName | Wrong::NotValidForNameContext { .. } => (
             format!("is for another name: {wrong}"),
             "use a host that its subjectAltName has, or make a certificate that has this one",

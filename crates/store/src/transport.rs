@@ -23,7 +23,7 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::time::{Instant, timeout, timeout_at};
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The slowest upload rate that the idle timeout allows for. An upload looks idle while its data drains from the socket
 /// buffers. The timeout is therefore extended by the time to send the body at this rate, but is at most doubled.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
@@ -45,7 +45,7 @@ impl Transport {
         let mut http = connect::HttpConnector::new();
         http.enforce_http(false);
         http.set_nodelay(true);
-        http.set_connect_timeout(Some(CONNECT_MAX));
+        http.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct Envelope<M> {
     stamp: Stamp,
     /// Counts the message as queued in its mailbox.
-    posted: QueuedMessageGuard,
+    queued_guard: QueuedMessageGuard,
     message: M,
 }
 
@@ -25,7 +25,7 @@ impl<M: Mail> Envelope<M> {
     /// Wraps a message and stamps it as sent now by the calling thread.
     pub(super) fn seal(message: M, mailbox: &Arc<Mailbox>) -> Self {
         let stamp = Stamp::now(&**mailbox.recorder().clock());
-        Self { stamp, posted: mailbox.post(), message }
+        Self { stamp, queued_guard: mailbox.post(), message }
     }
 
     /// Passes the message to the actor's handler and records that it was handled.
@@ -34,7 +34,7 @@ impl<M: Mail> Envelope<M> {
         A: Child + Handler<M, Result = ()>,
         M: actix::Message<Result = ()>,
     {
-        let Self { stamp, posted, message } = self;
+        let Self { stamp, queued_guard: posted, message } = self;
         let mailbox = posted.dequeue();
         let recorder = mailbox.recorder();
         let name = Mail::name(&message);

@@ -6,9 +6,9 @@
 
 use super::env::{ActorEnv, Child};
 use super::exit::contain;
-use super::run::{Inbox, TreeInput};
+use super::run::{TreeInbox, TreeInput};
 use super::shard::{ActorThread, Shard};
-use super::slot::{InFlightAccount, LiveInstance, Slot, run_as};
+use super::slot::{ActorSlot, InFlightRequests, LiveInstance, run_as};
 use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
@@ -54,10 +54,10 @@ pub(super) enum InstanceControl {
 
 /// The state of an actor instance that both the instance and the supervision tree write to.
 pub(super) struct InstanceState {
-    pub(super) account: Arc<InFlightAccount>,
-    // `reason` and `last` are boxed to save memory, because they stay empty until the instance exits.
+    pub(super) account: Arc<InFlightRequests>,
+    // `reason` and `final_stats` are boxed to save memory, because they stay empty until the instance exits.
     reason: Mutex<Option<Box<ExitReason>>>,
-    last: Mutex<Option<Box<FinalInstanceStats>>>,
+    final_stats: Mutex<Option<Box<FinalInstanceStats>>>,
 }
 
 /// A snapshot of an actor instance's statistics for the crash report. The live statistics are cleared when it exits.
@@ -75,7 +75,7 @@ impl InstanceState {
 
     /// Saves the current statistics, unless they have already been saved.
     pub(super) fn save_final_stats(&self, recorder: &Recorder) {
-        self.last.lock().get_or_insert_with(|| {
+        self.final_stats.lock().get_or_insert_with(|| {
             let reading = recorder.reading();
             let in_flight = self.account.in_flight();
             Box::new(FinalInstanceStats { reading, in_flight })
@@ -83,7 +83,7 @@ impl InstanceState {
     }
 
     pub(super) fn final_stats(&self) -> Option<FinalInstanceStats> {
-        self.last.lock().as_deref().cloned()
+        self.final_stats.lock().as_deref().cloned()
     }
 
     fn reason(&self) -> ExitReason {
@@ -94,7 +94,7 @@ impl InstanceState {
 /// Progress indicators that other threads can read.
 #[derive(Default)]
 pub(super) struct ProgressCounters {
-    pub(super) answered: AtomicU64,
+    pub(super) last_acked_ping: AtomicU64,
     pub(super) polls: AtomicU64,
     pub(super) in_poll: AtomicBool,
     pub(super) thread_polls: Arc<AtomicU64>,
@@ -133,7 +133,8 @@ pub(super) struct InstanceHandle {
 /// A type-erased child that the tree can start.
 pub(super) trait ChildRunner: Send {
     /// Starts an instance of the child. The instance's exit is reported to `inbox`.
-    fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle;
+    fn start(&self, id: u64, generation: u64, inbox: &TreeInbox, logger: &Logger)
+    -> InstanceHandle;
     /// Stops routing messages from the actor's references to the instance with this generation.
     fn retract(&self, generation: u64);
 }
@@ -142,7 +143,7 @@ type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
 
 /// The `ChildRunner` for actors of type `A`.
 pub(super) struct TypedRunner<A: Child> {
-    pub(super) slot: Arc<Slot<A>>,
+    pub(super) slot: Arc<ActorSlot<A>>,
     pub(super) mailbox_len_max: usize,
     pub(super) thread: ActorThread,
     pub(super) factory: Arc<Factory<A>>,
@@ -150,7 +151,13 @@ pub(super) struct TypedRunner<A: Child> {
 
 impl<A: Child> ChildRunner for TypedRunner<A> {
     #[allow(clippy::disallowed_methods, reason = "an actor, whose exit the tree is told")]
-    fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle {
+    fn start(
+        &self,
+        id: u64,
+        generation: u64,
+        inbox: &TreeInbox,
+        logger: &Logger,
+    ) -> InstanceHandle {
         let host = match &self.thread {
             ActorThread::Control => None,
             ActorThread::Shard(shard) => Some((Arc::clone(shard), shard.current())),
@@ -160,9 +167,9 @@ impl<A: Child> ChildRunner for TypedRunner<A> {
             Some((shard, _)) => shard.polls(),
         };
         let state = Arc::new(InstanceState {
-            account: InFlightAccount::open(),
+            account: InFlightRequests::open(),
             reason: Mutex::new(None),
-            last: Mutex::new(None),
+            final_stats: Mutex::new(None),
         });
         let progress =
             Arc::new(ProgressCounters { thread_polls: polls, ..ProgressCounters::default() });
@@ -211,9 +218,9 @@ impl<A: Child> ChildRunner for TypedRunner<A> {
 struct ExitGuard<A: Child> {
     id: u64,
     generation: u64,
-    slot: Arc<Slot<A>>,
+    slot: Arc<ActorSlot<A>>,
     state: Arc<InstanceState>,
-    inbox: Inbox,
+    inbox: TreeInbox,
 }
 
 impl<A: Child> Drop for ExitGuard<A> {
@@ -244,7 +251,7 @@ impl<A: Child> InstanceInit<A> {
     /// Runs the actor instance. To save memory, `self` is boxed and consumed before the first `await`. The future of an
     /// `async fn` reserves space for its arguments for as long as it exists.
     async fn run(self: Box<Self>) {
-        // Use `let ... else` rather than `if let`. With `if let`, the compiler would reserve space for two `Instance`
+        // Use `let ... else` rather than `if let`. With `if let`, the compiler would reserve space for two `ActorInstanceFuture`
         // values in this future, which wastes memory for every actor.
         let Some(instance) = self.begin() else { return };
         instance.await;
@@ -252,7 +259,7 @@ impl<A: Child> InstanceInit<A> {
 
     /// Builds the actor, or returns `None` if that fails. The exit guard is dropped last, after the rest of the
     /// instance.
-    fn begin(self) -> Option<Instance<A>> {
+    fn begin(self) -> Option<ActorInstanceFuture<A>> {
         let Self {
             exit_guard,
             mailbox,
@@ -307,7 +314,13 @@ impl<A: Child> InstanceInit<A> {
                 exit_guard.slot.publish(LiveInstance { generation, addr, account, mailbox });
                 let actor = Some(actor);
                 let killed = Some(killed);
-                Some(Instance { actor, killed, progress, begun: false, exit_guard })
+                Some(ActorInstanceFuture {
+                    actor,
+                    killed,
+                    progress,
+                    has_started: false,
+                    exit_guard,
+                })
             }
         }
     }
@@ -315,7 +328,7 @@ impl<A: Child> InstanceInit<A> {
 
 /// The limits for requests to one instance.
 struct InstanceLimits {
-    account: Arc<InFlightAccount>,
+    account: Arc<InFlightRequests>,
     admission: Admission,
     mailbox_len_max: usize,
 }
@@ -347,7 +360,7 @@ fn apply<A: Child>(
 ) {
     match control {
         InstanceControl::Stop | InstanceControl::Inject(Fault::Exit) => ctx.stop(),
-        InstanceControl::Ping(number) => progress.answered.store(number, Ordering::Release),
+        InstanceControl::Ping(number) => progress.last_acked_ping.store(number, Ordering::Release),
         InstanceControl::Inject(Fault::Panic(text)) => panic!("{text}"),
         InstanceControl::Inject(Fault::Hang(time)) => std::thread::sleep(time),
         InstanceControl::Inject(Fault::Fill { what, time }) => {
@@ -357,18 +370,18 @@ fn apply<A: Child>(
 }
 
 /// The future that drives an actor. It completes once the actor has been dropped.
-struct Instance<A: Child> {
-    /// The actor with its context. It is boxed because moving an `Instance` within an async function can make the
+struct ActorInstanceFuture<A: Child> {
+    /// The actor with its context. It is boxed because moving an `ActorInstanceFuture` within an async function can make the
     /// compiler reserve space for it twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
     progress: Arc<ProgressCounters>,
-    begun: bool,
+    has_started: bool,
     /// The guard that reports the exit. It must be the last field, so that it is dropped after the actor.
     exit_guard: ExitGuard<A>,
 }
 
-impl<A: Child> Instance<A> {
+impl<A: Child> ActorInstanceFuture<A> {
     fn exit_with(&mut self, reason: ExitReason) -> Poll<()> {
         let reason = self.drop_actor(reason);
         self.exit_guard.state.set_reason(reason);
@@ -405,7 +418,7 @@ impl<A: Child> Instance<A> {
     }
 }
 
-impl<A: Child> Future for Instance<A> {
+impl<A: Child> Future for ActorInstanceFuture<A> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
@@ -424,8 +437,8 @@ impl<A: Child> Future for Instance<A> {
             Ok(Poll::Ready(())) => this.exit_with(ExitReason::Normal),
             Err(reason) => this.exit_with(reason),
             Ok(Poll::Pending) => {
-                if !this.begun {
-                    this.begun = true;
+                if !this.has_started {
+                    this.has_started = true;
                     let id = this.exit_guard.id;
                     let generation = this.exit_guard.generation;
                     this.exit_guard.inbox.send(TreeInput::Started { id, generation });
@@ -436,7 +449,7 @@ impl<A: Child> Future for Instance<A> {
     }
 }
 
-impl<A: Child> Drop for Instance<A> {
+impl<A: Child> Drop for ActorInstanceFuture<A> {
     fn drop(&mut self) {
         if self.actor.is_some() {
             // The thread is exiting while the actor is still alive.

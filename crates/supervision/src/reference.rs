@@ -3,7 +3,7 @@
 
 use super::env::Child;
 use super::reply::{Pending, Reply};
-use super::slot::{LiveInstance, Permit, Slot};
+use super::slot::{ActorSlot, LiveInstance, Permit};
 use super::status::State;
 use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
 use actix::prelude::SendError;
@@ -16,7 +16,7 @@ use std::time::Duration;
 ///
 /// Messages from one sender stay in order until the actor restarts.
 pub struct ActorRef<A: Child> {
-    slot: Arc<Slot<A>>,
+    slot: Arc<ActorSlot<A>>,
 }
 
 impl<A: Child> Clone for ActorRef<A> {
@@ -32,11 +32,11 @@ impl<A: Child> fmt::Debug for ActorRef<A> {
 }
 
 impl<A: Child> ActorRef<A> {
-    pub(super) fn new(slot: Arc<Slot<A>>) -> Self {
+    pub(super) fn new(slot: Arc<ActorSlot<A>>) -> Self {
         Self { slot }
     }
 
-    pub(super) fn slot(&self) -> &Slot<A> {
+    pub(super) fn slot(&self) -> &ActorSlot<A> {
         &self.slot
     }
 

@@ -1,7 +1,7 @@
 //! The two ends of a request's reply channel.
 
 use super::shard::thread_is_abandoned;
-use super::slot::{InFlightAccount, Permit};
+use super::slot::{InFlightRequests, Permit};
 use super::{ActorPath, Admission, AskError};
 use std::fmt;
 use std::future::Future;
@@ -14,36 +14,36 @@ use tokio::sync::oneshot;
 /// permit, and the caller gets [`AskError::Died`].
 #[must_use = "a dropped reply reports an unknown outcome to the caller"]
 pub struct Reply<R> {
-    answer: oneshot::Sender<R>,
+    sender: oneshot::Sender<R>,
     permit: Permit,
 }
 
 impl<R> Reply<R> {
     pub(super) fn new(permit: Permit, path: ActorPath) -> (Self, Pending<R>) {
         let account = Arc::clone(permit.account());
-        let (answer, answered) = oneshot::channel();
-        (Self { answer, permit }, Pending { path, account, answered, key: None })
+        let (sender, receiver) = oneshot::channel();
+        (Self { sender, permit }, Pending { path, account, receiver, waker_key: None })
     }
 
     /// Creates a reply channel that no admission limit applies to, for tests and for calls within one actor.
     pub fn detached(path: ActorPath) -> (Self, Pending<R>) {
         let unlimited = Admission { messages_max: usize::MAX, bytes_max: usize::MAX };
         let permit =
-            InFlightAccount::open().admit(0, unlimited).expect("an unlimited account has room");
+            InFlightRequests::open().admit(0, unlimited).expect("an unlimited account has room");
         Self::new(permit, path)
     }
 
     /// Sends the reply. It is not an error if the caller has stopped waiting.
-    pub fn send(self, answer: R) {
+    pub fn send(self, response: R) {
         if !thread_is_abandoned() {
             // The caller may have stopped waiting, but the work is done regardless.
-            drop(self.answer.send(answer));
+            drop(self.sender.send(response));
         }
     }
 
     /// Returns whether the caller is still waiting. If not, the work may be skipped.
     pub fn is_awaited(&self) -> bool {
-        !self.answer.is_closed()
+        !self.sender.is_closed()
     }
 
     /// Returns the size in bytes with which the request was admitted.
@@ -63,9 +63,9 @@ impl<R> fmt::Debug for Reply<R> {
 #[must_use = "the reply is lost unless this future is awaited"]
 pub struct Pending<R> {
     path: ActorPath,
-    account: Arc<InFlightAccount>,
-    answered: oneshot::Receiver<R>,
-    key: Option<usize>,
+    account: Arc<InFlightRequests>,
+    receiver: oneshot::Receiver<R>,
+    waker_key: Option<usize>,
 }
 
 impl<R> Pending<R> {
@@ -79,12 +79,12 @@ impl<R> Future for Pending<R> {
     type Output = Result<R, AskError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Poll::Ready(answer) = Pin::new(&mut self.answered).poll(cx) {
-            return Poll::Ready(answer.map_err(|_| AskError::Died { path: self.path.clone() }));
+        if let Poll::Ready(response) = Pin::new(&mut self.receiver).poll(cx) {
+            return Poll::Ready(response.map_err(|_| AskError::Died { path: self.path.clone() }));
         }
-        // Register the waker before checking the flag. `InFlightAccount::end` sets the flag before it takes the wakers,
+        // Register the waker before checking the flag. `InFlightRequests::end` sets the flag before it takes the wakers,
         // so no wake-up is lost.
-        self.key = Some(self.account.wait(self.key, cx.waker()));
+        self.waker_key = Some(self.account.wait(self.waker_key, cx.waker()));
         if self.account.has_ended() {
             return Poll::Ready(Err(AskError::Died { path: self.path.clone() }));
         }
@@ -94,7 +94,7 @@ impl<R> Future for Pending<R> {
 
 impl<R> Drop for Pending<R> {
     fn drop(&mut self) {
-        if let Some(key) = self.key {
+        if let Some(key) = self.waker_key {
             self.account.forget(key);
         }
     }

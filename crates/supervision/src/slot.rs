@@ -46,7 +46,7 @@ impl Drop for RunningGuard {
 
 /// The counters of the requests in progress at one instance of an actor, and the callers that wait for their replies.
 #[derive(Default)]
-pub(super) struct InFlightAccount {
+pub(super) struct InFlightRequests {
     /// The id of the actor instance, which is unique within the process.
     instance_id: u64,
     messages: AtomicUsize,
@@ -60,7 +60,7 @@ pub(super) struct InFlightAccount {
     waiters: Mutex<WakerSlab>,
 }
 
-impl InFlightAccount {
+impl InFlightRequests {
     pub(super) fn open() -> Arc<Self> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         Arc::new(Self { instance_id: NEXT_ID.fetch_add(1, Ordering::Relaxed), ..Self::default() })
@@ -70,14 +70,14 @@ impl InFlightAccount {
         self.instance_id
     }
 
-    pub(super) fn admit(self: &Arc<Self>, bytes: usize, by: Admission) -> Result<Permit, Load> {
-        if self.messages.fetch_add(1, Ordering::AcqRel) >= by.messages_max {
+    pub(super) fn admit(self: &Arc<Self>, bytes: usize, limits: Admission) -> Result<Permit, Load> {
+        if self.messages.fetch_add(1, Ordering::AcqRel) >= limits.messages_max {
             self.messages.fetch_sub(1, Ordering::AcqRel);
             return Err(Load::Messages);
         }
         let held = self.bytes.fetch_add(bytes, Ordering::AcqRel);
         // An oversized request is admitted when no other bytes are in flight. Otherwise it could never be admitted.
-        if held > 0 && held.saturating_add(bytes) > by.bytes_max {
+        if held > 0 && held.saturating_add(bytes) > limits.bytes_max {
             self.bytes.fetch_sub(bytes, Ordering::AcqRel);
             self.messages.fetch_sub(1, Ordering::AcqRel);
             return Err(Load::Bytes);
@@ -135,9 +135,9 @@ impl InFlightAccount {
     }
 }
 
-/// A guard that removes simulated load when it is dropped; see [`InFlightAccount::inject_load`].
+/// A guard that removes simulated load when it is dropped; see [`InFlightRequests::inject_load`].
 pub(super) struct InjectedLoad {
-    account: Arc<InFlightAccount>,
+    account: Arc<InFlightRequests>,
     messages: usize,
     bytes: usize,
 }
@@ -180,7 +180,7 @@ impl WakerSlab {
 /// A permit for one request in progress. It is sent inside the request, and releases its capacity when dropped.
 #[must_use = "a permit that is dropped admits nothing"]
 pub struct Permit {
-    account: Arc<InFlightAccount>,
+    account: Arc<InFlightRequests>,
     bytes: usize,
 }
 
@@ -190,7 +190,7 @@ impl Permit {
         self.bytes
     }
 
-    pub(super) fn account(&self) -> &Arc<InFlightAccount> {
+    pub(super) fn account(&self) -> &Arc<InFlightRequests> {
         &self.account
     }
 }
@@ -215,7 +215,7 @@ impl fmt::Debug for Permit {
 
 /// The lifecycle of an actor or supervisor. Only the tree writes it, and anyone may read it.
 #[derive(Debug, Clone)]
-pub(super) struct Lifecycle {
+pub(super) struct ActorLifecycle {
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) restarts: u64,
@@ -233,15 +233,15 @@ pub(super) struct SlotState {
     hub: Arc<Hub>,
     /// The actor's flight recorder. It is created lazily, because supervisors receive no messages and need no recorder.
     recorder: OnceLock<Arc<Recorder>>,
-    lifecycle: Mutex<Lifecycle>,
+    lifecycle: Mutex<ActorLifecycle>,
     refused: AtomicU64,
-    account: ArcSwapOption<InFlightAccount>,
+    account: ArcSwapOption<InFlightRequests>,
 }
 
 impl SlotState {
     pub(super) fn new(path: ActorPath, clock: Arc<dyn Clock>, hub: &Arc<Hub>) -> Arc<Self> {
         let hub = Arc::clone(hub);
-        let lifecycle = Lifecycle {
+        let lifecycle = ActorLifecycle {
             state: State::Starting,
             generation: 0,
             restarts: 0,
@@ -264,7 +264,7 @@ impl SlotState {
         self.recorder.get_or_init(|| self.hub.recorder(self.path.as_str(), &self.clock))
     }
 
-    pub(super) fn lifecycle(&self) -> MutexGuard<'_, Lifecycle> {
+    pub(super) fn lifecycle(&self) -> MutexGuard<'_, ActorLifecycle> {
         self.lifecycle.lock()
     }
 
@@ -272,7 +272,7 @@ impl SlotState {
         self.refused.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_account(&self, account: Option<Arc<InFlightAccount>>) {
+    pub(super) fn set_account(&self, account: Option<Arc<InFlightRequests>>) {
         self.account.store(account);
     }
 
@@ -313,18 +313,18 @@ impl SlotState {
 pub(super) struct LiveInstance<A: Child> {
     pub(super) generation: u64,
     pub(super) addr: Addr<A>,
-    pub(super) account: Arc<InFlightAccount>,
+    pub(super) account: Arc<InFlightRequests>,
     pub(super) mailbox: Arc<Mailbox>,
 }
 
 /// The state that all references to an actor share.
-pub(super) struct Slot<A: Child> {
+pub(super) struct ActorSlot<A: Child> {
     pub(super) state: Arc<SlotState>,
     pub(super) admission: Admission,
     live: ArcSwapOption<LiveInstance<A>>,
 }
 
-impl<A: Child> Slot<A> {
+impl<A: Child> ActorSlot<A> {
     pub(super) fn new(state: Arc<SlotState>, admission: Admission) -> Arc<Self> {
         Arc::new(Self { state, admission, live: ArcSwapOption::empty() })
     }

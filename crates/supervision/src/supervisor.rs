@@ -2,8 +2,8 @@
 
 use super::exit::install_hook;
 use super::instance::TypedRunner;
-use super::run::{Command, Tree, TreeInput};
-use super::slot::Slot;
+use super::run::{SupervisionTree, TreeCommand, TreeInput};
+use super::slot::ActorSlot;
 use super::tree::SharedTreeState;
 use super::{
     ActorEnv, ActorPath, ActorRef, ActorThread, Child, ChildSpec, Kind, SupervisorSpec, TreeError,
@@ -61,7 +61,7 @@ impl Supervisor {
         let parent = None;
         let spec = Box::new(spec);
         let is_vital = false;
-        let command = Command::AddSupervisor { id, parent, spec, slot_state, is_vital };
+        let command = TreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital };
         shared.inbox.send(TreeInput::Command(command));
         Self { shared, id, path, adds_vital: false }
     }
@@ -91,7 +91,7 @@ impl Supervisor {
         let (id, slot_state) =
             self.shared.register(&path, parent, Kind::Supervisor, spec.is_one_domain())?;
         let spec = Box::new(spec);
-        self.shared.inbox.send(TreeInput::Command(Command::AddSupervisor {
+        self.shared.inbox.send(TreeInput::Command(TreeCommand::AddSupervisor {
             id,
             parent,
             spec,
@@ -131,7 +131,7 @@ impl Supervisor {
         if let ActorThread::Shard(shard) = &thread {
             slot_state.shard.get_or_init(|| shard.number());
         }
-        let slot = Slot::<A>::new(Arc::clone(&slot_state), spec.admission);
+        let slot = ActorSlot::<A>::new(Arc::clone(&slot_state), spec.admission);
         let actor = ActorRef::new(Arc::clone(&slot));
         let mailbox_len_max = spec.mailbox_len_max;
         let factory = Arc::new(factory);
@@ -139,7 +139,7 @@ impl Supervisor {
         let spec = Box::new(spec);
         let runner = Box::new(runner);
         let is_vital = self.adds_vital;
-        let command = Command::AddActor { id, parent, spec, slot_state, runner, is_vital };
+        let command = TreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital };
         self.shared.inbox.send(TreeInput::Command(command));
         Ok(actor)
     }
@@ -161,8 +161,9 @@ impl Supervisor {
     #[allow(clippy::disallowed_methods, reason = "the tree itself")]
     pub fn start(&self) -> TreeHandle {
         install_hook();
-        let unread = self.shared.unread.lock().take().expect("a tree is started once");
-        actix_rt::spawn(Tree::new(Arc::clone(&self.shared), unread).run());
+        let inbox_receiver =
+            self.shared.inbox_receiver.lock().take().expect("a tree is started once");
+        actix_rt::spawn(SupervisionTree::new(Arc::clone(&self.shared), inbox_receiver).run());
         self.handle()
     }
 }

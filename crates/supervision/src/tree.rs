@@ -1,6 +1,6 @@
 //! The handle that inspects and controls a running tree, and waits for it to stop.
 
-use super::run::{Command, Inbox, TreeInput};
+use super::run::{TreeCommand, TreeInbox, TreeInput};
 use super::slot::SlotState;
 use super::{
     ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, State, Supervisor, Tally,
@@ -22,19 +22,19 @@ const EVENTS_MAX: usize = 1024;
 pub(super) enum TreePhase {
     Starting,
     Up,
-    Over(Result<(), Escalation>),
+    Stopped(Result<(), Escalation>),
 }
 
 /// The state that handles, references and the running tree share.
 pub(super) struct SharedTreeState {
     pub(super) environment: Environment,
-    pub(super) inbox: Inbox,
+    pub(super) inbox: TreeInbox,
     /// The receiving end of the tree's input channel, until the tree takes it at its start.
-    pub(super) unread: Mutex<Option<mpsc::UnboundedReceiver<TreeInput>>>,
-    pub(super) registry: Mutex<Registry>,
+    pub(super) inbox_receiver: Mutex<Option<mpsc::UnboundedReceiver<TreeInput>>>,
+    pub(super) registry: Mutex<TreeRegistry>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) tally: Mutex<Tally>,
-    pub(super) stage: watch::Sender<TreePhase>,
+    pub(super) phase: watch::Sender<TreePhase>,
     /// A weak reference that stays alive while the watchdog thread runs, for leak checks.
     pub(super) watchdog: Mutex<Weak<AtomicU64>>,
     ids: AtomicU64,
@@ -42,7 +42,7 @@ pub(super) struct SharedTreeState {
 
 /// All actors and supervisors. A member is registered as soon as it is added, so that its name is reserved immediately.
 #[derive(Default)]
-pub(super) struct Registry {
+pub(super) struct TreeRegistry {
     members: BTreeMap<u64, TreeMember>,
     by_path: HashMap<ActorPath, u64>,
 }
@@ -55,7 +55,7 @@ pub(super) struct TreeMember {
     slot_state: Arc<SlotState>,
 }
 
-impl Registry {
+impl TreeRegistry {
     pub(super) fn remove(&mut self, id: u64) {
         if let Some(member) = self.members.remove(&id) {
             self.by_path.remove(&member.slot_state.path);
@@ -71,15 +71,15 @@ impl SharedTreeState {
     pub(super) fn new(environment: Environment) -> Arc<Self> {
         // The channel is unbounded, but its traffic is limited to one start and one exit per instance, plus operators'
         // commands.
-        let (sender, unread) = mpsc::unbounded_channel();
+        let (sender, inbox_receiver) = mpsc::unbounded_channel();
         Arc::new(Self {
             environment,
-            inbox: Inbox::new(sender),
-            unread: Mutex::new(Some(unread)),
+            inbox: TreeInbox::new(sender),
+            inbox_receiver: Mutex::new(Some(inbox_receiver)),
             registry: Mutex::default(),
             events: broadcast::channel(EVENTS_MAX).0,
             tally: Mutex::default(),
-            stage: watch::channel(TreePhase::Starting).0,
+            phase: watch::channel(TreePhase::Starting).0,
             watchdog: Mutex::default(),
             ids: AtomicU64::new(1),
         })
@@ -236,7 +236,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is nothing at this path, or if the path is the root.
     pub async fn remove(&self, path: &ActorPath) -> Result<(), TreeError> {
-        self.command(path, |id, done| Command::Remove { id, done }).await
+        self.command(path, |id, done| TreeCommand::Remove { id, done }).await
     }
 
     /// Injects a fault into an actor, within its own task.
@@ -244,7 +244,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is no live actor at this path.
     pub async fn inject(&self, path: &ActorPath, fault: Fault) -> Result<(), TreeError> {
-        self.command(path, |id, done| Command::Inject { id, fault, done }).await
+        self.command(path, |id, done| TreeCommand::Inject { id, fault, done }).await
     }
 
     /// Restarts the actor or supervisor at `path`, together with its dependents. This does not count as a crash.
@@ -253,7 +253,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is nothing at this path, or if the actor or supervisor is quarantined or stopping.
     pub async fn restart(&self, path: &ActorPath) -> Result<(), TreeError> {
-        self.command(path, |id, done| Command::Restart { id, done }).await
+        self.command(path, |id, done| TreeCommand::Restart { id, done }).await
     }
 
     /// Quarantines the fault domain of `path`, which stops it and rejects its callers from now on.
@@ -266,7 +266,7 @@ impl TreeHandle {
         reason: impl Into<String>,
     ) -> Result<(), TreeError> {
         let reason = reason.into();
-        self.command(path, |id, done| Command::Quarantine { id, reason, done }).await
+        self.command(path, |id, done| TreeCommand::Quarantine { id, reason, done }).await
     }
 
     /// Releases the fault domain of this path from quarantine.
@@ -274,7 +274,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if there is nothing at this path, or if its fault domain is not quarantined.
     pub async fn release(&self, path: &ActorPath) -> Result<(), TreeError> {
-        self.command(path, |id, done| Command::Release { id, done }).await
+        self.command(path, |id, done| TreeCommand::Release { id, done }).await
     }
 
     /// Returns named weak references to the tree's resources, for leak checks. Each resource must be freed once the
@@ -290,8 +290,8 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the root supervisor gives up first.
     pub async fn ready(&self) -> Result<(), Escalation> {
-        match self.wait_for_phase(|stage| *stage != TreePhase::Starting).await {
-            TreePhase::Over(outcome) => outcome,
+        match self.wait_for_phase(|phase| *phase != TreePhase::Starting).await {
+            TreePhase::Stopped(outcome) => outcome,
             TreePhase::Starting | TreePhase::Up => Ok(()),
         }
     }
@@ -302,7 +302,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the root supervisor has already given up.
     pub async fn shutdown(&self) -> Result<(), Escalation> {
-        self.shared.inbox.send(TreeInput::Command(Command::Shutdown));
+        self.shared.inbox.send(TreeInput::Command(TreeCommand::Shutdown));
         self.outcome().await
     }
 
@@ -311,29 +311,29 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the tree stopped because the root supervisor gave up.
     pub async fn outcome(&self) -> Result<(), Escalation> {
-        match self.wait_for_phase(|stage| matches!(stage, TreePhase::Over(_))).await {
-            TreePhase::Over(outcome) => outcome,
+        match self.wait_for_phase(|phase| matches!(phase, TreePhase::Stopped(_))).await {
+            TreePhase::Stopped(outcome) => outcome,
             TreePhase::Starting | TreePhase::Up => unreachable!("the tree has stopped"),
         }
     }
 
-    async fn wait_for_phase(&self, is_it: impl FnMut(&TreePhase) -> bool) -> TreePhase {
-        let mut stages = self.shared.stage.subscribe();
-        let stage = stages.wait_for(is_it).await;
-        stage.expect("this handle keeps the sender alive").clone()
+    async fn wait_for_phase(&self, predicate: impl FnMut(&TreePhase) -> bool) -> TreePhase {
+        let mut stages = self.shared.phase.subscribe();
+        let phase = stages.wait_for(predicate).await;
+        phase.expect("this handle keeps the sender alive").clone()
     }
 
     async fn command(
         &self,
         path: &ActorPath,
-        make: impl FnOnce(u64, oneshot::Sender<Result<(), TreeError>>) -> Command,
+        make: impl FnOnce(u64, oneshot::Sender<Result<(), TreeError>>) -> TreeCommand,
     ) -> Result<(), TreeError> {
         let (id, _) = self.shared.find(path)?;
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.shared.inbox.send(TreeInput::Command(make(id, done)));
         tokio::select! {
             biased;
-            answer = answer => answer.unwrap_or(Err(TreeError::Ended)),
+            response = response => response.unwrap_or(Err(TreeError::Ended)),
             _ = self.outcome() => Err(TreeError::Ended),
         }
     }

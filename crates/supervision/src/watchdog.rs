@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The number of checks without progress before an actor counts as hung. Elapsed time alone proves nothing, because the
 /// watchdog itself may have been delayed.
-pub(super) const CHECKS: u32 = 4;
+pub(super) const CHECKS_UNTIL_HUNG: u32 = 4;
 
 /// An idle actor is pinged only once in this many watchdog checks. That is enough because an idle actor can hang only
 /// if its thread is blocked. The other actors on that thread are pinged in different checks, and reveal that too.
@@ -30,7 +30,7 @@ const PING_POLLS: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProgressSnapshot {
     /// The number of the last ping that the actor replied to.
-    pub(super) answered: u64,
+    pub(super) last_acked_ping: u64,
     /// The number of finished requests and progress reports.
     pub(super) finished: u64,
     /// The number of times the actor's task was polled.
@@ -78,13 +78,13 @@ impl<T: PartialEq> StalenessTracker<T> {
 #[derive(Debug)]
 pub(super) struct InstanceWatchdog {
     hang_after: Duration,
-    asked: u64,
-    polls_when_asked: u64,
+    last_sent_ping: u64,
+    polls_at_last_ping: u64,
     /// A counter of checks. When it reaches `IDLE_CHECKS`, the actor is pinged even if it is idle.
     idle_checks: u64,
-    answer: StalenessTracker<(u64, u64)>,
-    call: StalenessTracker<(bool, u64)>,
-    thread: StalenessTracker<u64>,
+    reply_staleness: StalenessTracker<(u64, u64)>,
+    call_staleness: StalenessTracker<(bool, u64)>,
+    thread_staleness: StalenessTracker<u64>,
 }
 
 impl InstanceWatchdog {
@@ -92,46 +92,50 @@ impl InstanceWatchdog {
     pub(super) fn new(hang_after: Duration, id: u64) -> Self {
         Self {
             hang_after,
-            asked: 0,
-            polls_when_asked: 0,
+            last_sent_ping: 0,
+            polls_at_last_ping: 0,
             idle_checks: id % IDLE_CHECKS,
-            answer: StalenessTracker::UNSEEN,
-            call: StalenessTracker::UNSEEN,
-            thread: StalenessTracker::UNSEEN,
+            reply_staleness: StalenessTracker::UNSEEN,
+            call_staleness: StalenessTracker::UNSEEN,
+            thread_staleness: StalenessTracker::UNSEEN,
         }
     }
 
     pub(super) fn interval(&self) -> Duration {
-        (self.hang_after / CHECKS).max(Duration::from_millis(1))
+        (self.hang_after / CHECKS_UNTIL_HUNG).max(Duration::from_millis(1))
     }
 
-    pub(super) fn check(&mut self, reading: ProgressSnapshot, now: Duration) -> WatchdogDecision {
-        let answer = self.answer.check((reading.answered, reading.finished), now);
-        let call = self.call.check((reading.in_poll, reading.polls), now);
-        let thread = self.thread.check(reading.thread_polls, now);
-        if reading.answered >= self.asked {
-            let polls = reading.polls.saturating_sub(self.polls_when_asked);
-            let is_idle = self.asked > 0 && !reading.in_poll && polls <= PING_POLLS;
+    pub(super) fn check(&mut self, snapshot: ProgressSnapshot, now: Duration) -> WatchdogDecision {
+        let reply = self.reply_staleness.check((snapshot.last_acked_ping, snapshot.finished), now);
+        let call = self.call_staleness.check((snapshot.in_poll, snapshot.polls), now);
+        let thread = self.thread_staleness.check(snapshot.thread_polls, now);
+        if snapshot.last_acked_ping >= self.last_sent_ping {
+            let polls = snapshot.polls.saturating_sub(self.polls_at_last_ping);
+            let is_idle = self.last_sent_ping > 0 && !snapshot.in_poll && polls <= PING_POLLS;
             self.idle_checks += 1;
             if is_idle && self.idle_checks < IDLE_CHECKS {
                 return WatchdogDecision::Wait;
             }
             self.idle_checks %= IDLE_CHECKS;
-            self.asked = reading.answered + 1;
-            self.polls_when_asked = reading.polls;
+            self.last_sent_ping = snapshot.last_acked_ping + 1;
+            self.polls_at_last_ping = snapshot.polls;
             // The reply timeout starts now, even if the last ping was long ago.
-            self.answer =
-                StalenessTracker { since: now, checks: 0, value: self.answer.value.take() };
-            return WatchdogDecision::Ping(self.asked);
+            self.reply_staleness = StalenessTracker {
+                since: now,
+                checks: 0,
+                value: self.reply_staleness.value.take(),
+            };
+            return WatchdogDecision::Ping(self.last_sent_ping);
         }
-        let too_long =
-            |(still, checks): (Duration, u32)| checks >= CHECKS && still >= self.hang_after;
-        if !too_long(answer) {
+        let too_long = |(still, checks): (Duration, u32)| {
+            checks >= CHECKS_UNTIL_HUNG && still >= self.hang_after
+        };
+        if !too_long(reply) {
             WatchdogDecision::Wait
-        } else if (reading.in_poll && too_long(call)) || too_long(thread) {
-            WatchdogDecision::Hung(answer.0)
-        } else if !reading.in_poll && reading.polls > self.polls_when_asked {
-            WatchdogDecision::Stuck(answer.0)
+        } else if (snapshot.in_poll && too_long(call)) || too_long(thread) {
+            WatchdogDecision::Hung(reply.0)
+        } else if !snapshot.in_poll && snapshot.polls > self.polls_at_last_ping {
+            WatchdogDecision::Stuck(reply.0)
         } else {
             // Other actors keep the thread busy. If one of them hangs, that actor's own watchdog detects the hang.
             WatchdogDecision::Wait
@@ -142,7 +146,7 @@ impl InstanceWatchdog {
 impl ProgressSnapshot {
     pub(super) fn take(progress: &ProgressCounters, finished: u64) -> Self {
         Self {
-            answered: progress.answered.load(Ordering::Acquire),
+            last_acked_ping: progress.last_acked_ping.load(Ordering::Acquire),
             finished,
             polls: progress.polls.load(Ordering::Acquire),
             in_poll: progress.in_poll.load(Ordering::Acquire),
@@ -155,7 +159,7 @@ impl ProgressSnapshot {
 const CONTROL_SILENT_MAX: Duration = Duration::from_secs(10);
 
 /// The interval between the control thread's heartbeats.
-pub(super) const CONTROL_BEAT: Duration = Duration::from_secs(1);
+pub(super) const CONTROL_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Detects a hang of the control thread, from a dedicated thread. It can only log the hang, because the supervisors run
 /// on the control thread themselves. To recover, a process manager has to restart the process.
@@ -199,19 +203,27 @@ impl ControlThreadWatchdog {
 mod tests {
     use super::*;
 
-    const WELL: ProgressSnapshot =
-        ProgressSnapshot { answered: 0, finished: 0, polls: 10, in_poll: false, thread_polls: 50 };
+    const WELL: ProgressSnapshot = ProgressSnapshot {
+        last_acked_ping: 0,
+        finished: 0,
+        polls: 10,
+        in_poll: false,
+        thread_polls: 50,
+    };
 
     /// Passes the same progress snapshot to a watchdog at each check interval, and returns the decision that follows
     /// the hang timeout.
-    fn judge(reading: ProgressSnapshot) -> WatchdogDecision {
+    fn judge(snapshot: ProgressSnapshot) -> WatchdogDecision {
         let mut watch = InstanceWatchdog::new(SILENT, 0);
         assert_eq!(watch.check(WELL, Duration::ZERO), WatchdogDecision::Ping(1));
-        for check in 1..=CHECKS {
-            let verdict = watch.check(reading, watch.interval() * check);
-            assert!(check == CHECKS || verdict == WatchdogDecision::Wait, "too early: {verdict:?}");
+        for check in 1..=CHECKS_UNTIL_HUNG {
+            let verdict = watch.check(snapshot, watch.interval() * check);
+            assert!(
+                check == CHECKS_UNTIL_HUNG || verdict == WatchdogDecision::Wait,
+                "too early: {verdict:?}"
+            );
         }
-        watch.check(reading, watch.interval() * (CHECKS + 1))
+        watch.check(snapshot, watch.interval() * (CHECKS_UNTIL_HUNG + 1))
     }
 
     const SILENT: Duration = Duration::from_secs(4);
@@ -221,9 +233,9 @@ mod tests {
     fn an_instance_that_answers_a_ping_gets_the_next() {
         let mut watch = InstanceWatchdog::new(SILENT, 0);
         for ping in 0..20 {
-            let reading = ProgressSnapshot { answered: ping, polls: 10 + 5 * ping, ..WELL };
+            let snapshot = ProgressSnapshot { last_acked_ping: ping, polls: 10 + 5 * ping, ..WELL };
             let now = watch.interval() * u32::try_from(ping).unwrap();
-            assert_eq!(watch.check(reading, now), WatchdogDecision::Ping(ping + 1));
+            assert_eq!(watch.check(snapshot, now), WatchdogDecision::Ping(ping + 1));
         }
     }
 
@@ -232,13 +244,13 @@ mod tests {
         let mut asked = [0; IDLE_CHECKS as usize * 4];
         for id in 0..IDLE_CHECKS {
             let mut watch = InstanceWatchdog::new(SILENT, id);
-            let mut reading = WELL;
+            let mut snapshot = WELL;
             for (check, asked) in (1..).zip(&mut asked) {
                 if let WatchdogDecision::Ping(number) =
-                    watch.check(reading, watch.interval() * check)
+                    watch.check(snapshot, watch.interval() * check)
                 {
-                    reading.answered = number;
-                    reading.polls += 1;
+                    snapshot.last_acked_ping = number;
+                    snapshot.polls += 1;
                     *asked += 1;
                 }
             }
@@ -266,8 +278,8 @@ mod tests {
         let verdicts: Vec<_> = (1..=5)
             .map(|check| {
                 let polls = WELL.polls + u64::from(check);
-                let reading = ProgressSnapshot { polls, thread_polls: polls + 40, ..WELL };
-                watch.check(reading, watch.interval() * check)
+                let snapshot = ProgressSnapshot { polls, thread_polls: polls + 40, ..WELL };
+                watch.check(snapshot, watch.interval() * check)
             })
             .collect();
         assert_eq!(verdicts[4], WatchdogDecision::Stuck(LONG), "{verdicts:?}");
@@ -278,8 +290,8 @@ mod tests {
         let mut watch = InstanceWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         for check in 1..40 {
-            let reading = ProgressSnapshot { thread_polls: 50 + u64::from(check), ..WELL };
-            assert_eq!(watch.check(reading, watch.interval() * check), WatchdogDecision::Wait);
+            let snapshot = ProgressSnapshot { thread_polls: 50 + u64::from(check), ..WELL };
+            assert_eq!(watch.check(snapshot, watch.interval() * check), WatchdogDecision::Wait);
         }
     }
 
@@ -299,7 +311,7 @@ mod tests {
         let mut watch = InstanceWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         assert_eq!(watch.check(WELL, SILENT * 100), WatchdogDecision::Wait);
-        let well_again = ProgressSnapshot { answered: 1, polls: 20, ..WELL };
+        let well_again = ProgressSnapshot { last_acked_ping: 1, polls: 20, ..WELL };
         assert_eq!(watch.check(well_again, SILENT * 101), WatchdogDecision::Ping(2));
     }
 }

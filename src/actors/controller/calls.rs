@@ -19,5 +19,5 @@ pub trait PeerCalls: Send + Sync + fmt::Debug {
     ) -> Answering<Answered<Bytes>>;
 
     /// Asks the node at an address to let this node join its cluster.
-    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>>;
+    fn join(&self, addr: String, request: NodeJoinRequest) -> Answering<Answered<Joined>>;
 }

@@ -27,14 +27,14 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 /// The maximum number of catalogue changes that a node may have in progress.
-const UNDER_WAY_MAX: usize = 1_000;
+const IN_FLIGHT_MAX: usize = 1_000;
 /// The maximum number of results of applied catalogue commands that are kept for their callers to collect.
 const OUTCOMES_MAX: usize = 4_096;
 /// The polling interval while waiting for a leader.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval and the number of the first attempts to catch up with the controller after startup. These attempts are
 /// frequent because a single-node cluster is ready almost immediately.
-const LOOK_AT_START: (Duration, u32) = (Duration::from_millis(1), 100);
+const STARTUP_POLLS: (Duration, u32) = (Duration::from_millis(1), 100);
 /// The delay before retrying a catalogue change that failed because the controller was unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
@@ -77,10 +77,10 @@ struct ControllerHandleState {
     /// Whether a member reported that this node was removed.
     is_removed: AtomicBool,
     /// The reason why applying records has stopped, or `None` while it continues.
-    halted: Mutex<Option<String>>,
-    under_way: Semaphore,
+    halt_reason: Mutex<Option<String>>,
+    in_flight_permits: Semaphore,
     confirmations: ConfirmationBatcher,
-    joining: Mutex<Option<Joining>>,
+    join_state: Mutex<Option<Joining>>,
 }
 
 impl fmt::Debug for Control {
@@ -107,10 +107,10 @@ impl Control {
             outcomes: Mutex::default(),
             is_current: AtomicBool::default(),
             is_removed: AtomicBool::new(false),
-            halted: Mutex::default(),
-            under_way: Semaphore::new(UNDER_WAY_MAX),
+            halt_reason: Mutex::default(),
+            in_flight_permits: Semaphore::new(IN_FLIGHT_MAX),
             confirmations: ConfirmationBatcher::default(),
-            joining: Mutex::default(),
+            join_state: Mutex::default(),
         }))
     }
 
@@ -121,15 +121,15 @@ impl Control {
 
     /// Sets the state of the attempt to join a cluster; `None` if there is none.
     pub(super) fn set_join_state(&self, joining: Option<Joining>) {
-        *self.0.joining.lock() = joining;
+        *self.0.join_state.lock() = joining;
     }
 
     /// Waits until this node has applied all catalogue changes that were committed before the call. It requests the
     /// commit position from the controller's leader, and keeps retrying while there is no leader.
     pub(super) async fn catch_up(self) {
-        let (quick, quick_looks) = LOOK_AT_START;
+        let (quick, quick_polls) = STARTUP_POLLS;
         for look in 0_u32.. {
-            let pause = if look < quick_looks { quick } else { LOOK_EVERY };
+            let pause = if look < quick_polls { quick } else { POLL_INTERVAL };
             match self.try_catch_up().await {
                 Ok(()) => {
                     self.0.is_current.store(true, Ordering::Release);
@@ -203,7 +203,7 @@ impl Control {
                     .map(Cow::into_owned)
             });
         }
-        *self.0.halted.lock() = None;
+        *self.0.halt_reason.lock() = None;
         self.0.applied.send_replace(replay.next());
     }
 
@@ -241,7 +241,7 @@ impl Control {
 
     /// Records why this node has stopped applying the controller's log.
     pub(super) fn halt(&self, reason: String) {
-        *self.0.halted.lock() = Some(reason);
+        *self.0.halt_reason.lock() = Some(reason);
         self.0.applied.send_modify(|_| {});
     }
 
@@ -338,7 +338,7 @@ impl Control {
         let unwell = self.0.parts.leadership.conditions().unwell();
         let stalled = unwell.iter().filter(|(_, condition)| condition.is_disk_stalled);
         let gone = gone.chain(stalled.map(|(node, _)| *node));
-        gone.chain(self.never_replicated_nodes()).take(UNDER_WAY_MAX).collect()
+        gone.chain(self.never_replicated_nodes()).take(IN_FLIGHT_MAX).collect()
     }
 
     /// Returns the nodes that should be in the controller's Raft group but have never stored one of its entries. This
@@ -348,32 +348,35 @@ impl Control {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };
         let progress = self.status().map(|status| status.replicas).unwrap_or_default();
-        let storing = progress.iter().filter(|one| one.matched.0 > 0).map(|one| &one.replica);
-        let answered = members.voters.iter().chain(&members.outgoing).chain(storing);
-        let answered: Vec<_> = answered.map(|replica| replica.node()).collect();
+        let storing = progress
+            .iter()
+            .filter(|follower| follower.matched.0 > 0)
+            .map(|follower| &follower.replica);
+        let replicated = members.voters.iter().chain(&members.outgoing).chain(storing);
+        let replicated: Vec<_> = replicated.map(|replica| replica.node()).collect();
         let nodes = controller_group(&self.catalogue()).into_iter().map(|replica| replica.node());
-        nodes.filter(|node| !answered.contains(node)).collect()
+        nodes.filter(|node| !replicated.contains(node)).collect()
     }
 
     pub(super) async fn wait_for_applied_offset(&self, end: Offset) -> Result<(), ControlError> {
         let mut applied = self.0.applied.subscribe();
-        let is_over = |applied: &Offset| *applied >= end || self.0.halted.lock().is_some();
+        let is_over = |applied: &Offset| *applied >= end || self.0.halt_reason.lock().is_some();
         let applied = applied.wait_for(is_over).await.map(|applied| *applied);
         if applied.is_ok_and(|applied| applied >= end) {
             return Ok(());
         }
-        let reason = self.0.halted.lock().clone().unwrap_or_default();
+        let reason = self.0.halt_reason.lock().clone().unwrap_or_default();
         Err(ControlError::Unknown {
             message: format!("the change is stored but not applied on this node: {reason}"),
         })
     }
 
     pub(super) fn admit(&self) -> Result<SemaphorePermit<'_>, ControlError> {
-        if let Some(reason) = self.0.halted.lock().clone() {
+        if let Some(reason) = self.0.halt_reason.lock().clone() {
             return Err(unavailable(reason));
         }
-        self.0.under_way.try_acquire().map_err(|_| {
-            unavailable(format!("{UNDER_WAY_MAX} changes are already in progress on this node"))
+        self.0.in_flight_permits.try_acquire().map_err(|_| {
+            unavailable(format!("{IN_FLIGHT_MAX} changes are already in progress on this node"))
         })
     }
 }
@@ -410,7 +413,7 @@ impl ControlApi for Control {
     }
 
     fn joining(&self) -> Option<Joining> {
-        self.0.joining.lock().clone()
+        self.0.join_state.lock().clone()
     }
 
     fn is_current(&self) -> bool {
@@ -459,9 +462,9 @@ impl ControlApi for Control {
         Box::pin(async move { control.change_as_leader(command).await })
     }
 
-    fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
+    fn join_here(&self, request: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let control = self.clone();
-        Box::pin(async move { control.join_as_leader(asked).await })
+        Box::pin(async move { control.join_as_leader(request).await })
     }
 
     fn told_of_removal(&self) {

@@ -62,9 +62,9 @@ mod tests {
 
     /// Stands in for the controller: it keeps the confirmations that have begun, until the test completes them.
     #[derive(Clone, Default)]
-    struct Controller(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
+    struct FakeController(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
 
-    impl Controller {
+    impl FakeController {
         fn call(&self, confirmations: &ConfirmationBatcher) -> ConfirmationRound {
             let begun = Arc::clone(&self.0);
             confirmations.join(async move {
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn callers_share_the_next_round_and_never_the_running_one() {
         let confirmations = ConfirmationBatcher::default();
-        let controller = Controller::default();
+        let controller = FakeController::default();
         let early = controller.call(&confirmations);
         assert_eq!(poll(&early), None);
         let late: Vec<_> = (0..10).map(|_| controller.call(&confirmations)).collect();
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn a_round_that_fails_or_is_abandoned_does_not_affect_the_next() {
         let confirmations = ConfirmationBatcher::default();
-        let controller = Controller::default();
+        let controller = FakeController::default();
         drop(controller.call(&confirmations));
         let first = controller.call(&confirmations);
         assert_eq!(poll(&first), None);

@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The polling interval while waiting for log recovery.
-const RECOVERED_LOOK: Duration = Duration::from_millis(1);
+const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of records to wait before retrying a catalogue snapshot. A snapshot is valid only at the offset for which
 /// it was made, so it fails if another record is appended first.
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
@@ -25,7 +25,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
     let mut committed = handle.watch();
     wait_readable(&handle).await;
     let mut replay = CatalogueReplay::from(handle.start_offset());
-    let mut snapshot_asked = Offset(0);
+    let mut snapshot_proposed_at = Offset(0);
     loop {
         let end = *committed.borrow_and_update();
         if replay.next() >= end {
@@ -57,13 +57,13 @@ pub(super) async fn follow(control: Control) -> ReplayError {
                 tokio::time::sleep(after.max(Duration::from_millis(1))).await;
             }
         }
-        let is_new = replay.next() >= snapshot_asked.plus(SNAPSHOT_AGAIN_AFTER);
+        let is_new = replay.next() >= snapshot_proposed_at.plus(SNAPSHOT_AGAIN_AFTER);
         if replay.next() >= end
             && is_new
             && control.leads()
             && let Some(record) = replay.snapshot_due()
         {
-            snapshot_asked = replay.next();
+            snapshot_proposed_at = replay.next();
             control.propose_snapshot(record.encode());
         }
     }
@@ -80,7 +80,7 @@ fn apply_records(
         let value = record.value.unwrap_or_default();
         match replay.apply_record(offset, &value) {
             Ok(ReplayOutcome::Applied(outcome)) => outcomes.push((offset, outcome)),
-            Ok(ReplayOutcome::Passed) => {}
+            Ok(ReplayOutcome::Skipped) => {}
             Err(error) => {
                 stopped = Err(error);
                 break;
@@ -94,6 +94,6 @@ fn apply_records(
 /// Waits until the log has been recovered. Its start and end offsets are unknown until then.
 async fn wait_readable(handle: &PartitionHandle) {
     while handle.readable().is_err() {
-        tokio::time::sleep(RECOVERED_LOOK).await;
+        tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
     }
 }

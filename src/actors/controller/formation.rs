@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum number of addresses that a node contacts in one round of join requests.
-const ASKED_MAX: usize = 64;
+const CANDIDATES_MAX: usize = 64;
 /// The maximum number of hops that a join request makes from node to node to find the controller's leader.
 const HOPS_MAX: usize = 3;
 /// The time that a founder delays its join for each founder listed before it, so that node ids follow the order of
@@ -158,14 +158,18 @@ struct FormationTask {
 impl FormationTask {
     async fn become_member(&mut self) -> Result<(), FormationError> {
         let Some((_, node)) = self.host.cluster() else {
-            return if self.options.joins { self.join().await } else { self.found_cluster().await };
+            return if self.options.joins {
+                self.join().await
+            } else {
+                self.bootstrap_cluster().await
+            };
         };
         let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Known);
         self.control.open(node, handle);
         Ok(())
     }
 
-    async fn found_cluster(&mut self) -> Result<(), FormationError> {
+    async fn bootstrap_cluster(&mut self) -> Result<(), FormationError> {
         let me = ReplicaId::FIRST;
         let handle = self.host.plant(me, Formation::Found);
         self.control.open(me.node(), handle);
@@ -205,7 +209,7 @@ impl FormationTask {
     /// messages from peers. A node that is killed before saving them repeats its join request, and gets the same id.
     async fn join(&mut self) -> Result<(), FormationError> {
         let Some(Joined { cluster_id, node, members }) = self.join_until_accepted().await else {
-            return self.found_cluster().await;
+            return self.bootstrap_cluster().await;
         };
         self.host.meet(&members);
         let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Join);
@@ -231,14 +235,17 @@ impl FormationTask {
         let mut backoff = self.options.backoff();
         let mut presence = self.control.parts().presence.watch();
         let since = self.clock.monotonic();
-        let mut answer = "none yet".to_owned();
+        let mut last_response = "none yet".to_owned();
         let mut waiting_since = None;
         loop {
             presence.mark_unchanged();
-            let asks = self.candidates();
-            let joining =
-                |answer: &str| Joining { asks: asks.clone(), since, answer: answer.into() };
-            self.control.set_join_state(Some(joining(&answer)));
+            let candidates = self.candidates();
+            let joining = |last_response: &str| Joining {
+                asks: candidates.clone(),
+                since,
+                answer: last_response.into(),
+            };
+            self.control.set_join_state(Some(joining(&last_response)));
             let mut waits_for = "a member of a cluster: gossip shows none yet".to_owned();
             if let Some(missing) = self.founders_missing() {
                 if missing.is_empty() {
@@ -251,7 +258,7 @@ impl FormationTask {
             if let Some(name) = &earlier {
                 waits_for = format!("{name}, which comes earlier in cluster.founders, to join");
             }
-            let addrs = if earlier.is_some() { &[] } else { asks.as_slice() };
+            let addrs = if earlier.is_some() { &[] } else { candidates.as_slice() };
             for addr in addrs {
                 match self.request_join(addr.clone()).await {
                     Ok(joined) => {
@@ -259,12 +266,12 @@ impl FormationTask {
                         return Some(joined);
                     }
                     Err(error) => {
-                        answer = format!("{addr}: {error}");
-                        waits_for.clone_from(&answer);
+                        last_response = format!("{addr}: {error}");
+                        waits_for.clone_from(&last_response);
                     }
                 }
             }
-            self.control.set_join_state(Some(joining(&answer)));
+            self.control.set_join_state(Some(joining(&last_response)));
             self.log_waiting(&waits_for);
             tokio::select! {
                 _ = presence.changed() => {}
@@ -326,17 +333,17 @@ impl FormationTask {
         let mut addrs: Vec<_> = self.options.rpc_addrs.iter().cloned().chain(seen).collect();
         addrs.sort_unstable();
         addrs.dedup();
-        addrs.truncate(ASKED_MAX);
+        addrs.truncate(CANDIDATES_MAX);
         addrs
     }
 
     async fn request_join(&self, mut addr: String) -> Result<Joined, String> {
         for _ in 0..HOPS_MAX {
             // The cluster id is empty, because a node sends join requests only while it belongs to no cluster.
-            let asked =
+            let request =
                 NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
-            let asking = self.control.parts().calls.join(addr, asked);
-            match tokio::time::timeout(self.options.call_max, asking).await {
+            let call = self.control.parts().calls.join(addr, request);
+            match tokio::time::timeout(self.options.call_max, call).await {
                 Err(_) => return Err("it does not respond".into()),
                 Ok(Err(error)) => return Err(error.to_string()),
                 Ok(Ok(Answered::Here(joined))) => return Ok(joined),

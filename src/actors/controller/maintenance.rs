@@ -49,9 +49,9 @@ const STEPS_MAX: usize = 64;
 /// The maximum number of Raft groups whose members a node reports to the controller at once.
 const REPORTS_MAX: usize = 512;
 /// The timeout for one proposal of placement steps.
-const STEPS_WAIT: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for collecting the partitions' usage statistics. Balancing works without them, but makes worse choices.
-const USAGE_WAIT: Duration = Duration::from_secs(3);
+const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The age at which the partitions' usage statistics count as stale and are collected again.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
@@ -67,15 +67,15 @@ pub(super) async fn run(
     let mut leaders = control.parts().leadership.changes();
     let mut presence = control.parts().presence.watch();
     let mut catalogue = control.watch_with_restoring();
-    let silent = BTreeMap::new();
-    let upgrade = UpgradeWait::default();
-    let mut maintenance = Maintenance {
+    let unseen_since = BTreeMap::new();
+    let upgrade = ProtocolUpgradeTimer::default();
+    let mut maintenance = ClusterMaintenanceTask {
         control,
         logger,
-        silent,
+        unseen_since,
         upgrade,
-        desired: None,
-        settled: None,
+        desired_members: None,
+        last_empty_plan_inputs: None,
         balancer: Balancer::default(),
         balance: BalanceParameters::default(),
         measured_at: None,
@@ -95,24 +95,24 @@ pub(super) async fn run(
     }
 }
 
-struct Maintenance {
+struct ClusterMaintenanceTask {
     control: Control,
     logger: Logger,
     /// The members that gossip does not see, each with the monotonic time at which it was first missed.
-    silent: BTreeMap<NodeId, Duration>,
-    upgrade: UpgradeWait,
+    unseen_since: BTreeMap<NodeId, Duration>,
+    upgrade: ProtocolUpgradeTimer,
     /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
-    desired: Option<(Term, Vec<ReplicaId>)>,
+    desired_members: Option<(Term, Vec<ReplicaId>)>,
     /// The catalogue and node liveness for which replica placement last needed no changes. Planning is skipped until
     /// one of them changes.
-    settled: Option<(Arc<Catalogue>, NodeLiveness)>,
+    last_empty_plan_inputs: Option<(Arc<Catalogue>, NodeLiveness)>,
     balancer: Balancer,
     balance: BalanceParameters,
     /// The time at which the usage in `balance` was requested.
     measured_at: Option<Duration>,
 }
 
-impl Maintenance {
+impl ClusterMaintenanceTask {
     async fn run_round(&mut self, now: Duration, options: &MaintenanceOptions) {
         let catalogue = self.control.catalogue_with_restoring();
         if !catalogue.is_founded() {
@@ -120,41 +120,42 @@ impl Maintenance {
         }
         self.report(&catalogue).await;
         if !self.control.leads() {
-            self.silent.clear();
-            self.upgrade = UpgradeWait::default();
-            self.desired = None;
-            self.settled = None;
+            self.unseen_since.clear();
+            self.upgrade = ProtocolUpgradeTimer::default();
+            self.desired_members = None;
+            self.last_empty_plan_inputs = None;
             self.balancer = Balancer::default();
             return;
         }
-        let sight = self.assess_liveness(&catalogue, now, options);
+        let liveness = self.assess_liveness(&catalogue, now, options);
         self.set_members(&catalogue);
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
         if raised.is_none()
             && !self.balancer.is_due(now)
-            && let Some((known, seen)) = &self.settled
+            && let Some((known, seen)) = &self.last_empty_plan_inputs
             && Arc::ptr_eq(known, &catalogue)
-            && *seen == sight
+            && *seen == liveness
         {
             return;
         }
-        self.balance.scope = self.balancer.update(&catalogue, &sight, now);
-        let mut steps = self.plan_steps(&catalogue, &sight, now).await;
+        self.balance.scope = self.balancer.update(&catalogue, &liveness, now);
+        let mut steps = self.plan_steps(&catalogue, &liveness, now).await;
         steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
-            self.settled = Some((catalogue, sight));
+            self.last_empty_plan_inputs = Some((catalogue, liveness));
             return;
         }
         for step in &steps {
-            self.log(step, &catalogue, &sight);
+            self.log(step, &catalogue, &liveness);
         }
-        let proposed = tokio::time::timeout(STEPS_WAIT, self.control.change_all(None, steps)).await;
+        let proposed =
+            tokio::time::timeout(PROPOSAL_TIMEOUT, self.control.change_all(None, steps)).await;
         match proposed {
             Ok(Ok(answers)) => {
                 for answer in answers {
-                    if let Err(no) = answer.outcome {
-                        debug!(self.logger, "skipped a stale placement step"; "reason" => %no);
+                    if let Err(rejection) = answer.outcome {
+                        debug!(self.logger, "skipped a stale placement step"; "reason" => %rejection);
                     }
                 }
             }
@@ -163,7 +164,7 @@ impl Maintenance {
         }
     }
 
-    fn log(&self, step: &Command, catalogue: &Catalogue, sight: &NodeLiveness) {
+    fn log(&self, step: &Command, catalogue: &Catalogue, liveness: &NodeLiveness) {
         let node = match step {
             Command::AddReplica { node, .. }
             | Command::Leave { node }
@@ -174,7 +175,7 @@ impl Maintenance {
             _ => None,
         };
         let name = node.map(|node| catalogue.node_name(node));
-        if matches!(step, Command::Remove { node } if sight.given_up.contains(node)) {
+        if matches!(step, Command::Remove { node } if liveness.given_up.contains(node)) {
             warn!(self.logger, "removing a node that was down for cluster.remove_dead_after";
                 "node" => &name);
         }
@@ -185,25 +186,25 @@ impl Maintenance {
     async fn plan_steps(
         &mut self,
         catalogue: &Catalogue,
-        sight: &NodeLiveness,
+        liveness: &NodeLiveness,
         now: Duration,
     ) -> Vec<Command> {
-        let repairs = plan_with(catalogue, sight, &BalanceScope::Nothing.into(), STEPS_MAX);
+        let repairs = plan_with(catalogue, liveness, &BalanceScope::Nothing.into(), STEPS_MAX);
         if !repairs.is_empty() || self.balance.scope == BalanceScope::Nothing {
             return repairs;
         }
-        let moves = plan_with(catalogue, sight, &self.balance, STEPS_MAX);
+        let moves = plan_with(catalogue, liveness, &self.balance, STEPS_MAX);
         let is_recent = self.measured_at.is_some_and(|at| now.saturating_sub(at) < USAGE_AGE_MAX);
         if moves.is_empty() || is_recent {
             return moves;
         }
         self.measured_at = Some(now);
         let usage = self.control.parts().acts.usage();
-        if let Ok(Ok(usage)) = tokio::time::timeout(USAGE_WAIT, usage).await {
+        if let Ok(Ok(usage)) = tokio::time::timeout(USAGE_TIMEOUT, usage).await {
             self.balance.usage = usage;
         }
         // Plan with the latest catalogue, because it may have changed while the usage statistics were being collected.
-        plan_with(&self.control.catalogue_with_restoring(), sight, &self.balance, STEPS_MAX)
+        plan_with(&self.control.catalogue_with_restoring(), liveness, &self.balance, STEPS_MAX)
     }
 
     fn log_failure(&self, what: &'static str, error: &ControlError) {
@@ -231,23 +232,23 @@ impl Maintenance {
             };
             Some(node) == me || !gossips || seen.iter().any(here)
         };
-        self.silent.retain(|node, _| catalogue.nodes.contains_key(node) && !is_there(*node));
-        let mut sight = NodeLiveness::default();
+        self.unseen_since.retain(|node, _| catalogue.nodes.contains_key(node) && !is_there(*node));
+        let mut liveness = NodeLiveness::default();
         for node in catalogue.nodes.keys().copied() {
             if is_there(node) {
-                sight.alive.insert(node);
+                liveness.alive.insert(node);
                 continue;
             }
-            let since = *self.silent.entry(node).or_insert(now);
+            let since = *self.unseen_since.entry(node).or_insert(now);
             let silent = now.saturating_sub(since);
             if silent < options.absent_after {
-                sight.doubtful.insert(node);
+                liveness.doubtful.insert(node);
             }
             if options.remove_dead_after.is_some_and(|after| silent >= after) {
-                sight.given_up.insert(node);
+                liveness.given_up.insert(node);
             }
         }
-        sight
+        liveness
     }
 
     /// Sets the desired members of the controller's Raft group whenever they or the group's term change.
@@ -255,11 +256,11 @@ impl Maintenance {
         let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };
         let wanted = (term, controller_group(catalogue));
-        if self.desired.as_ref() == Some(&wanted) {
+        if self.desired_members.as_ref() == Some(&wanted) {
             return;
         }
         match self.control.parts().acts.desire(GroupId::CONTROLLER, wanted.1.clone()) {
-            Ok(()) => self.desired = Some(wanted),
+            Ok(()) => self.desired_members = Some(wanted),
             Err(reason) => {
                 debug!(self.logger, "group 0 accepts no members now"; "reason" => reason)
             }
@@ -295,9 +296,9 @@ impl Maintenance {
 
 /// The newer protocol that all members support, and the time at which this leader first saw that.
 #[derive(Debug, Default)]
-struct UpgradeWait(Option<(u32, Duration)>);
+struct ProtocolUpgradeTimer(Option<(u32, Duration)>);
 
-impl UpgradeWait {
+impl ProtocolUpgradeTimer {
     /// Returns the protocol to switch to, once the switch has been possible for at least `after`.
     fn due(&mut self, possible: Option<u32>, now: Duration, after: Duration) -> Option<u32> {
         let protocol = possible?;
@@ -377,7 +378,7 @@ mod tests {
         let after = MaintenanceOptions::default().finish_upgrade_after;
         let begun = Duration::from_secs(7);
         let second = Duration::from_secs(1);
-        let mut wait = UpgradeWait::default();
+        let mut wait = ProtocolUpgradeTimer::default();
         assert_eq!(wait.due(None, begun, after), None, "nothing newer is spoken by all");
         assert_eq!(wait.due(Some(4), begun, after), None);
         assert_eq!(wait.due(Some(4), begun + after - second, after), None);

@@ -1,6 +1,6 @@
 //! Routes a catalogue change to the controller's leader. On the leader, executes the changes that other nodes forward.
 
-use super::change::{Control, LOOK_EVERY, unavailable};
+use super::change::{Control, POLL_INTERVAL, unavailable};
 use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
@@ -13,7 +13,7 @@ use slog::{debug, warn};
 use std::time::Duration;
 
 /// The timeout of a catalogue change, including any wait for the controller to elect a leader.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of hops that a catalogue change makes from node to node to find the controller's leader.
 const HOPS_MAX: usize = 2;
 
@@ -39,40 +39,42 @@ impl Control {
     ) -> Result<Outcome, ControlError> {
         let _permit = self.admit()?;
         let mut leaders = self.parts().leadership.changes();
-        let mut left = CHANGE_MAX;
-        let begun = self.parts().clock.monotonic();
+        let mut left = CHANGE_TIMEOUT;
+        let started_at = self.parts().clock.monotonic();
         let mut reason = "the controller has no known leader".to_owned();
         while !left.is_zero() {
             leaders.mark_unchanged();
             let sent = tokio::time::timeout(left, self.change_once(record.clone())).await;
             match sent {
                 // A rejected command changes nothing, so there is nothing to wait for.
-                Ok(Ok(ForwardedCommandResponse { outcome: Err(no), .. })) => return Err(no.into()),
-                Ok(Ok(answer)) => {
+                Ok(Ok(ForwardedCommandResponse { outcome: Err(rejection), .. })) => {
+                    return Err(rejection.into());
+                }
+                Ok(Ok(response)) => {
                     // The warning is logged here, because neither Kafka's responses nor gRPC's can carry a warning.
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
                         warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
                     }
-                    if !self.wait_until_applied(answer.offset.next()).await {
+                    if !self.wait_until_applied(response.offset.next()).await {
                         debug!(self.parts().logger, "a change is not applied here yet");
                     }
-                    return Ok(answer.outcome?);
+                    return Ok(response.outcome?);
                 }
                 Ok(Err(ControlError::Unavailable { message, .. })) => reason = message,
                 Ok(Err(error)) => return Err(error),
                 Err(_) => {
                     return Err(ControlError::Unknown {
                         message: format!(
-                            "the controller did not respond within {CHANGE_MAX:?}: the change may \
+                            "the controller did not respond within {CHANGE_TIMEOUT:?}: the change may \
                              have been made; check `duramen cluster status` before retrying"
                         ),
                     });
                 }
             }
             // Wait until another leader is reported, but check again after a while in any case.
-            let _ = tokio::time::timeout(LOOK_EVERY.min(left), leaders.changed()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL.min(left), leaders.changed()).await;
             let now = self.parts().clock.monotonic();
-            left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
+            left = CHANGE_TIMEOUT.saturating_sub(now.saturating_sub(started_at));
         }
         Err(unavailable(format!("{reason}; nothing was changed: check `duramen cluster status`")))
     }
@@ -87,7 +89,7 @@ impl Control {
         };
         tokio::select! {
             biased;
-            applied = tokio::time::timeout(CHANGE_MAX, self.wait_for_applied_offset(end)) => matches!(applied, Ok(Ok(()))),
+            applied = tokio::time::timeout(CHANGE_TIMEOUT, self.wait_for_applied_offset(end)) => matches!(applied, Ok(Ok(()))),
             () = stalled => false,
         }
     }
@@ -155,7 +157,7 @@ impl Control {
         &self,
         record: CatalogueRecord,
     ) -> Result<ForwardedCommandResponse, ControlError> {
-        let answers = match record {
+        let responses = match record {
             CatalogueRecord::Command { command, by, .. } => {
                 self.change_all(by, vec![command]).await?
             }
@@ -169,7 +171,7 @@ impl Control {
             }
             CatalogueRecord::Snapshot { .. } => Vec::new(),
         };
-        answers.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"))
+        responses.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"))
     }
 
     /// Returns the address of the controller's leader, if that is another node.
@@ -203,37 +205,37 @@ impl Control {
             return self.leader_addr().map(Answered::AskAt);
         }
         let _permit = self.admit()?;
-        let answer = tokio::time::timeout(CHANGE_MAX, self.change_here_once(record)).await;
-        let answer = answer.unwrap_or_else(|_| {
-            let message = format!("the change was not acknowledged within {CHANGE_MAX:?}");
+        let response = tokio::time::timeout(CHANGE_TIMEOUT, self.change_here_once(record)).await;
+        let response = response.unwrap_or_else(|_| {
+            let message = format!("the change was not acknowledged within {CHANGE_TIMEOUT:?}");
             Err(ControlError::Unknown { message })
         })?;
-        Ok(Answered::Here(answer.encode()))
+        Ok(Answered::Here(response.encode()))
     }
 
     pub(super) async fn join_as_leader(
         &self,
-        asked: NodeJoinRequest,
+        request: NodeJoinRequest,
     ) -> Result<Answered<Joined>, ControlError> {
         if !self.leads() {
             return self.leader_addr().map(Answered::AskAt);
         }
         let catalogue = self.catalogue();
-        if !asked.cluster_id.is_empty() && asked.cluster_id != catalogue.cluster_id {
+        if !request.cluster_id.is_empty() && request.cluster_id != catalogue.cluster_id {
             return Err(ControlError::Rejected(Rejection {
                 kind: RejectionKind::Foreign,
                 message: format!(
                     "the node's directory belongs to another cluster ({}), this one is {}: give it the \
                      --join addresses of its own cluster, or an empty --data-dir",
-                    asked.cluster_id, catalogue.cluster_id
+                    request.cluster_id, catalogue.cluster_id
                 ),
             }));
         }
         let _permit = self.admit()?;
-        let register = vec![Command::Register(asked.node)];
-        let answers = tokio::time::timeout(CHANGE_MAX, self.change_all(None, register)).await;
-        let answers = answers.unwrap_or_else(|_| Err(unavailable("the controller is slow")))?;
-        let outcome = answers.into_iter().next().map(|answer| answer.outcome);
+        let register = vec![Command::Register(request.node)];
+        let responses = tokio::time::timeout(CHANGE_TIMEOUT, self.change_all(None, register)).await;
+        let responses = responses.unwrap_or_else(|_| Err(unavailable("the controller is slow")))?;
+        let outcome = responses.into_iter().next().map(|response| response.outcome);
         match outcome.transpose()? {
             Some(Outcome::Node(node)) => Ok(Answered::Here(self.join_response(node))),
             _ => Err(unavailable("the node was not assigned an id")),

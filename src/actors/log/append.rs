@@ -5,7 +5,7 @@ use super::background::Work;
 use super::measured::FlushMeasurement;
 use super::open_log::OpenLog;
 use super::plan::CounterGuard;
-use super::pool::PoolSlot;
+use super::pool::PoolThreadHandle;
 use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::LogWorkerFailure;
 use super::{Append, SnapshotInstall, bytes_of};
@@ -25,38 +25,38 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// An append whose result has not been reported to the raft actor yet.
 pub(super) struct UnreportedAppend {
     number: u64,
-    measured: FlushMeasurement,
+    measurement: FlushMeasurement,
     /// A guard that includes this append in the node's count of pending appends that could use the journal. That count
     /// decides whether the journal is worth using.
-    counted: Option<CounterGuard>,
+    pending_guard: Option<CounterGuard>,
 }
 
 /// An append whose entries are written, but are not durable until the journal's next group commit (sync round).
 pub(super) struct StagedAppend(UnreportedAppend, Appended);
 
 impl OpenLog {
-    /// Executes an append, and reports the result to the raft actor. If `counted` is set, the append may use the
+    /// Executes an append, and reports the result to the raft actor. If `pending_guard` is set, the append may use the
     /// journal. It then waits in `self.staged` for the journal's next sync round, and `finish_staged` reports it.
     pub(super) fn append(
         &mut self,
         job: Append,
         queued_at: Duration,
-        counted: Option<CounterGuard>,
-        slot: &mut PoolSlot<'_>,
+        pending_guard: Option<CounterGuard>,
+        slot: &mut PoolThreadHandle<'_>,
     ) -> Result<(), LogWorkerFailure> {
         let Append { number, hard_state, install, entries, traces } = job;
         let durability = self.durability_of(&entries);
         let is_small = hard_state.is_none() && install.is_none();
         let is_small = is_small && bytes_of(&entries) < JOURNAL_BYTES_MAX;
         let wants_journal =
-            is_small && counted.is_some() && self.plan.io_pool.rounds.is_worthwhile();
+            is_small && pending_guard.is_some() && self.plan.io_pool.rounds.is_worthwhile();
         if !is_small || durability == Durability::Fsync && !wants_journal {
             slot.may_block();
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let measured = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
-        let append = UnreportedAppend { number, measured, counted };
+        let measurement = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
+        let append = UnreportedAppend { number, measurement, pending_guard };
         let reset_to = install.as_ref().map(|install| install.start.index);
         let appended = match self.write(hard_state.as_ref(), install, &entries) {
             Ok(Some(appended)) => appended,
@@ -72,7 +72,7 @@ impl OpenLog {
         };
         let is_staged = wants_journal && self.log.stage(&entries);
         self.plan.published.set_shares_syncs(is_staged);
-        if append.measured.has_records() {
+        if append.measurement.has_records() {
             self.mark_used();
         }
         if durability < Durability::Fsync {
@@ -150,7 +150,7 @@ impl OpenLog {
                 self.dirty_since.get_or_insert_with(|| self.plan.clock.monotonic());
             }
             self.plan.published.count_flush();
-            self.log_if_slow(append.measured.since, appended.bytes);
+            self.log_if_slow(append.measurement.started_at, appended.bytes);
             AppendResult { durability, entries: appended.placed }
         });
         self.report(append, outcome)
@@ -159,13 +159,13 @@ impl OpenLog {
     /// Reports the outcome of an append to the raft actor. The caller must have entered the log's write fence.
     fn report(
         &self,
-        UnreportedAppend { number, measured, counted }: UnreportedAppend,
+        UnreportedAppend { number, measurement, pending_guard }: UnreportedAppend,
         outcome: Result<AppendResult, LogError>,
     ) -> Result<(), LogWorkerFailure> {
         // Stop counting this append as pending before reporting it. Otherwise it could overlap with this log's next
         // append, and the node would wrongly conclude that several logs are busy.
-        drop(counted);
-        measured.end(&self.plan, self.config.durability, &outcome);
+        drop(pending_guard);
+        measurement.end(&self.plan, self.config.durability, &outcome);
         let outcome = match outcome {
             Ok(kept) => Ok(kept),
             // None of the entries was stored. The raft actor decides how to respond to its clients.
@@ -179,9 +179,9 @@ impl OpenLog {
     }
 
     /// Logs a slow flush, once a second at most.
-    pub fn log_if_slow(&mut self, begun: Duration, bytes: u64) {
+    pub fn log_if_slow(&mut self, started_at: Duration, bytes: u64) {
         let now = self.plan.clock.monotonic();
-        let took = now.saturating_sub(begun);
+        let took = now.saturating_sub(started_at);
         if took >= SLOW_FLUSH && self.last_slow_logged.take(now, LOG_INTERVAL) {
             warn!(self.plan.logger, "slow flush"; "elapsed_us" => took.as_micros() as u64,
                 "bytes" => bytes);

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The duration above which a flush is counted as slow.
-pub(super) const STALL: Duration = Duration::from_millis(50);
+pub(super) const STALL_THRESHOLD: Duration = Duration::from_millis(50);
 /// The time for which the slowest flush is remembered.
-const REMEMBERED: Duration = Duration::from_secs(60);
-/// The disk counts as repeatedly slow once it has had this many non-overlapping slow flushes within `REMEMBERED`.
+const SLOW_FLUSH_WINDOW: Duration = Duration::from_secs(60);
+/// The disk counts as repeatedly slow once it has had this many non-overlapping slow flushes within `SLOW_FLUSH_WINDOW`.
 const REPEATED_MIN: usize = 3;
 /// Background work is blamed for a slow flush only if it ran during at least `1 / OVERLAP_DIVISOR` of that flush.
 const OVERLAP_DIVISOR: u32 = 4;
@@ -52,7 +52,7 @@ impl Work {
     }
 }
 
-/// A flush that took longer than `STALL`.
+/// A flush that took longer than `STALL_THRESHOLD`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlowFlush {
     pub took: Duration,
@@ -74,7 +74,7 @@ struct BackgroundWorkState {
     slowest: Option<(Instant, SlowFlush)>,
     /// The end times of the latest flushes that took at least [`SLOW_FLUSH`]. One disk stall delays many partitions, so
     /// overlapping flushes count once.
-    pauses: VecDeque<Instant>,
+    stall_end_times: VecDeque<Instant>,
 }
 
 /// The most recent uninterrupted period in which work of one kind ran.
@@ -113,17 +113,18 @@ impl BackgroundWorkState {
             let behind = place.map(|at| KINDS[at].0);
             self.slowest = Some((now, SlowFlush { took, behind, is_repeated: false }));
         }
-        if took >= SLOW_FLUSH && self.pauses.back().is_none_or(|ended| *ended <= from) {
-            if self.pauses.len() == REPEATED_MIN {
-                self.pauses.pop_front();
+        if took >= SLOW_FLUSH && self.stall_end_times.back().is_none_or(|ended| *ended <= from) {
+            if self.stall_end_times.len() == REPEATED_MIN {
+                self.stall_end_times.pop_front();
             }
-            self.pauses.push_back(now);
+            self.stall_end_times.push_back(now);
         }
     }
 
     fn slowest(&self, now: Instant) -> Option<SlowFlush> {
-        let (_, flush) = self.slowest.filter(|(at, _)| now < *at + REMEMBERED)?;
-        let recent = self.pauses.iter().filter(|ended| now < **ended + REMEMBERED).count();
+        let (_, flush) = self.slowest.filter(|(at, _)| now < *at + SLOW_FLUSH_WINDOW)?;
+        let recent =
+            self.stall_end_times.iter().filter(|ended| now < **ended + SLOW_FLUSH_WINDOW).count();
         Some(SlowFlush { is_repeated: recent >= REPEATED_MIN, ..flush })
     }
 }
@@ -190,7 +191,7 @@ mod tests {
         assert_eq!(behind(1_040, 1_140), Some(Work::Check));
         assert_eq!(behind(3_000, 3_100), None);
         assert_eq!(state.counts, [0, 0, 1, 0, 0, 0, 0, 0, 1, 1]);
-        assert_eq!(state.slowest(at(3_100) + REMEMBERED), None);
+        assert_eq!(state.slowest(at(3_100) + SLOW_FLUSH_WINDOW), None);
     }
 
     #[test]

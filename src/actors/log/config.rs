@@ -83,7 +83,7 @@ impl LogPlan {
 
     /// Stores a new version of the configuration. The log actor adopts it with its next append or housekeeping run.
     pub(crate) fn set_config(&self, config: LogConfig) {
-        let has_passes = config.policy.has_passes;
+        let has_passes = config.policy.is_compaction_enabled;
         self.config_cell().store(Arc::new(config));
         self.published.history().set_compaction_enabled(has_passes);
     }

@@ -14,11 +14,11 @@ use std::time::Duration;
 /// The idle time after which a log preallocates blocks for later appends.
 const PREPARE_AFTER: Duration = Duration::from_millis(200);
 /// The further idle time after which a log frees its buffers.
-const REST_AFTER: Duration = Duration::from_secs(2);
+const FREE_BUFFERS_AFTER: Duration = Duration::from_secs(2);
 /// The interval at which a full disk is checked for free space.
 const SPACE_POLL: Duration = Duration::from_millis(250);
 /// The interval between write attempts on a full disk whose file system does not report its free space.
-const SPACE_TRY: Duration = Duration::from_secs(5);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum log size for preallocating blocks.
 const PREPARE_FROM_BYTES: u64 = 64 << 10;
 /// The maximum number of bytes that one preallocation step writes.
@@ -27,8 +27,8 @@ const PREPARE_BYTES: u64 = 1 << 20;
 /// The next thing that a log does if it stays idle: preallocate disk blocks, or free its buffers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IdleStep {
-    Prepare,
-    Rest,
+    Preallocate,
+    FreeBuffers,
 }
 
 impl OpenLog {
@@ -38,8 +38,8 @@ impl OpenLog {
         match (self.awaiting_space, &self.in_use) {
             (Some(_), _) => Some(sync_in.unwrap_or(SPACE_POLL).min(SPACE_POLL)),
             _ if sync_in.is_some() => sync_in,
-            (None, Some((IdleStep::Prepare, _))) => Some(PREPARE_AFTER),
-            (None, Some((IdleStep::Rest, _))) => Some(REST_AFTER),
+            (None, Some((IdleStep::Preallocate, _))) => Some(PREPARE_AFTER),
+            (None, Some((IdleStep::FreeBuffers, _))) => Some(FREE_BUFFERS_AFTER),
             (None, None) => None,
         }
     }
@@ -50,11 +50,14 @@ impl OpenLog {
             self.poll_free_space(enough);
         } else if self.dirty_since.is_none() {
             self.in_use = match self.in_use.take() {
-                Some((IdleStep::Prepare, counted)) => {
+                Some((IdleStep::Preallocate, guard)) => {
                     let has_more = self.prepare()?;
-                    Some((if has_more { IdleStep::Prepare } else { IdleStep::Rest }, counted))
+                    Some((
+                        if has_more { IdleStep::Preallocate } else { IdleStep::FreeBuffers },
+                        guard,
+                    ))
                 }
-                Some((IdleStep::Rest, _)) | None => None,
+                Some((IdleStep::FreeBuffers, _)) | None => None,
             };
         }
         Ok(())
@@ -64,10 +67,10 @@ impl OpenLog {
     pub fn mark_used(&mut self) {
         // Preallocating blocks speeds up segment syncs. Skip it if the log uses the journal, because such a log seldom
         // syncs its segment.
-        let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };
-        let counted =
-            self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, counted)| counted);
-        self.in_use = Some((step, counted));
+        let step =
+            if self.log.needs_journal() { IdleStep::FreeBuffers } else { IdleStep::Preallocate };
+        let guard = self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, guard)| guard);
+        self.in_use = Some((step, guard));
     }
 
     /// Returns the time until written data must be synced, if the durability is `interval`.
@@ -97,9 +100,9 @@ impl OpenLog {
     pub fn sync_periodically(&mut self) -> Result<(), LogWorkerFailure> {
         let recorder = Arc::clone(&self.worker.recorder);
         let _handled = jobs::record_internal_work("Sync", &recorder);
-        let begun = self.plan.clock.monotonic();
+        let started_at = self.plan.clock.monotonic();
         self.sync_segment()?;
-        let took = self.plan.clock.monotonic().saturating_sub(begun);
+        let took = self.plan.clock.monotonic().saturating_sub(started_at);
         self.plan.metrics.flushes().duration.observe_for(took);
         Ok(())
     }
@@ -110,11 +113,11 @@ impl OpenLog {
         self.dirty_since = None;
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let begun = self.plan.clock.monotonic();
+        let started_at = self.plan.clock.monotonic();
         let _running = self.plan.begin_background_work(Work::SegmentSync);
         self.set_wait_reason(Wait::Sync);
         self.log.release_copies().inspect_err(|_| self.plan.metrics.flush_failures.one())?;
-        self.log_if_slow(begun, 0);
+        self.log_if_slow(started_at, 0);
         Ok(())
     }
 
@@ -122,8 +125,8 @@ impl OpenLog {
         let waited = self.awaiting_space.map(|(_, since)| self.plan.clock.monotonic() - since);
         match self.plan.disk.free_bytes(&self.plan.directory) {
             // The file system does not report its free space, so only a write can show whether there is room again.
-            // Wait for `SPACE_TRY` before allowing one.
-            Ok(u64::MAX) if waited.is_some_and(|waited| waited < SPACE_TRY) => {}
+            // Wait for `WRITE_RETRY_INTERVAL` before allowing one.
+            Ok(u64::MAX) if waited.is_some_and(|waited| waited < WRITE_RETRY_INTERVAL) => {}
             Ok(free) if free >= enough => {
                 self.awaiting_space = None;
                 self.worker.reports.to_raft(SpaceReturned);

@@ -3,7 +3,7 @@
 use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{ColdCopyTask, HistorySession, WrittenFile};
+use crate::history::runner::{ColdCopyTask, HistorySession, PendingColdListChange};
 use crate::history::{HousekeepingOutcome, HousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
@@ -31,7 +31,7 @@ pub(crate) enum LogJob {
     /// Run housekeeping, after saving the producer table if one is given.
     RunRetention(Option<(RaftIndex, ProducerTable)>, HousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
-    SwitchCold(WrittenFile),
+    SwitchCold(PendingColdListChange),
     /// Copy the leader's cold files, using the given tokio runtime.
     CopyCold(Box<ColdCopyTask>, Handle),
 }
@@ -45,7 +45,7 @@ pub(crate) enum Report {
     /// Housekeeping is done.
     RetentionDone(RetentionDone, HousekeepingOutcome),
     /// A compaction run has written a file, and waits for the file to be added to the list of cold files.
-    ColdFileWritten(WrittenFile),
+    ColdFileWritten(PendingColdListChange),
     /// The log has failed and cannot continue.
     Failed {
         reason: String,
@@ -113,19 +113,19 @@ pub(super) struct QueuedJob {
     stamp: Stamp,
     job: LogJob,
     /// A guard that counts the job as queued in the mailbox statistics.
-    posted: QueuedMessageGuard,
+    mailbox_guard: QueuedMessageGuard,
     /// For a `Wait` job, the time at which the wait ends, unless another job is queued sooner.
     pub not_before: Option<Instant>,
     /// A guard that includes an append in the node's count of pending appends that could use the journal.
-    pub counted: Option<CounterGuard>,
+    pub pending_guard: Option<CounterGuard>,
 }
 
 impl QueuedJob {
-    pub fn new(job: LogJob, mailbox: &Arc<Mailbox>, counted: Option<CounterGuard>) -> Self {
+    pub fn new(job: LogJob, mailbox: &Arc<Mailbox>, pending_guard: Option<CounterGuard>) -> Self {
         let not_before =
             if let LogJob::Wait(wait) = job { Some(timers::now() + wait) } else { None };
         let stamp = Stamp::now(&**mailbox.recorder().clock());
-        Self { stamp, job, posted: mailbox.post(), not_before, counted }
+        Self { stamp, job, mailbox_guard: mailbox.post(), not_before, pending_guard }
     }
 
     /// Unwraps the job, and records it in `recorder` as being handled until the returned guard is dropped.
@@ -133,8 +133,8 @@ impl QueuedJob {
     /// # Panics
     /// If a test injected a panic.
     pub fn begin(self, recorder: &Recorder) -> (LogJob, Handled<'_>) {
-        let Self { stamp, job, posted, .. } = self;
-        drop(posted);
+        let Self { stamp, job, mailbox_guard, .. } = self;
+        drop(mailbox_guard);
         let name = job.name();
         let show = || match &job {
             LogJob::Append(append) => format!("{append:?}"),
@@ -147,7 +147,7 @@ impl QueuedJob {
     }
 
     /// Returns the monotonic time at which the job was queued.
-    pub fn since(&self) -> Duration {
+    pub fn queued_at(&self) -> Duration {
         self.stamp.sent_at
     }
 

@@ -1,6 +1,6 @@
 //! Measures a log flush. It updates the flush metrics, and adds a span to the trace of each request in the flush.
 
-use super::background::STALL;
+use super::background::STALL_THRESHOLD;
 use super::plan::LogPlan;
 use crate::actors::raft::AppendResult;
 use crate::log::{Entry, LogError};
@@ -9,7 +9,7 @@ use duramen_observe::TraceContext;
 use std::time::Duration;
 
 pub(super) struct FlushMeasurement {
-    pub since: Duration,
+    pub started_at: Duration,
     /// The time at which the append was queued, before any wait behind other jobs of the same log.
     queued_at: Duration,
     records: u64,
@@ -27,7 +27,7 @@ impl FlushMeasurement {
         let records = entries.iter().map(|entry| entry.payload.records()).sum();
         let since = plan.clock.monotonic();
         let bytes = super::bytes_of(entries);
-        Self { since, queued_at, records, bytes, traces }
+        Self { started_at: since, queued_at, records, bytes, traces }
     }
 
     pub fn has_records(&self) -> bool {
@@ -42,7 +42,7 @@ impl FlushMeasurement {
         durability: Durability,
         outcome: &Result<AppendResult, LogError>,
     ) {
-        let Self { since, queued_at, records, bytes, traces } = self;
+        let Self { started_at: since, queued_at, records, bytes, traces } = self;
         let metrics = &plan.metrics;
         let now = plan.clock.monotonic();
         match outcome {
@@ -52,7 +52,7 @@ impl FlushMeasurement {
                 metrics.flushes().bytes.observe(bytes);
                 metrics.flushes().records.observe(records);
                 metrics.appended_records.add(records);
-                if now > queued_at + STALL {
+                if now > queued_at + STALL_THRESHOLD {
                     plan.io_pool.background().record_slow_flush(now - queued_at);
                 }
             }

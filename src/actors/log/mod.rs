@@ -167,7 +167,7 @@ pub struct LogActor {
     /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,
     /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
-    pub(crate) is_over: Arc<AtomicBool>,
+    pub(crate) is_stopped: Arc<AtomicBool>,
     pub(crate) history: HistoryRunner,
 }
 
@@ -176,9 +176,9 @@ impl LogActor {
     pub fn new(context: &mut Context<Self>, env: ActorEnv<Self>, plan: Arc<LogPlan>) -> Self {
         let raft = AttachedRaftAddr::default();
         let log = env.addr(context);
-        let is_over = Arc::<AtomicBool>::default();
+        let is_stopped = Arc::<AtomicBool>::default();
         let reports =
-            ReportRecipients { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
+            ReportRecipients { log, raft: Arc::clone(&raft), is_stopped: Arc::clone(&is_stopped) };
         let config = plan.config();
         let history = HistoryRunner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);
@@ -192,7 +192,7 @@ impl LogActor {
             is_retaining: false,
             is_retention_due: false,
             request_poll: None,
-            is_over,
+            is_stopped,
             history,
         }
     }
@@ -246,7 +246,7 @@ impl LogActor {
     fn fail(&mut self, reason: String, disposition: Disposition, context: &mut Context<Self>) {
         self.plan.published.mark_not_serving(&reason);
         self.env.fail(reason, disposition);
-        self.is_over.store(true, Ordering::SeqCst);
+        self.is_stopped.store(true, Ordering::SeqCst);
         self.jobs = None;
         context.stop();
     }
@@ -255,7 +255,7 @@ impl LogActor {
 impl Drop for LogActor {
     /// Cancels the actor's background work before the log is closed. The log closes when the `jobs` field is dropped.
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.is_stopped.store(true, Ordering::SeqCst);
     }
 }
 

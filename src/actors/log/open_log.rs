@@ -11,11 +11,11 @@ use super::config::LogConfig;
 use super::idle::IdleStep;
 use super::jobs::{LogJob, QueuedJob, Report};
 use super::plan::{CounterGuard, LogPlan};
-use super::pool::PoolSlot;
+use super::pool::PoolThreadHandle;
 use super::queue::{LogJobQueue, NextLogStep};
 use super::rounds::JournalRoundWaiter;
 use super::saved::{read_hard_state, recover_producers};
-use super::worker::{LogWorkerFailure, Worker};
+use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::HistorySession;
 use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered};
@@ -32,11 +32,11 @@ use std::time::Duration;
 const FENCE_WAIT: Duration = Duration::from_secs(5);
 /// The free space, beyond what its rejected append needed, that a log with `Priority::Freeing` waits for on a full
 /// disk. The margin is small because such a log may use the whole disk reserve.
-const FREEING_RESUME_BYTES: u64 = 64 << 10;
+const RESERVE_RESUME_BYTES: u64 = 64 << 10;
 
 /// An open log and its state.
 pub(crate) struct OpenLog {
-    pub worker: Arc<Worker>,
+    pub worker: Arc<LogWorker>,
     pub plan: Arc<LogPlan>,
     /// The version of the configuration under which the actor scheduled the current job.
     pub config: Arc<LogConfig>,
@@ -64,9 +64,9 @@ impl OpenLog {
         mut self: Box<Self>,
         queue: &Arc<LogJobQueue>,
         is_idle: bool,
-        slot: &mut PoolSlot<'_>,
+        slot: &mut PoolThreadHandle<'_>,
     ) {
-        let _at_work = self.plan.count_thread(); // dropped after everything else that the thread holds
+        let _thread_guard = self.plan.count_thread(); // dropped after everything else that the thread holds
         Arc::clone(&self.worker).run(move || {
             if self.staged.is_some() {
                 slot.may_block();
@@ -83,7 +83,7 @@ impl OpenLog {
     pub(super) fn run(
         mut self: Box<Self>,
         queue: &Arc<LogJobQueue>,
-        slot: &mut PoolSlot<'_>,
+        slot: &mut PoolThreadHandle<'_>,
     ) -> Result<(), LogWorkerFailure> {
         while self.staged.is_none() {
             if self.sync_due_in().is_some_and(|wait| wait.is_zero()) {
@@ -106,8 +106,8 @@ impl OpenLog {
             }
         }
         let pool = Arc::clone(&self.plan.io_pool);
-        let at_work = self.plan.count_thread();
-        pool.join_round(JournalRoundWaiter { log: self, queue: Arc::clone(queue), at_work });
+        let thread_guard = self.plan.count_thread();
+        pool.join_round(JournalRoundWaiter { log: self, queue: Arc::clone(queue), thread_guard });
         Ok(())
     }
 
@@ -129,7 +129,10 @@ impl OpenLog {
         queue.park(self, idle);
     }
 
-    pub fn begin(worker: Worker, fence: &mut Option<FenceToken>) -> Result<Self, LogWorkerFailure> {
+    pub fn begin(
+        worker: LogWorker,
+        fence: &mut Option<FenceToken>,
+    ) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let waits = plan.published.flush_wait();
         let fence = match fence {
@@ -159,7 +162,7 @@ impl OpenLog {
         }
     }
 
-    fn recover(worker: Worker, fence: FenceToken) -> Result<Self, LogWorkerFailure> {
+    fn recover(worker: LogWorker, fence: FenceToken) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let config = Arc::clone(&worker.first_config);
         let open = plan.count_open();
@@ -227,17 +230,17 @@ impl OpenLog {
         &mut self,
         mut queued: QueuedJob,
         is_overtaken: bool,
-        slot: &mut PoolSlot<'_>,
+        slot: &mut PoolThreadHandle<'_>,
     ) -> Result<(), LogWorkerFailure> {
         if queued.always_blocks() {
             slot.may_block();
         }
         let recorder = Arc::clone(&self.worker.recorder);
-        let counted = queued.counted.take();
-        let queued_at = queued.since();
+        let pending_guard = queued.pending_guard.take();
+        let queued_at = queued.queued_at();
         let (job, _handled) = queued.begin(&recorder);
         match job {
-            LogJob::Append(append) => self.append(append, queued_at, counted, slot)?,
+            LogJob::Append(append) => self.append(append, queued_at, pending_guard, slot)?,
             LogJob::Wait(_) if is_overtaken => {}
             LogJob::Wait(_) => self.worker.reports.to_raft(WaitOver),
             LogJob::Sync => self.sync_segment()?,
@@ -245,7 +248,7 @@ impl OpenLog {
                 // Wait for more space than the rejected append needed, or the next append would find the disk full
                 // again.
                 let free_bytes = match self.plan.shared.priority {
-                    Priority::Freeing => needed_bytes + FREEING_RESUME_BYTES,
+                    Priority::Freeing => needed_bytes + RESERVE_RESUME_BYTES,
                     _ => self.plan.options.reserve_free_bytes + needed_bytes.max(RESUME_BYTES),
                 };
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));

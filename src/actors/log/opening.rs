@@ -2,9 +2,9 @@
 
 use super::open_log::OpenLog;
 use super::plan::{CounterGuard, LogPlan};
-use super::pool::{IoTask, PoolSlot};
+use super::pool::{IoTask, PoolThreadHandle};
 use super::queue::{self, LogJobQueue, LogJobSender};
-use super::worker::{ReportRecipients, ResourceShortage, Worker};
+use super::worker::{LogWorker, ReportRecipients, ResourceShortage};
 use super::{LogActor, LogConfig};
 use crate::partition::published::Phase;
 use duramen_guards::OpenFiles;
@@ -31,9 +31,9 @@ pub(super) fn start(
     waits.set(Wait::Recovery, &*plan.clock);
     let (sender, jobs) = queue::channel(&recorder, &plan, config.durability);
     let io_pool = Arc::clone(&plan.io_pool);
-    let at_work = plan.count_thread();
-    let worker = Worker { plan, first_config: config, env: env.clone(), reports, recorder };
-    let opening = OpenLogTask { at_work, worker, jobs, fence: None, shortage: None };
+    let thread_guard = plan.count_thread();
+    let worker = LogWorker { plan, first_config: config, env: env.clone(), reports, recorder };
+    let opening = OpenLogTask { thread_guard, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
         panic!("cannot start a thread that opens the log: {error}");
@@ -43,8 +43,8 @@ pub(super) fn start(
 
 /// A pool task that opens a log.
 pub(super) struct OpenLogTask {
-    at_work: CounterGuard,
-    worker: Worker,
+    thread_guard: CounterGuard,
+    worker: LogWorker,
     jobs: Arc<LogJobQueue>,
     /// The fence token from an earlier attempt to open the log. It is kept because each instance of the log actor can
     /// obtain a token only once.
@@ -66,7 +66,7 @@ impl OpenLogTask {
 
     /// Opens the log and executes its queued jobs. If the process has too many files open or the disk is full, returns
     /// the task so that the pool can retry it.
-    pub fn run(self, files: &OpenFiles, slot: &mut PoolSlot<'_>) -> Option<Self> {
+    pub fn run(self, files: &OpenFiles, slot: &mut PoolThreadHandle<'_>) -> Option<Self> {
         if self.jobs.is_closed() {
             return None;
         }
@@ -77,7 +77,7 @@ impl OpenLogTask {
         {
             return Some(self);
         }
-        let Self { at_work, worker, jobs, mut fence, .. } = self;
+        let Self { thread_guard, worker, jobs, mut fence, .. } = self;
         let admitted = files.admit_log(plan.clock.monotonic());
         let mut shortage = admitted.is_none().then_some(ResourceShortage::Files);
         let mut reason = String::new();
@@ -104,6 +104,6 @@ impl OpenLogTask {
         };
         plan.published.set_phase(Phase::Unopened { reason });
         plan.published.flush_wait().set(wait, &*plan.clock);
-        Some(Self { at_work, worker, jobs, fence, shortage })
+        Some(Self { thread_guard, worker, jobs, fence, shortage })
     }
 }

@@ -60,8 +60,8 @@ pub struct SharedLogState {
     /// The flight recorder that keeps the log's recent jobs for debugging.
     recorder: OnceLock<Arc<Recorder>>,
     threads: Arc<AtomicUsize>,
-    open: Arc<AtomicUsize>,
-    in_use: Arc<AtomicUsize>,
+    open_count: Arc<AtomicUsize>,
+    in_use_count: Arc<AtomicUsize>,
     /// The log's key in the journal, or `None` if it never uses the journal.
     pub(super) journal_key: Option<LogKey>,
     /// The resources for handling old records, which all replicas on the node share.
@@ -119,17 +119,17 @@ impl LogPlan {
 
     /// Counts the log as open until the returned value is dropped.
     pub(crate) fn count_open(&self) -> CounterGuard {
-        CounterGuard::increment(&self.shared.open)
+        CounterGuard::increment(&self.shared.open_count)
     }
 
     /// Counts the log as recently written until the returned value is dropped.
     pub(super) fn count_in_use(&self) -> CounterGuard {
-        CounterGuard::increment(&self.shared.in_use)
+        CounterGuard::increment(&self.shared.in_use_count)
     }
 
     /// True when the log is open, and has nothing to do until its next job.
     pub fn is_at_rest(&self) -> bool {
-        let SharedLogState { open, in_use, .. } = &self.shared;
+        let SharedLogState { open_count: open, in_use_count: in_use, .. } = &self.shared;
         let is_idle = in_use.load(Ordering::Acquire) == 0;
         is_idle && self.has_no_thread() && open.load(Ordering::Acquire) > 0
     }
@@ -142,6 +142,6 @@ impl LogPlan {
     pub fn is_closed(&self) -> bool {
         // Check the thread count first. In the other order, a thread could open the log and finish between the two
         // checks, and the log would appear closed.
-        self.has_no_thread() && self.shared.open.load(Ordering::Acquire) == 0
+        self.has_no_thread() && self.shared.open_count.load(Ordering::Acquire) == 0
     }
 }

@@ -37,33 +37,33 @@ pub(super) enum IoTask {
     /// Execute the queued jobs of an open log, or close the log if its actor has stopped.
     Run {
         queue: Arc<LogJobQueue>,
-        rank: IoTaskPriority,
+        priority: IoTaskPriority,
     },
 }
 
 impl IoTask {
-    fn rank(&self) -> IoTaskPriority {
+    fn priority(&self) -> IoTaskPriority {
         match self {
             Self::Open(opening) if opening.is_urgent() => IoTaskPriority::Controller,
             Self::Run { queue, .. } if queue.is_urgent => IoTaskPriority::Controller,
-            Self::Run { rank, .. } => *rank,
+            Self::Run { priority, .. } => *priority,
             Self::Open(_) => IoTaskPriority::Other,
         }
     }
 }
 
 /// A worker thread's handle to the pool, through which it declares that it may block.
-pub(super) struct PoolSlot<'a> {
+pub(super) struct PoolThreadHandle<'a> {
     pool: &'a Arc<IoPool>,
-    counted: RunningEpoch,
+    epoch: RunningEpoch,
 }
 
-impl PoolSlot<'_> {
+impl PoolThreadHandle<'_> {
     /// Declares that this thread is about to block on the disk, so that the pool hands other logs to another thread.
     pub fn may_block(&mut self) {
-        if self.counted.is_running() {
+        if self.epoch.is_running() {
             let mut state = self.pool.state.lock();
-            let action = state.may_block(&mut self.counted, timers::now());
+            let action = state.may_block(&mut self.epoch, timers::now());
             // `act` fails only if the pool has no thread at all, and this code runs on a pool thread.
             let _ = self.pool.act(state, action);
         }
@@ -79,7 +79,7 @@ impl fmt::Debug for IoPool {
 
 impl Drop for IoPool {
     fn drop(&mut self) {
-        self.timers.end();
+        self.timers.stop();
     }
 }
 
@@ -132,10 +132,10 @@ impl IoPool {
     /// # Errors
     /// Fails if the pool has no thread and cannot start one. The task stays queued, and the pool retries later.
     pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
-        let rank = task.rank();
+        let priority = task.priority();
         let now = timers::now();
         let mut state = self.state.lock();
-        let action = state.submit(rank, task, now);
+        let action = state.submit(priority, task, now);
         self.act(state, action)
     }
 
@@ -168,11 +168,10 @@ impl IoPool {
                 drop(state);
                 self.timers.set(at, AlarmTarget::Pool(Arc::downgrade(self)));
             }
-            SchedulerAction::Start(counted) => {
+            SchedulerAction::Start(epoch) => {
                 let pool = Arc::clone(self);
                 let thread = std::thread::Builder::new();
-                if let Err(error) = thread.name("duramen-logs".into()).spawn(|| pool.work(counted))
-                {
+                if let Err(error) = thread.name("duramen-logs".into()).spawn(|| pool.work(epoch)) {
                     let action = state.on_spawn_failed(timers::now());
                     let has_thread = state.threads() > 0;
                     return self.act(state, action).and(if has_thread {
@@ -186,18 +185,20 @@ impl IoPool {
         Ok(())
     }
 
-    fn work(self: Arc<Self>, counted: RunningEpoch) {
-        let mut slot = PoolSlot { pool: &self, counted };
-        while let Some(work) = self.next(&mut slot.counted) {
+    fn work(self: Arc<Self>, epoch: RunningEpoch) {
+        let mut slot = PoolThreadHandle { pool: &self, epoch };
+        while let Some(work) = self.next(&mut slot.epoch) {
             match work {
                 PoolWorkItem::Task(IoTask::Open(opening)) => {
                     slot.may_block();
                     if let Some(short) = opening.run(&self.files, &mut slot) {
                         let task = IoTask::Open(Box::new(short));
-                        self.state.lock().defer(task.rank(), task, timers::now());
+                        self.state.lock().defer(task.priority(), task, timers::now());
                     }
                 }
-                PoolWorkItem::Task(IoTask::Run { queue, rank }) => queue.run(rank, &mut slot),
+                PoolWorkItem::Task(IoTask::Run { queue, priority }) => {
+                    queue.run(priority, &mut slot)
+                }
                 PoolWorkItem::Round(logs) => {
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
@@ -210,12 +211,12 @@ impl IoPool {
     /// Waits for the next unit of work. Returns `None` if the thread should exit.
     fn next(
         self: &Arc<Self>,
-        counted: &mut RunningEpoch,
+        epoch: &mut RunningEpoch,
     ) -> Option<PoolWorkItem<IoTask, JournalRoundWaiter>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();
-            if let Some((work, action)) = state.next(counted, std::thread::current, now) {
+            if let Some((work, action)) = state.next(epoch, std::thread::current, now) {
                 // `act` fails only if the pool has no thread at all, and this code runs on a pool thread.
                 let _ = self.act(state, action);
                 return Some(work);
@@ -225,10 +226,10 @@ impl IoPool {
             loop {
                 MutexGuard::unlocked(&mut state, || std::thread::park_timeout(until - now));
                 now = timers::now();
-                match state.on_wakeup(counted, |idle| idle.id() == me, until <= now) {
+                match state.on_wakeup(epoch, |idle| idle.id() == me, until <= now) {
                     WakeupAction::Sleep => {}
                     WakeupAction::Work => break,
-                    WakeupAction::End => return None,
+                    WakeupAction::Exit => return None,
                 }
             }
         }

@@ -4,7 +4,7 @@
 use super::jobs::{LogJob, QueuedJob};
 use super::open_log::OpenLog;
 use super::plan::LogPlan;
-use super::pool::{IoPool, IoTask, PoolSlot};
+use super::pool::{IoPool, IoTask, PoolThreadHandle};
 use super::scheduler::IoTaskPriority;
 use super::timers::{self, AlarmTarget};
 use duramen_model::Durability;
@@ -36,12 +36,12 @@ pub(super) struct LogJobQueue {
 struct LogJobQueueState {
     jobs: VecDeque<QueuedJob>,
     /// Whether the log actor has stopped.
-    is_over: bool,
+    is_closed: bool,
     /// The open log, while no thread is working on it and it is not waiting for a journal sync.
     parked: Option<Box<OpenLog>>,
     /// Whether a pool task for this log is already queued. The first element is for [`IoTaskPriority::Awaited`], and
     /// the second for [`IoTaskPriority::Other`].
-    is_called: [bool; 2],
+    is_scheduled: [bool; 2],
     /// The time at which the parked log needs a thread for its idle work.
     idle_until: Option<Instant>,
     /// The time of this log's earliest pending alarm. Alarms cannot be cancelled, so one may fire before any work is
@@ -87,7 +87,7 @@ pub(super) fn channel(
 impl LogJobQueueState {
     /// Returns the deadline of a `Wait` job that is still waiting. Queueing any other job ends the wait early.
     fn waits_until(&self) -> Option<Instant> {
-        if self.jobs.len() != 1 || self.is_over {
+        if self.jobs.len() != 1 || self.is_closed {
             return None;
         }
         let only = self.jobs.front()?;
@@ -107,22 +107,22 @@ impl LogJobQueue {
             Some(job) => {
                 NextLogStep::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append))
             }
-            None if state.is_over => NextLogStep::Close,
+            None if state.is_closed => NextLogStep::Close,
             None => NextLogStep::Nothing,
         }
     }
 
     /// Whether the log actor has stopped.
     pub fn is_closed(&self) -> bool {
-        self.state.lock().is_over
+        self.state.lock().is_closed
     }
 
     /// Does the parked log's pending work on the calling pool thread. There may be none left, because a pool task of
     /// another priority may have run first.
-    pub fn run(self: Arc<Self>, rank: IoTaskPriority, slot: &mut PoolSlot<'_>) {
+    pub fn run(self: Arc<Self>, priority: IoTaskPriority, slot: &mut PoolThreadHandle<'_>) {
         let mut state = self.state.lock();
-        state.is_called[usize::from(rank == IoTaskPriority::Other)] = false;
-        let has_work = !state.jobs.is_empty() || state.is_over;
+        state.is_scheduled[usize::from(priority == IoTaskPriority::Other)] = false;
+        let has_work = !state.jobs.is_empty() || state.is_closed;
         let is_idle = !has_work && state.idle_until.is_some_and(|until| until <= timers::now());
         match state.parked.take_if(|_| has_work || is_idle) {
             Some(parked) => {
@@ -164,17 +164,17 @@ impl LogJobQueue {
     ) -> std::io::Result<()> {
         let Some(log) = &state.parked else { return Ok(()) };
         let waits_until = state.waits_until();
-        if is_due || state.is_over || !state.jobs.is_empty() && waits_until.is_none() {
+        if is_due || state.is_closed || !state.jobs.is_empty() && waits_until.is_none() {
             let is_awaited = log.staged.is_some() || state.jobs.iter().any(QueuedJob::is_awaited);
-            let rank = if is_awaited { IoTaskPriority::Awaited } else { IoTaskPriority::Other };
+            let priority = if is_awaited { IoTaskPriority::Awaited } else { IoTaskPriority::Other };
             if std::mem::replace(
-                &mut state.is_called[usize::from(rank == IoTaskPriority::Other)],
+                &mut state.is_scheduled[usize::from(priority == IoTaskPriority::Other)],
                 true,
             ) {
                 return Ok(());
             }
             drop(state);
-            return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), rank });
+            return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), priority });
         }
         let until = waits_until.or(state.idle_until);
         if let Some(until) = until.filter(|until| state.alarm_at.is_none_or(|at| *until < at)) {
@@ -208,8 +208,8 @@ impl LogJobSender {
 
     pub fn send(&self, job: LogJob) {
         let is_counted = self.may_share_syncs && job.has_records();
-        let counted = is_counted.then(|| self.queue.io_pool.rounds.count_append());
-        let queued = QueuedJob::new(job, &self.mailbox, counted);
+        let pending_guard = is_counted.then(|| self.queue.io_pool.rounds.count_append());
+        let queued = QueuedJob::new(job, &self.mailbox, pending_guard);
         let mut state = self.queue.state.lock();
         // A failed log never executes this job. That is harmless, because the failure also stops the log actor.
         state.jobs.push_back(queued);
@@ -223,7 +223,7 @@ impl LogJobSender {
 impl Drop for LogJobSender {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
-        state.is_over = true;
+        state.is_closed = true;
         // If no thread can be started to close the log, crash recovery runs when the log is next opened.
         let _ = self.queue.schedule(state, false);
     }

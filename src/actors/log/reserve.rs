@@ -64,8 +64,8 @@ impl OpenLog {
     /// Returns the priority with which votes, Raft's own entries and transaction markers may use the disk reserve. A
     /// partition that can free space gets a higher priority, so that other partitions cannot use up the space it needs.
     fn priority_of_commits(&self) -> Priority {
-        let settled = self.plan.published.settled();
-        let has_open_transaction = settled.stable < settled.high_watermark;
+        let bounds = self.plan.published.settled();
+        let has_open_transaction = bounds.stable < bounds.high_watermark;
         let frees = self.plan.shared.priority == Priority::Freeing
             || has_open_transaction
             || self.can_free_space();

@@ -41,9 +41,9 @@ impl OpenLog {
         if let Some(removal) = plan.removal
             && !self.cold.is_held()
         {
-            done.wanted = self.remove_old(removal)?;
+            done.retention_target = self.remove_old(removal)?;
         } else {
-            done.is_held = true;
+            done.is_held_by_backup = true;
         }
         if self.log.needs_journal() {
             // Sync entries that are durable only in the journal, because a checkpoint covers only synced segments.
@@ -53,7 +53,7 @@ impl OpenLog {
             let written = self.log.checkpoint();
             self.unless_fatal(written, "no checkpoint written")?;
         }
-        if !done.is_held {
+        if !done.is_held_by_backup {
             self.prepare_compaction(plan, &mut done)?;
         }
         let first_index = self.log.first_index();
@@ -90,11 +90,11 @@ impl OpenLog {
             self.unless_fatal(closed, "records that no service needs stay on disk")?;
         }
         // Avoid `Log::retain` if there are cold files, because it would leave a gap between them and the segments.
-        let has_cold = removal.is_passing || !self.cold.store.view().is_empty();
+        let has_cold = removal.is_compacting || !self.cold.store.view().is_empty();
         let retained = match needed_from.min(committed) {
             _ if has_cold => self.release_to_cold(committed),
             Offset(0) if removal.applies_limits => {
-                self.retain_segments(committed, removal.granted, &mut wanted)
+                self.retain_segments(committed, removal.uploaded_before, &mut wanted)
             }
             needed_from => self.log.release(needed_from),
         };

@@ -21,7 +21,7 @@ use std::time::Duration;
 pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
 /// The number of appends that keep using the journal after two logs last appended concurrently. This avoids switching
 /// back and forth, which is costly because a segment's first sync after a period of using the journal is slow.
-const STAY_APPENDS: u32 = 32;
+const STICKY_APPENDS: u32 = 32;
 
 /// The pool's link to the journal actor: the actor's address, and the flight recorder for the journal's sync rounds.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct JournalRounds {
     pub host: ArcSwapOption<JournalHost>,
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
-    stay: AtomicU32,
+    sticky_appends_left: AtomicU32,
     /// Whether a sync round has panicked. If so, no append uses the journal until the journal actor has restarted.
     has_panicked: AtomicBool,
 }
@@ -57,17 +57,17 @@ impl JournalRounds {
     }
 
     /// Returns whether an append should use the journal. Sharing a sync pays off only while several logs are busy, so
-    /// this is true for concurrent appends, and for `STAY_APPENDS` appends afterwards.
+    /// this is true for concurrent appends, and for `STICKY_APPENDS` appends afterwards.
     pub fn is_worthwhile(&self) -> bool {
         if self.has_panicked.load(Ordering::Relaxed) {
             return false;
         }
         if self.appends.load(Ordering::Relaxed) > 1 {
-            self.stay.store(STAY_APPENDS, Ordering::Relaxed);
+            self.sticky_appends_left.store(STICKY_APPENDS, Ordering::Relaxed);
             return true;
         }
         let less = |stay: u32| stay.checked_sub(1);
-        self.stay.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
+        self.sticky_appends_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
     /// Writes the staged appends of `logs` to the journal, and makes them durable with one sync. Blocks on the disk.
@@ -80,7 +80,7 @@ impl JournalRounds {
             let show = || format!("Sync({} logs, {bytes}B)", logs.len());
             recorder.begin(&Stamp::now(&**recorder.clock()), "Sync", load, show)
         });
-        let began = timers::now();
+        let started_at = timers::now();
         let files = journal.files_begun();
         let due = match duramen_supervision::contain(|| journal.sync()) {
             Ok(due) => due,
@@ -88,7 +88,7 @@ impl JournalRounds {
             Err(exit) => return self.report_panic(exit, logs),
         };
         if journal.files_begun() != files {
-            background.note(Work::JournalFile, timers::now() - began, Duration::ZERO);
+            background.note(Work::JournalFile, timers::now() - started_at, Duration::ZERO);
         }
         let is_lost = logs.iter().any(|waiting| !waiting.log.log.is_covered());
         if let Some(host) = &host
@@ -116,14 +116,14 @@ pub(super) struct JournalRoundWaiter {
     pub log: Box<OpenLog>,
     pub queue: Arc<LogJobQueue>,
     /// A guard that counts a thread as working on the log. It must be dropped after `log`.
-    pub at_work: CounterGuard,
+    pub thread_guard: CounterGuard,
 }
 
 impl JournalRoundWaiter {
     /// Completes the log's append after the journal's sync round. If the round made the append durable, reports that to
     /// the raft actor. Otherwise schedules the log on a pool thread, to sync its own segment.
     pub fn finish(self) {
-        let Self { mut log, queue, at_work } = self;
+        let Self { mut log, queue, thread_guard } = self;
         Arc::clone(&log.worker).run(move || {
             if log.log.is_covered() {
                 log.finish_staged()?;
@@ -131,6 +131,6 @@ impl JournalRoundWaiter {
             log.park(&queue);
             Ok(())
         });
-        drop(at_work);
+        drop(thread_guard);
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct Scheduler<T, L, W> {
     /// One queue per [`IoTaskPriority`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
     /// The logs that could not be opened. They are retried at `retry_at`.
-    put_off: Vec<(IoTaskPriority, T)>,
+    deferred: Vec<(IoTaskPriority, T)>,
     retry_at: Option<Instant>,
     /// The logs that are waiting for the journal's next sync round.
     round: Vec<L>,
@@ -81,14 +81,14 @@ pub(super) enum SchedulerAction<W> {
 pub(super) enum WakeupAction {
     Sleep,
     Work,
-    End,
+    Exit,
 }
 
 impl<T, L, W> Default for Scheduler<T, L, W> {
     fn default() -> Self {
         Self {
             tasks: Default::default(),
-            put_off: Vec::new(),
+            deferred: Vec::new(),
             retry_at: None,
             round: Vec::new(),
             round_since: None,
@@ -118,17 +118,22 @@ impl<T, L, W> Scheduler<T, L, W> {
     }
 
     pub fn deferred_tasks(&self) -> impl Iterator<Item = &T> {
-        self.put_off.iter().map(|(_, task)| task)
+        self.deferred.iter().map(|(_, task)| task)
     }
 
-    pub fn submit(&mut self, rank: IoTaskPriority, task: T, now: Instant) -> SchedulerAction<W> {
-        self.tasks[rank as usize].push_back((now, task));
+    pub fn submit(
+        &mut self,
+        priority: IoTaskPriority,
+        task: T,
+        now: Instant,
+    ) -> SchedulerAction<W> {
+        self.tasks[priority as usize].push_back((now, task));
         self.dispatch(now)
     }
 
     /// Schedules a task that could not complete for a retry within [`LINGER`].
-    pub fn defer(&mut self, rank: IoTaskPriority, task: T, now: Instant) {
-        self.put_off.push((rank, task));
+    pub fn defer(&mut self, priority: IoTaskPriority, task: T, now: Instant) {
+        self.deferred.push((priority, task));
         self.retry_at.get_or_insert(now + LINGER);
         self.check();
     }
@@ -210,9 +215,9 @@ impl<T, L, W> Scheduler<T, L, W> {
             Some(_) if !has_lingered => WakeupAction::Sleep,
             Some(place) => {
                 self.idle.remove(place);
-                let is_spare = self.put_off.is_empty() && self.waiting_since().is_none();
+                let is_spare = self.deferred.is_empty() && self.waiting_since().is_none();
                 self.threads -= usize::from(is_spare);
-                if is_spare { WakeupAction::End } else { WakeupAction::Work }
+                if is_spare { WakeupAction::Exit } else { WakeupAction::Work }
             }
         };
         self.check();
@@ -234,8 +239,8 @@ impl<T, L, W> Scheduler<T, L, W> {
 
     fn take(&mut self, now: Instant) -> Option<PoolWorkItem<T, L>> {
         if let Some(due) = self.retry_at.take_if(|at| *at <= now) {
-            for (rank, task) in self.put_off.drain(..) {
-                self.tasks[rank as usize].push_back((due, task));
+            for (priority, task) in self.deferred.drain(..) {
+                self.tasks[priority as usize].push_back((due, task));
             }
         }
         let is_late = self.round_since.is_some_and(|since| now > since + WAIT_MAX);
@@ -291,14 +296,17 @@ impl<T, L, W> Scheduler<T, L, W> {
             let is_served = self.waiting_since().is_none() || awake > 0 || self.has_alarm;
             [
                 (is_served, "work that waits has a thread that is awake, or an alarm"),
-                (self.put_off.is_empty() || self.threads > 0, "a thread stays for deferred tasks"),
+                (self.deferred.is_empty() || self.threads > 0, "a thread stays for deferred tasks"),
                 (
                     self.idle.len() <= self.threads && self.threads <= THREADS_MAX,
                     "threads are bounded",
                 ),
                 (self.running <= awake, "only threads that are awake count as running"),
                 (self.round.is_empty() == self.round_since.is_none(), "a round has a start time"),
-                (self.put_off.is_empty() == self.retry_at.is_none(), "deferred tasks have a timer"),
+                (
+                    self.deferred.is_empty() == self.retry_at.is_none(),
+                    "deferred tasks have a timer",
+                ),
             ]
         });
     }

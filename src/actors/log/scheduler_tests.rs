@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 enum ThreadActivity {
-    Asking,
+    RequestingWork,
     Task(u32),
     Round(Vec<u32>),
     Asleep(Instant),
@@ -19,11 +19,11 @@ struct PoolModel {
     threads: BTreeMap<usize, (RunningEpoch, ThreadActivity)>,
     started: usize,
     alarm: Option<Instant>,
-    open: BTreeSet<u32>,
+    unfinished: BTreeSet<u32>,
     hung: usize,
     has_faults: bool,
     now: Instant,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl PoolModel {
@@ -33,16 +33,16 @@ impl PoolModel {
             threads: BTreeMap::new(),
             started: 0,
             alarm: None,
-            open: BTreeSet::new(),
+            unfinished: BTreeSet::new(),
             hung: 0,
             has_faults: true,
             now: super::timers::now(),
-            chance: Chance::new(seed),
+            rng: Chance::new(seed),
         }
     }
 
     fn fault(&mut self, one_in: u64) -> bool {
-        self.has_faults && self.chance.below(one_in) == 0
+        self.has_faults && self.rng.below(one_in) == 0
     }
 
     fn act(&mut self, action: SchedulerAction<usize>) {
@@ -53,9 +53,9 @@ impl PoolModel {
                 let next = self.pool.on_spawn_failed(self.now);
                 self.act(next);
             }
-            SchedulerAction::Start(counted) => {
+            SchedulerAction::Start(epoch) => {
                 self.started += 1;
-                self.threads.insert(self.started, (counted, ThreadActivity::Asking));
+                self.threads.insert(self.started, (epoch, ThreadActivity::RequestingWork));
             }
             SchedulerAction::Alarm(at) => {
                 assert_eq!(self.alarm.replace(at), None, "one alarm at a time")
@@ -63,24 +63,24 @@ impl PoolModel {
         }
     }
 
-    fn submit(&mut self, rank: IoTaskPriority, task: u32) {
-        self.open.insert(task);
-        let action = self.pool.submit(rank, task, self.now);
+    fn submit(&mut self, priority: IoTaskPriority, task: u32) {
+        self.unfinished.insert(task);
+        let action = self.pool.submit(priority, task, self.now);
         self.act(action);
     }
 
     /// Advances the time by a random amount, and lets one simulated thread take a step.
     fn step(&mut self) {
-        self.now += Duration::from_micros(self.chance.below(2_000));
+        self.now += Duration::from_micros(self.rng.below(2_000));
         if self.alarm.take_if(|at| *at <= self.now).is_some() {
             let action = self.pool.alarm(self.now);
             self.act(action);
         }
-        let chosen = self.chance.below(self.threads.len().max(1) as u64) as usize;
+        let chosen = self.rng.below(self.threads.len().max(1) as u64) as usize;
         let Some(id) = self.threads.keys().nth(chosen).copied() else { return };
-        let (mut counted, doing) = self.threads.remove(&id).unwrap();
-        if let Some(next) = self.advance(id, &mut counted, doing) {
-            self.threads.insert(id, (counted, next));
+        let (mut epoch, activity) = self.threads.remove(&id).unwrap();
+        if let Some(next) = self.advance(id, &mut epoch, activity) {
+            self.threads.insert(id, (epoch, next));
         }
         assert_eq!(self.pool.threads(), self.threads.len());
     }
@@ -88,12 +88,12 @@ impl PoolModel {
     fn advance(
         &mut self,
         id: usize,
-        counted: &mut RunningEpoch,
-        doing: ThreadActivity,
+        epoch: &mut RunningEpoch,
+        activity: ThreadActivity,
     ) -> Option<ThreadActivity> {
-        Some(match doing {
-            ThreadActivity::Asking => {
-                let Some((work, action)) = self.pool.next(counted, || id, self.now) else {
+        Some(match activity {
+            ThreadActivity::RequestingWork => {
+                let Some((work, action)) = self.pool.next(epoch, || id, self.now) else {
                     return Some(ThreadActivity::Asleep(self.now + LINGER));
                 };
                 self.act(action);
@@ -102,44 +102,47 @@ impl PoolModel {
                     PoolWorkItem::Round(logs) => ThreadActivity::Round(logs),
                 }
             }
-            ThreadActivity::Task(task) => self.work_on(task, counted),
+            ThreadActivity::Task(task) => self.work_on(task, epoch),
             ThreadActivity::Round(logs) => {
                 assert!(
                     !self.threads.values().any(|(_, it)| matches!(it, ThreadActivity::Round(_)))
                 );
-                assert!(logs.iter().all(|log| self.open.remove(log)), "no log is in two rounds");
+                assert!(
+                    logs.iter().all(|log| self.unfinished.remove(log)),
+                    "no log is in two rounds"
+                );
                 self.pool.round_ended();
-                ThreadActivity::Asking
+                ThreadActivity::RequestingWork
             }
             ThreadActivity::Asleep(until) => {
-                match self.pool.on_wakeup(counted, |it| *it == id, until <= self.now) {
+                match self.pool.on_wakeup(epoch, |it| *it == id, until <= self.now) {
                     WakeupAction::Sleep => ThreadActivity::Asleep(until),
-                    WakeupAction::Work => ThreadActivity::Asking,
-                    WakeupAction::End => return None,
+                    WakeupAction::Work => ThreadActivity::RequestingWork,
+                    WakeupAction::Exit => return None,
                 }
             }
             ThreadActivity::Hung => ThreadActivity::Hung,
         })
     }
 
-    fn work_on(&mut self, task: u32, counted: &mut RunningEpoch) -> ThreadActivity {
-        if self.chance.below(4) == 0 {
-            let action = self.pool.may_block(counted, self.now);
+    fn work_on(&mut self, task: u32, epoch: &mut RunningEpoch) -> ThreadActivity {
+        if self.rng.below(4) == 0 {
+            let action = self.pool.may_block(epoch, self.now);
             self.act(action);
             return ThreadActivity::Task(task);
         }
         if self.fault(20) {
             self.pool.defer(IoTaskPriority::Other, task, self.now);
-        } else if self.chance.coin() {
+        } else if self.rng.coin() {
             self.pool.join_round(task, || self.now);
         } else {
-            assert!(self.open.remove(&task), "no task is done twice");
+            assert!(self.unfinished.remove(&task), "no task is done twice");
             if self.hung < THREADS_MAX / 4 && self.fault(30) {
                 self.hung += 1;
                 return ThreadActivity::Hung;
             }
         }
-        ThreadActivity::Asking
+        ThreadActivity::RequestingWork
     }
 }
 
@@ -148,21 +151,27 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
     let mut hung = 0;
     for seed in 0..200 {
         let mut world = PoolModel::new(seed);
-        let steps_between = 1 + world.chance.below(40);
+        let steps_between = 1 + world.rng.below(40);
         for task in 0..200 {
-            let rank = [IoTaskPriority::Controller, IoTaskPriority::Awaited, IoTaskPriority::Other]
-                [world.chance.below(3) as usize];
-            world.submit(rank, task);
-            (0..world.chance.below(steps_between)).for_each(|_| world.step());
+            let priority =
+                [IoTaskPriority::Controller, IoTaskPriority::Awaited, IoTaskPriority::Other]
+                    [world.rng.below(3) as usize];
+            world.submit(priority, task);
+            (0..world.rng.below(steps_between)).for_each(|_| world.step());
         }
         world.has_faults = false;
         let is_at_rest =
-            |world: &PoolModel| world.open.is_empty() && world.threads.len() == world.hung;
+            |world: &PoolModel| world.unfinished.is_empty() && world.threads.len() == world.hung;
         let has_settled = (0..50_000).any(|_| {
             world.step();
             is_at_rest(&world)
         });
-        assert!(has_settled, "seed {seed}: {:?} wait, {} threads", world.open, world.threads.len());
+        assert!(
+            has_settled,
+            "seed {seed}: {:?} wait, {} threads",
+            world.unfinished,
+            world.threads.len()
+        );
         hung += world.hung;
     }
     assert!(hung > 200, "{hung}");

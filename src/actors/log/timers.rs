@@ -39,7 +39,7 @@ struct LogTimerState {
     has_thread: bool,
     /// The time at which the thread wakes without being notified.
     wakes_at: Option<Instant>,
-    is_over: bool,
+    is_stopped: bool,
 }
 
 impl Timers {
@@ -59,15 +59,15 @@ impl Timers {
     }
 
     /// Stops the thread.
-    pub fn end(&self) {
-        self.state.lock().is_over = true;
+    pub fn stop(&self) {
+        self.state.lock().is_stopped = true;
         self.changed.notify_one();
     }
 
     fn run(&self) {
         let mut state = self.state.lock();
         let mut has_lingered = false;
-        while !(state.is_over || has_lingered && state.alarms.is_empty()) {
+        while !(state.is_stopped || has_lingered && state.alarms.is_empty()) {
             let now = now();
             let next = state.alarms.keys().next().map(|(at, _)| *at);
             has_lingered = next.is_none();

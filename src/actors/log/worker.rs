@@ -12,17 +12,17 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-impl Worker {
+impl LogWorker {
     /// Runs work for the log actor, and reports to the actor if it fails.
     pub fn run(&self, work: impl FnOnce() -> Result<(), LogWorkerFailure>) {
         let _scope = duramen_observe::enter(WorkScope::of_actor(self.recorder.path()));
-        let ended = duramen_supervision::contain(work).unwrap_or_else(|exit| {
+        let result = duramen_supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("thread of the pool {exit}");
             // Pass the panic's location and backtrace to the supervisor now, because the report below has only text.
             self.env.worker_died("thread of the pool", exit);
             Err(LogWorkerFailure { reason, disposition: Disposition::RebuildActor, shortage: None })
         });
-        if let Err(LogWorkerFailure { reason, disposition, .. }) = ended {
+        if let Err(LogWorkerFailure { reason, disposition, .. }) = result {
             self.reports.log.complete(Report::Failed { reason, disposition });
         }
     }
@@ -73,7 +73,7 @@ impl From<FenceError> for LogWorkerFailure {
 
 /// The state shared by the threads that successively work for one incarnation of the log actor.
 #[derive(Clone)]
-pub(crate) struct Worker {
+pub(crate) struct LogWorker {
     pub plan: Arc<LogPlan>,
     /// The version of the configuration with which this incarnation opens the log.
     pub first_config: Arc<LogConfig>,
@@ -87,13 +87,13 @@ pub(crate) struct Worker {
 pub(crate) struct ReportRecipients {
     pub log: InstanceAddr<LogActor>,
     pub raft: AttachedRaftAddr,
-    pub is_over: Arc<AtomicBool>,
+    pub is_stopped: Arc<AtomicBool>,
 }
 
 impl ReportRecipients {
     /// Whether the log actor has stopped.
     pub fn is_actor_stopped(&self) -> bool {
-        self.is_over.load(Ordering::SeqCst)
+        self.is_stopped.load(Ordering::SeqCst)
     }
 
     /// Reports to the raft actor, if one is attached.

@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tokio::net::UdpSocket;
 
-const GREETING: &str = "duramen/1";
+const ANNOUNCEMENT_PREFIX: &str = "duramen/1";
 /// The maximum size of an announcement, which is a single line.
 pub const BYTES_MAX: usize = 160;
 
@@ -20,20 +20,20 @@ pub struct DiscoveredNode {
 }
 
 /// Formats the announcement of a node that is searching for peers.
-pub fn announcement(found: &DiscoveredNode) -> String {
-    format!("{GREETING} {} {}", found.gossip_addr, found.uuid)
+pub fn announcement(node: &DiscoveredNode) -> String {
+    format!("{ANNOUNCEMENT_PREFIX} {} {}", node.gossip_addr, node.uuid)
 }
 
 /// Parses an announcement. Returns `None` if it is invalid, or names an address other than its sender's.
 pub fn parse_announcement(bytes: &[u8], from: SocketAddr) -> Option<DiscoveredNode> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() < BYTES_MAX)?;
     let mut parts = text.split(' ');
-    let greeting = parts.next()?;
+    let prefix = parts.next()?;
     let address = parts.next()?;
     let uuid = parts.next()?;
     let gossip_addr: SocketAddr = address.parse().ok()?;
     let is_uuid = (1..=64).contains(&uuid.len()) && uuid.bytes().all(|b| b.is_ascii_graphic());
-    let is_sound = greeting == GREETING && is_uuid && parts.next().is_none();
+    let is_sound = prefix == ANNOUNCEMENT_PREFIX && is_uuid && parts.next().is_none();
     (is_sound && gossip_addr.ip() == from.ip() && gossip_addr.port() != 0)
         .then(|| DiscoveredNode { uuid: uuid.to_owned(), gossip_addr })
 }
@@ -68,13 +68,13 @@ mod tests {
 
     #[test]
     fn an_announcement_is_read_back_and_cannot_name_another_host() {
-        let found =
+        let node =
             DiscoveredNode { uuid: "8d3c".into(), gossip_addr: "10.0.0.7:8401".parse().unwrap() };
-        let text = announcement(&found);
-        assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.7:9".parse().unwrap()), Some(found));
+        let text = announcement(&node);
+        assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.7:9".parse().unwrap()), Some(node));
         assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.8:9".parse().unwrap()), None);
         let from = "10.0.0.7:9".parse().unwrap();
-        let long = format!("{GREETING} 10.0.0.7:8401 {}", "x".repeat(200));
+        let long = format!("{ANNOUNCEMENT_PREFIX} 10.0.0.7:8401 {}", "x".repeat(200));
         for wrong in ["", "duramen/1", "duramen/2 10.0.0.7:8401 x", "duramen/1 a:1 x", &long] {
             assert_eq!(parse_announcement(wrong.as_bytes(), from), None, "{wrong}");
         }

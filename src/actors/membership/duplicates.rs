@@ -30,7 +30,7 @@ pub struct AddressConflict {
 /// The results of probing a conflict.
 #[derive(Debug, Default)]
 struct ConflictProbeCounts {
-    answered: u32,
+    responded: u32,
     missed_in_a_row: u32,
 }
 
@@ -50,38 +50,38 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
                 conflicts.entry(conflict).or_default();
             }
         }
-        let answers = join_all(conflicts.keys().map(|one| both_respond(&gossip, one))).await;
-        for ((conflict, rounds), is_answered) in conflicts.iter_mut().zip(answers) {
+        let responses = join_all(conflicts.keys().map(|one| both_respond(&gossip, one))).await;
+        for ((conflict, rounds), is_answered) in conflicts.iter_mut().zip(responses) {
             if !is_answered {
                 rounds.missed_in_a_row += 1;
                 continue;
             }
-            if rounds.answered.is_multiple_of(REPEAT_AFTER) {
+            if rounds.responded.is_multiple_of(REPEAT_AFTER) {
                 error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
                 notify_duplicate(&gossip, conflict).await;
             }
             *rounds = ConflictProbeCounts {
-                answered: rounds.answered.saturating_add(1),
+                responded: rounds.responded.saturating_add(1),
                 missed_in_a_row: 0,
             };
         }
         conflicts.retain(|conflict, rounds| {
             let is_over = rounds.missed_in_a_row >= MISSES_MAX;
-            if is_over && rounds.answered > 0 {
+            if is_over && rounds.responded > 0 {
                 info!(logger, "a node no longer runs twice"; "name" => duplicate(conflict).name);
             }
             !is_over
         });
-        let confirmed = conflicts.iter().filter(|(_, rounds)| rounds.answered > 0);
+        let confirmed = conflicts.iter().filter(|(_, rounds)| rounds.responded > 0);
         board.set_duplicates(confirmed.map(|(conflict, _)| duplicate(conflict)).collect());
     }
 }
 
 async fn both_respond(
     gossip: &Gossip,
-    AddressConflict { uuid, gossip_addrs: [one, other] }: &AddressConflict,
+    AddressConflict { uuid, gossip_addrs: [first, second] }: &AddressConflict,
 ) -> bool {
-    join(gossip.responds_to_probe(uuid, *one), gossip.responds_to_probe(uuid, *other)).await
+    join(gossip.responds_to_probe(uuid, *first), gossip.responds_to_probe(uuid, *second)).await
         == (true, true)
 }
 

@@ -28,14 +28,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-const KEEP_THE_DEAD: Duration = Duration::from_secs(24 * 3600);
+const DEAD_NODE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 const RECLAIM_AFTER: Duration = Duration::from_millis(1);
 /// The number of probe intervals between full state exchanges with another node, which make up for lost messages.
 const EXCHANGE_EVERY: u32 = 10;
 /// The timeout for broadcasting a change to this node's gossip metadata.
-const SEND_WITHIN: Duration = Duration::from_secs(2);
-const REACH_WITHIN: Duration = Duration::from_secs(3);
-const LEAVE_WITHIN: Duration = Duration::from_millis(500);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The timing of gossip, which determines how soon a node notices that another one is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,15 +47,15 @@ pub struct GossipIntervals {
     /// The time between two rounds of gossip.
     pub gossip: Duration,
     /// The time between two checks for missing nodes; also the first pause between attempts to reach them.
-    pub look: Duration,
+    pub rejoin: Duration,
 }
 
 impl GossipIntervals {
     /// Returns the timing for `addr`. Probes are more frequent on the loopback interface.
     pub fn of(addr: SocketAddr) -> Self {
         let ms = Duration::from_millis;
-        let (probe, look) = if addr.ip().is_loopback() { (500, 500) } else { (1000, 1000) };
-        Self { probe: ms(probe), probe_timeout: ms(probe / 2), gossip: ms(200), look: ms(look) }
+        let (probe, rejoin) = if addr.ip().is_loopback() { (500, 500) } else { (1000, 1000) };
+        Self { probe: ms(probe), probe_timeout: ms(probe / 2), gossip: ms(200), rejoin: ms(rejoin) }
     }
 }
 
@@ -64,43 +64,43 @@ type NoopDelegate = VoidDelegate<GossipNodeId, SocketAddr>;
 type Delegates = CompositeDelegate<
     GossipNodeId,
     SocketAddr,
-    Callbacks,
-    Callbacks,
-    Callbacks,
-    Callbacks,
-    Callbacks,
+    MemberlistCallbacks,
+    MemberlistCallbacks,
+    MemberlistCallbacks,
+    MemberlistCallbacks,
+    MemberlistCallbacks,
     NoopDelegate,
 >;
 type GossipMemberlist = Memberlist<FilteredTransport, Delegates>;
 
 /// The callbacks for memberlist, which calls them on its own tasks.
 #[derive(Clone)]
-struct Callbacks(Arc<SharedGossipState>);
+struct MemberlistCallbacks(Arc<SharedGossipState>);
 
 struct SharedGossipState {
     uuid: String,
-    gate: Arc<GossipFilter>,
+    filter: Arc<GossipFilter>,
     /// This node's encoded gossip metadata.
     meta: Mutex<Vec<u8>>,
     /// The highest generation of this node's metadata that peers have reported. It may date from before a restart.
-    generation_heard: AtomicU64,
+    reported_generation: AtomicU64,
     /// The nodes that were reported at two addresses since the last call of `take_conflicts`.
     conflicts: Mutex<BTreeSet<AddressConflict>>,
     /// The callback that tells the membership actor that the gossip state has changed.
-    noticed: Box<dyn Fn() + Send + Sync>,
+    on_change: Box<dyn Fn() + Send + Sync>,
 }
 
-impl AliveDelegate for Callbacks {
+impl AliveDelegate for MemberlistCallbacks {
     type Error = TooManyNodes;
     type Id = GossipNodeId;
     type Address = SocketAddr;
 
     async fn notify_alive(&self, peer: Arc<GossipNodeState>) -> Result<(), TooManyNodes> {
-        self.0.gate.admit(peer.id(), *peer.address())
+        self.0.filter.admit(peer.id(), *peer.address())
     }
 }
 
-impl ConflictDelegate for Callbacks {
+impl ConflictDelegate for MemberlistCallbacks {
     type Id = GossipNodeId;
     type Address = SocketAddr;
 
@@ -114,31 +114,31 @@ impl ConflictDelegate for Callbacks {
     }
 }
 
-impl EventDelegate for Callbacks {
+impl EventDelegate for MemberlistCallbacks {
     type Id = GossipNodeId;
     type Address = SocketAddr;
 
     async fn notify_join(&self, _: Arc<GossipNodeState>) {
-        (self.0.noticed)();
+        (self.0.on_change)();
     }
 
     async fn notify_leave(&self, _: Arc<GossipNodeState>) {
-        (self.0.noticed)();
+        (self.0.on_change)();
     }
 
     async fn notify_update(&self, _: Arc<GossipNodeState>) {
-        (self.0.noticed)();
+        (self.0.on_change)();
     }
 }
 
-impl NodeDelegate for Callbacks {
+impl NodeDelegate for MemberlistCallbacks {
     async fn node_meta(&self, _: usize) -> MetaBytes {
         let meta = self.0.meta.lock().clone();
         MetaBytes::try_from(meta).expect("encoding limits the metadata's size")
     }
 }
 
-impl MergeDelegate for Callbacks {
+impl MergeDelegate for MemberlistCallbacks {
     type Error = Infallible;
     type Id = GossipNodeId;
     type Address = SocketAddr;
@@ -148,7 +148,7 @@ impl MergeDelegate for Callbacks {
     async fn notify_merge(&self, peers: Arc<[GossipNodeState]>) -> Result<(), Infallible> {
         for peer in peers.iter().filter(|peer| peer.id().as_str() == self.0.uuid) {
             if let Ok(meta) = GossipMetadata::decode_checked(peer.meta().as_bytes()) {
-                self.0.generation_heard.fetch_max(meta.generation, Ordering::Relaxed);
+                self.0.reported_generation.fetch_max(meta.generation, Ordering::Relaxed);
             }
         }
         Ok(())
@@ -174,32 +174,32 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Opens the gossip ports and starts memberlist. `noticed` is called whenever the gossip state changes.
+    /// Opens the gossip ports and starts memberlist. `on_change` is called whenever the gossip state changes.
     pub async fn start(
         options: &MembershipOptions,
         uuid: String,
-        gate: GossipFilter,
+        filter: GossipFilter,
         meta: Vec<u8>,
-        noticed: Box<dyn Fn() + Send + Sync>,
+        on_change: Box<dyn Fn() + Send + Sync>,
     ) -> Result<Self, String> {
         let id = GossipNodeId::new(&uuid).map_err(|error| error.to_string())?;
-        let gate = Arc::new(gate);
+        let filter = Arc::new(filter);
         let shared = Arc::new(SharedGossipState {
             uuid,
-            gate: Arc::clone(&gate),
+            filter: Arc::clone(&filter),
             meta: Mutex::new(meta),
-            generation_heard: AtomicU64::new(0),
+            reported_generation: AtomicU64::new(0),
             conflicts: Mutex::default(),
-            noticed,
+            on_change,
         });
-        let callbacks = Callbacks(Arc::clone(&shared));
+        let callbacks = MemberlistCallbacks(Arc::clone(&shared));
         let delegates = CompositeDelegate::<GossipNodeId, SocketAddr>::new()
             .with_alive_delegate(callbacks.clone())
             .with_conflict_delegate(callbacks.clone())
             .with_event_delegate(callbacks.clone())
             .with_merge_delegate(callbacks.clone())
             .with_node_delegate(callbacks);
-        let transport = FilteredTransportOptions::new(id, options, gate);
+        let transport = FilteredTransportOptions::new(id, options, filter);
         let list = GossipMemberlist::with_delegate(delegates, transport, settings(options)).await;
         list.map(|list| Self { list, shared }).map_err(|error| error.to_string())
     }
@@ -211,7 +211,7 @@ impl Gossip {
 
     /// Returns the highest generation of this node's metadata that peers have reported, or 0 if they reported none.
     pub fn reported_generation(&self) -> u64 {
-        self.shared.generation_heard.load(Ordering::Relaxed)
+        self.shared.reported_generation.load(Ordering::Relaxed)
     }
 
     /// The nodes that were reported at a second address since the last call.
@@ -253,21 +253,21 @@ impl Gossip {
             }
             Err(error)
         };
-        let late = Err(format!("no response within {REACH_WITHIN:?}"));
-        tokio::time::timeout(REACH_WITHIN, reached).await.unwrap_or(late)
+        let late = Err(format!("no response within {SYNC_TIMEOUT:?}"));
+        tokio::time::timeout(SYNC_TIMEOUT, reached).await.unwrap_or(late)
     }
 
     /// Replaces this node's gossip metadata, and broadcasts it to the other nodes.
     pub async fn broadcast_metadata(&self, meta: Vec<u8>) -> Result<(), String> {
         *self.shared.meta.lock() = meta;
-        self.list.update_node(SEND_WITHIN).await.map_err(|error| error.to_string())
+        self.list.update_node(SEND_TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     /// Broadcasts this node's final metadata, `last`, and announces that the node is leaving. Takes at most a second.
     pub async fn leave(&self, last: Vec<u8>) -> Result<(), String> {
         // If no other node is alive, memberlist does not wait and reports no error.
-        let announced = tokio::time::timeout(LEAVE_WITHIN, self.broadcast_metadata(last)).await;
-        let left = self.list.leave(LEAVE_WITHIN).await.map_err(|error| error.to_string());
+        let announced = tokio::time::timeout(LEAVE_TIMEOUT, self.broadcast_metadata(last)).await;
+        let left = self.list.leave(LEAVE_TIMEOUT).await.map_err(|error| error.to_string());
         left.and(announced.unwrap_or_else(|late| Err(late.to_string())))
     }
 
@@ -296,14 +296,14 @@ impl Drop for Gossip {
 }
 
 fn settings(options: &MembershipOptions) -> memberlist::Options {
-    let GossipIntervals { probe, probe_timeout, gossip, .. } = options.pace;
+    let GossipIntervals { probe, probe_timeout, gossip, .. } = options.intervals;
     let mut settings = memberlist::Options::lan()
         .with_probe_interval(probe)
         .with_probe_timeout(probe_timeout)
         .with_gossip_interval(gossip)
         .with_push_pull_interval(probe * EXCHANGE_EVERY)
         .with_suspicion_max_timeout_mult(2)
-        .with_gossip_to_the_dead_time(KEEP_THE_DEAD)
+        .with_gossip_to_the_dead_time(DEAD_NODE_RETENTION)
         .with_dead_node_reclaim_time(RECLAIM_AFTER)
         .with_timeout(options.message_timeout)
         .with_label(label());

@@ -40,8 +40,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The delay before gossip starts, so that it does not slow down the first client requests after node startup.
-const BEGIN_AFTER: Duration = Duration::from_millis(20);
-const FOUND_MAX: usize = 8;
+const START_DELAY: Duration = Duration::from_millis(20);
+const DISCOVERED_MAX: usize = 8;
 
 /// Returns the gossip actor's restart policy: always restart, with growing backoff. The actor holds no state that
 /// matters.
@@ -80,21 +80,21 @@ pub struct MembershipActor {
     gossip: Option<Arc<Gossip>>,
     /// The latest gossip metadata of this node.
     own_meta: GossipMetadata,
-    is_noticed: Arc<AtomicBool>,
+    is_change_pending: Arc<AtomicBool>,
     /// Whether no other node is seen. Read by the task that announces this node.
     is_alone: Arc<AtomicBool>,
-    found: Vec<DiscoveredNode>,
+    discovered: Vec<DiscoveredNode>,
     attempt: ContactAttempts,
     /// The nodes whose gossip metadata is ignored, and about which a message has already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
-    ending: LeavePhase,
+    leave_phase: LeavePhase,
 }
 
 /// The attempts to reach other nodes, or to start gossip.
 #[derive(Debug, Default)]
 struct ContactAttempts {
-    is_under_way: bool,
+    is_in_progress: bool,
     /// The earliest time of the next attempt, on the tree's clock.
     not_before: Duration,
     /// The number of attempts that have failed since the last success.
@@ -105,7 +105,7 @@ struct ContactAttempts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeavePhase {
-    Not,
+    Active,
     Leaving,
     Gone,
 }
@@ -136,14 +136,14 @@ impl MembershipActor {
             catalogue,
             gossip: None,
             own_meta,
-            is_noticed: Arc::default(),
+            is_change_pending: Arc::default(),
             is_alone: Arc::new(AtomicBool::new(true)),
-            found: Vec::new(),
+            discovered: Vec::new(),
             attempt: ContactAttempts::default(),
             ignored: BTreeSet::new(),
             panics_before: (options.panics)(),
             options,
-            ending: LeavePhase::Not,
+            leave_phase: LeavePhase::Active,
         }
     }
 
@@ -155,9 +155,9 @@ impl MembershipActor {
     /// one `Noticed` message.
     fn change_callback(&self, context: &Context<Self>) -> Box<dyn Fn() + Send + Sync> {
         let to_me = self.env.addr(context);
-        let is_noticed = Arc::clone(&self.is_noticed);
+        let is_change_pending = Arc::clone(&self.is_change_pending);
         Box::new(move || {
-            if !is_noticed.swap(true, Ordering::AcqRel) {
+            if !is_change_pending.swap(true, Ordering::AcqRel) {
                 to_me.complete(Noticed);
             }
         })
@@ -165,7 +165,8 @@ impl MembershipActor {
 
     /// Updates this node's gossip metadata. Returns `true` if it has changed.
     fn update_own_metadata(&mut self) -> bool {
-        let heard = self.gossip.as_ref().map_or(0, |gossip| gossip.reported_generation());
+        let reported_generation =
+            self.gossip.as_ref().map_or(0, |gossip| gossip.reported_generation());
         let catalogue = self.catalogue.borrow_and_update().clone();
         let mine = catalogue
             .nodes
@@ -180,8 +181,8 @@ impl MembershipActor {
             mine.or(known).map_or((String::new(), 0), |(cluster, number)| (cluster, number.0));
         new.cluster_id = cluster_id;
         new.node = node;
-        if heard > new.generation {
-            new.generation = heard + 1;
+        if reported_generation > new.generation {
+            new.generation = reported_generation + 1;
             new.version = 0;
         }
         let is_news = new != self.own_meta || new.version == 0;
@@ -194,15 +195,15 @@ impl MembershipActor {
 
     fn start_gossip(&mut self, context: &mut Context<Self>) {
         self.update_own_metadata();
-        self.attempt.is_under_way = true;
+        self.attempt.is_in_progress = true;
         let options = Arc::clone(&self.options);
         let uuid = self.me.uuid.clone();
         let meta = self.own_meta.encode_bounded();
-        let noticed = self.change_callback(context);
+        let on_change = self.change_callback(context);
         let clock = Arc::clone(self.env.clock());
         let logger = self.env.logger().clone();
-        let gate = GossipFilter::new(&options, self.catalogue.clone(), clock, logger);
-        let starting = async move { Gossip::start(&options, uuid, gate, meta, noticed).await };
+        let filter = GossipFilter::new(&options, self.catalogue.clone(), clock, logger);
+        let starting = async move { Gossip::start(&options, uuid, filter, meta, on_change).await };
         context.spawn(starting.into_actor(self).map(|started, actor, context| match started {
             Ok(gossip) => actor.on_gossip_started(gossip, context),
             Err(error) => {
@@ -231,15 +232,15 @@ impl MembershipActor {
         }
         let board = self.board.clone();
         let logger = self.env.logger().clone();
-        let watching = duplicates::watch(gossip, board, self.options.pace.look, logger);
+        let watching = duplicates::watch(gossip, board, self.options.intervals.rejoin, logger);
         context.spawn(watching.into_actor(self));
         self.poll_members(context);
     }
 
     /// Broadcasts this node's gossip metadata if it has changed, and reads the metadata of the other nodes.
     fn refresh(&mut self, context: &mut Context<Self>) {
-        self.is_noticed.store(false, Ordering::Release);
-        let is_here = self.gossip.is_some() && self.ending == LeavePhase::Not;
+        self.is_change_pending.store(false, Ordering::Release);
+        let is_here = self.gossip.is_some() && self.leave_phase == LeavePhase::Active;
         let is_news = is_here && self.update_own_metadata();
         if is_news && let Some(gossip) = self.gossip.clone() {
             let meta = self.own_meta.encode_bounded();
@@ -256,7 +257,7 @@ impl MembershipActor {
     }
 
     fn leave(&mut self, gossip: Arc<Gossip>, context: &mut Context<Self>) {
-        self.ending = LeavePhase::Leaving;
+        self.leave_phase = LeavePhase::Leaving;
         self.own_meta.leaves = true;
         self.own_meta.version += 1;
         let last = self.own_meta.encode_bounded();
@@ -268,7 +269,7 @@ impl MembershipActor {
             if let Err(error) = left {
                 debug!(actor.env.logger(), "could not announce leaving"; "error" => error);
             }
-            actor.ending = LeavePhase::Gone;
+            actor.leave_phase = LeavePhase::Gone;
             actor.gossip = None;
             context.stop();
         }));
@@ -280,25 +281,25 @@ impl Actor for MembershipActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         let mut catalogue = self.catalogue.clone();
-        let noticed = self.change_callback(context);
+        let on_change = self.change_callback(context);
         let changes = async move {
             while catalogue.changed().await.is_ok() {
-                noticed();
+                on_change();
             }
         };
         context.spawn(changes.into_actor(self));
-        context.run_later(BEGIN_AFTER, |actor, context| {
+        context.run_later(START_DELAY, |actor, context| {
             actor.start_gossip(context);
-            context.run_interval(actor.options.pace.look, Self::contact_missing_nodes);
+            context.run_interval(actor.options.intervals.rejoin, Self::contact_missing_nodes);
         });
     }
 
     /// Announces that this node leaves. The actor stops when that is done.
     fn stopping(&mut self, context: &mut Self::Context) -> Running {
-        match (self.ending, self.gossip.clone()) {
-            (LeavePhase::Not, Some(gossip)) => self.leave(gossip, context),
+        match (self.leave_phase, self.gossip.clone()) {
+            (LeavePhase::Active, Some(gossip)) => self.leave(gossip, context),
             (LeavePhase::Leaving, _) => {}
-            (LeavePhase::Not, None) | (LeavePhase::Gone, _) => return Running::Stop,
+            (LeavePhase::Active, None) | (LeavePhase::Gone, _) => return Running::Stop,
         }
         Running::Continue
     }
@@ -319,13 +320,13 @@ impl Handler<Announced> for MembershipActor {
         let present = self.board.now();
         let is_here = |uuid: &str| present.get(uuid).is_some_and(|p| p.seen == Seen::Alive);
         // Stop searching for nodes that gossip sees by now.
-        self.found.retain(|known| !is_here(&known.uuid));
+        self.discovered.retain(|known| !is_here(&known.uuid));
         let is_here = is_here(&found.uuid);
-        let is_known = self.found.iter().any(|known| known.gossip_addr == found.gossip_addr);
-        if !is_here && !is_known && self.found.len() < FOUND_MAX {
+        let is_known = self.discovered.iter().any(|known| known.gossip_addr == found.gossip_addr);
+        if !is_here && !is_known && self.discovered.len() < DISCOVERED_MAX {
             info!(self.env.logger(), "discovered a node"; "uuid" => &found.uuid,
                 "gossip_addr" => %found.gossip_addr);
-            self.found.push(found);
+            self.discovered.push(found);
         }
         self.contact_missing_nodes(context);
     }

@@ -24,7 +24,7 @@ pub struct MembershipOptions {
     /// The multicast group for gossip rounds. With `None`, rounds are sent to individual nodes.
     pub multicast_rounds: Option<SocketAddr>,
     /// The timing of gossip.
-    pub pace: GossipIntervals,
+    pub intervals: GossipIntervals,
     /// The limit on concurrent gossip connections. It applies separately to those whose message is being read, and to
     /// those that are being sent a response.
     pub connections_max: usize,

@@ -4,21 +4,21 @@
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-static COUNTED: AtomicU64 = AtomicU64::new(0);
+static PANIC_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the number of panics in memberlist in this process so far.
 pub fn count() -> u64 {
-    COUNTED.load(Ordering::Relaxed)
+    PANIC_COUNT.load(Ordering::Relaxed)
 }
 
 /// Installs the counting panic hook, once per process. Every panic is still passed to the previous hook.
 pub fn install_counting_hook() {
-    static WATCHED: Once = Once::new();
-    WATCHED.call_once(|| {
+    static INSTALL_HOOK: Once = Once::new();
+    INSTALL_HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             if info.location().is_some_and(|location| is_memberlist(location.file())) {
-                COUNTED.fetch_add(1, Ordering::Relaxed);
+                PANIC_COUNT.fetch_add(1, Ordering::Relaxed);
             }
             before(info);
         }));

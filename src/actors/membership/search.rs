@@ -19,7 +19,7 @@ const TRIED_AT_ONCE: usize = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
 /// The pause after reading a discovery announcement. It limits the load, because anybody on the network can send them.
-const HEARD_PAUSE: Duration = Duration::from_millis(20);
+const RECEIVE_PAUSE: Duration = Duration::from_millis(20);
 
 impl MembershipActor {
     pub(super) fn discover(
@@ -40,7 +40,7 @@ impl MembershipActor {
         let me = DiscoveredNode { uuid: self.me.uuid.clone(), gossip_addr };
         let to_me = self.env.me().clone();
         let is_alone = Arc::clone(&self.is_alone);
-        let looking = async move {
+        let discovery = async move {
             let mut every = tokio::time::interval(ANNOUNCE_EVERY);
             let mut buffer = [0; discovery::BYTES_MAX];
             loop {
@@ -60,12 +60,12 @@ impl MembershipActor {
                         {
                             debug!(logger, "an announcement was missed"; "refused" => %refused);
                         }
-                        tokio::time::sleep(HEARD_PAUSE).await;
+                        tokio::time::sleep(RECEIVE_PAUSE).await;
                     }
                 }
             }
         };
-        context.spawn(looking.into_actor(self));
+        context.spawn(discovery.into_actor(self));
     }
 
     /// Returns the addresses at which to search for nodes that gossip does not see, without duplicates.
@@ -76,7 +76,7 @@ impl MembershipActor {
         let members = catalogue.nodes.values().filter(|node| {
             node.state != NodeState::Removed && !node.gossip_addr.is_empty() && !is_here(&node.uuid)
         });
-        let found = self.found.iter().filter(|found| !is_here(&found.uuid));
+        let found = self.discovered.iter().filter(|found| !is_here(&found.uuid));
         let mut wanted: BTreeSet<String> = members.map(|node| node.gossip_addr.clone()).collect();
         wanted.extend(found.map(|found| found.gossip_addr.to_string()));
         let is_alone = self.is_alone.load(Ordering::Acquire);
@@ -103,11 +103,11 @@ impl MembershipActor {
         if (self.options.panics)() != self.panics_before {
             // Restart the actor without announcing a departure, because memberlist may be inconsistent after a panic.
             self.env.fail("gossip has panicked within its library", Disposition::RebuildActor);
-            self.ending = LeavePhase::Gone;
+            self.leave_phase = LeavePhase::Gone;
             return context.stop();
         }
-        let is_too_soon = self.attempt.is_under_way || self.now() < self.attempt.not_before;
-        if is_too_soon || self.ending != LeavePhase::Not {
+        let is_too_soon = self.attempt.is_in_progress || self.now() < self.attempt.not_before;
+        if is_too_soon || self.leave_phase != LeavePhase::Active {
             return;
         }
         let Some(gossip) = self.gossip.clone() else { return self.start_gossip(context) };
@@ -115,12 +115,12 @@ impl MembershipActor {
         if missing.is_empty() {
             return;
         }
-        self.attempt.is_under_way = true;
+        self.attempt.is_in_progress = true;
         let first = self.attempt.count * TRIED_AT_ONCE % missing.len();
-        let turn = missing.iter().cycle().skip(first).take(TRIED_AT_ONCE.min(missing.len()));
-        let turn: Vec<String> = turn.cloned().collect();
+        let addresses = missing.iter().cycle().skip(first).take(TRIED_AT_ONCE.min(missing.len()));
+        let addresses: Vec<String> = addresses.cloned().collect();
         let reaching = async move {
-            let tried = turn.into_iter().map(|address| {
+            let tried = addresses.into_iter().map(|address| {
                 let gossip = Arc::clone(&gossip);
                 async move { (gossip.sync_with(&address).await, address) }
             });
@@ -131,7 +131,7 @@ impl MembershipActor {
             for (outcome, address) in &tried {
                 actor.log_attempt(address, outcome);
             }
-            actor.found.retain(|found| {
+            actor.discovered.retain(|found| {
                 let address = found.gossip_addr.to_string();
                 !tried.iter().any(|(_, tried)| *tried == address)
             });
@@ -156,15 +156,15 @@ impl MembershipActor {
     }
 
     pub(super) fn finish_attempt(&mut self, is_done: bool) {
-        let look = self.options.pace.look;
+        let interval = self.options.intervals.rejoin;
         let failures = if is_done { 0 } else { self.attempt.failures.saturating_add(1) };
-        let policy = RetryPolicy::doubling(look, PAUSE_MAX.max(look));
+        let policy = RetryPolicy::doubling(interval, PAUSE_MAX.max(interval));
         let pause = policy.pause(failures.saturating_sub(1), 0.0);
         let count = self.attempt.count.wrapping_add(1);
         // Jitter, so that nodes that lost each other at the same time do not all retry at the same time.
         let salt = crc32c::crc32c_append(count as u32, self.me.uuid.as_bytes());
         let wait = pause.mul_f64(0.75 + f64::from(salt % 512) / 1024.0);
         let not_before = self.now() + wait;
-        self.attempt = ContactAttempts { is_under_way: false, not_before, failures, count };
+        self.attempt = ContactAttempts { is_in_progress: false, not_before, failures, count };
     }
 }

@@ -17,33 +17,33 @@ impl MembershipActor {
     /// Reads the known nodes and their metadata from gossip, and publishes them.
     pub(super) fn poll_members(&mut self, context: &mut Context<Self>) {
         // Skip this while leaving, because the other nodes then appear to be leaving too.
-        if self.ending != LeavePhase::Not {
+        if self.leave_phase != LeavePhase::Active {
             return;
         }
         let Some(gossip) = self.gossip.clone() else { return };
         let surveying = async move { gossip.known_members().await };
-        context.spawn(surveying.into_actor(self).map(|sightings, actor, context| {
-            actor.update_presence(sightings);
+        context.spawn(surveying.into_actor(self).map(|members, actor, context| {
+            actor.update_presence(members);
             actor.contact_missing_nodes(context);
         }));
     }
 
-    fn update_presence(&mut self, sightings: Vec<GossipMember>) {
+    fn update_presence(&mut self, members: Vec<GossipMember>) {
         let now = self.now();
         let known = self.board.now();
         let mut presence = Presence::new();
         let own = self.own_meta.cluster_id.clone();
-        for sighting in sightings {
-            match GossipMetadata::decode_checked(&sighting.meta) {
+        for member in members {
+            match GossipMetadata::decode_checked(&member.meta) {
                 Ok(meta) if meta.is_foreign_to(&own) => {
-                    self.ignore(&sighting, meta.foreign_cluster_message(&own))
+                    self.ignore(&member, meta.foreign_cluster_message(&own))
                 }
                 Ok(meta) => {
-                    let old = known.get(&sighting.uuid);
-                    let present = updated_presence(sighting, meta, old, now);
+                    let old = known.get(&member.uuid);
+                    let present = updated_presence(member, meta, old, now);
                     presence.insert(present.uuid.clone(), present);
                 }
-                Err(why) => self.ignore(&sighting, why),
+                Err(reason) => self.ignore(&member, reason),
             }
         }
         while presence.len() > PRESENT_MAX {
@@ -58,11 +58,11 @@ impl MembershipActor {
         self.board.tell(presence);
     }
 
-    fn ignore(&mut self, sighting: &GossipMember, why: impl std::fmt::Display) {
-        if self.ignored.len() < PRESENT_MAX && self.ignored.insert(sighting.uuid.clone()) {
+    fn ignore(&mut self, member: &GossipMember, reason: impl std::fmt::Display) {
+        if self.ignored.len() < PRESENT_MAX && self.ignored.insert(member.uuid.clone()) {
             warn!(self.env.logger(), "ignoring a node's gossip metadata";
-                "gossip_addr" => %sighting.gossip_addr, "bytes" => sighting.meta.len(),
-                "error" => %why);
+                "gossip_addr" => %member.gossip_addr, "bytes" => member.meta.len(),
+                "error" => %reason);
         }
     }
 
@@ -89,12 +89,12 @@ impl MembershipActor {
 
 /// Returns the new state of a node, given its previous state.
 fn updated_presence(
-    sighting: GossipMember,
+    member: GossipMember,
     meta: GossipMetadata,
     old: Option<&Present>,
     now: Duration,
 ) -> Present {
-    let seen = match (sighting.is_alive, meta.leaves) {
+    let seen = match (member.is_alive, meta.leaves) {
         (true, _) => Seen::Alive,
         (false, true) => Seen::Left,
         (false, false) => Seen::Dead,
@@ -106,12 +106,12 @@ fn updated_presence(
     }
     let same = old.filter(|old| old.seen == seen && old.told.generation == claim.generation);
     Present {
-        uuid: sighting.uuid,
+        uuid: member.uuid,
         node: (meta.node > 0).then_some(NodeId(meta.node)),
         cluster_id: meta.cluster_id,
         name: meta.name,
         rpc_addr: meta.rpc_addr,
-        gossip_addr: sighting.gossip_addr.to_string(),
+        gossip_addr: member.gossip_addr.to_string(),
         protocol_max: meta.protocol_max,
         labels: meta.labels,
         told: claim,

@@ -74,11 +74,11 @@ fn plan(uuid: &'static str, join: &[String]) -> GossipNodeSpec {
         key: None,
         multicast: None,
         multicast_rounds: None,
-        pace: GossipIntervals {
+        intervals: GossipIntervals {
             probe: ms(100),
             probe_timeout: ms(50),
             gossip: ms(20),
-            look: ms(50),
+            rejoin: ms(50),
         },
         connections_max: 32,
         message_bytes_max: 1 << 20,
@@ -339,7 +339,7 @@ async fn a_port_that_is_taken_is_tried_again_until_it_is_free() {
 #[tokio::test]
 async fn a_node_that_ends_while_it_suspects_a_peer_releases_its_port() {
     let slowly = |mut plan: GossipNodeSpec| {
-        plan.options.pace.probe = Duration::from_millis(500);
+        plan.options.intervals.probe = Duration::from_millis(500);
         plan
     };
     let one = start(slowly(plan("a", &[])));

@@ -36,7 +36,7 @@ const READ_BYTES: usize = 8 << 10;
 
 type Resolver = SocketAddrResolver<TokioRuntime>;
 type Layer = Tcp<TokioRuntime>;
-type Inner = NetTransport<GossipNodeId, Resolver, Layer, TokioRuntime>;
+type InnerTransport = NetTransport<GossipNodeId, Resolver, Layer, TokioRuntime>;
 type InnerStream = TcpStream<TokioRuntime>;
 type GossipTransportError = NetTransportError<Resolver>;
 
@@ -44,31 +44,31 @@ type GossipTransportError = NetTransportError<Resolver>;
 pub struct FilteredTransportOptions {
     net: NetTransportOptions<GossipNodeId, Resolver, Layer>,
     rounds: Option<SocketAddr>,
-    gate: Arc<GossipFilter>,
+    filter: Arc<GossipFilter>,
 }
 
 impl FilteredTransportOptions {
     /// Creates the options for the node `id`.
-    pub fn new(id: GossipNodeId, options: &MembershipOptions, gate: Arc<GossipFilter>) -> Self {
+    pub fn new(id: GossipNodeId, options: &MembershipOptions, filter: Arc<GossipFilter>) -> Self {
         let mut net = NetTransportOptions::new(id).with_packet_buffer_size(PACKETS_WAITING_MAX);
         net.add_bind_address(options.addr);
         if let Some(advertise) = options.advertise {
             net = net.with_advertise_address(advertise);
         }
-        Self { net, rounds: options.multicast_rounds, gate }
+        Self { net, rounds: options.multicast_rounds, filter }
     }
 }
 
 pub struct FilteredTransport {
-    inner: Inner,
+    inner: InnerTransport,
     rounds: Option<Arc<MulticastSocket>>,
-    gate: Arc<GossipFilter>,
+    filter: Arc<GossipFilter>,
     packets: PacketSubscriber<SocketAddr, Instant>,
     streams: StreamSubscriber<SocketAddr, FilteredStream>,
 }
 
 async fn forward_packets(
-    gate: Arc<GossipFilter>,
+    filter: Arc<GossipFilter>,
     come: PacketSubscriber<SocketAddr, Instant>,
     rounds: Option<Arc<MulticastSocket>>,
     go: PacketProducer<SocketAddr, Instant>,
@@ -76,27 +76,27 @@ async fn forward_packets(
     loop {
         let round = OptionFuture::from(rounds.as_deref().map(MulticastSocket::receive));
         let (packet, channel) = tokio::select! {
-            Some(packet) = round => (packet, GossipChannel::Round),
+            Some(packet) = round => (packet, GossipChannel::Multicast),
             come = come.recv() => match come {
                 Ok(packet) => (packet, GossipChannel::Packet),
                 Err(_) => return,
             },
         };
         let from = *packet.from();
-        if gate.accepts_packet(from, packet.payload(), channel).await
+        if filter.accepts_packet(from, packet.payload(), channel).await
             && go.try_send(packet).is_err()
         {
-            gate.record_rejection(GossipRefused::Rate, from);
+            filter.record_rejection(GossipRefused::Rate, from);
         }
     }
 }
 
 async fn forward_streams(
-    gate: Arc<GossipFilter>,
+    filter: Arc<GossipFilter>,
     come: StreamSubscriber<SocketAddr, InnerStream>,
     go: StreamProducer<SocketAddr, FilteredStream>,
 ) {
-    let answering = Arc::new(Semaphore::new(gate.connections_max));
+    let response_permits = Arc::new(Semaphore::new(filter.connections_max));
     let mut reading = JoinSet::new();
     let mut by_age = VecDeque::<(AbortHandle, SocketAddr)>::new();
     loop {
@@ -107,26 +107,26 @@ async fn forward_streams(
             },
             Some(_) = reading.join_next(), if !reading.is_empty() => continue,
         };
-        if !gate.accepts_connection(from.ip()) {
-            gate.record_rejection(GossipRefused::Rate, from);
+        if !filter.accepts_connection(from.ip()) {
+            filter.record_rejection(GossipRefused::Rate, from);
             continue;
         }
-        by_age.retain(|(one, _)| !one.is_finished());
-        if by_age.len() >= gate.connections_max
+        by_age.retain(|(task, _)| !task.is_finished());
+        if by_age.len() >= filter.connections_max
             && let Some((oldest, its)) = by_age.pop_front()
         {
             oldest.abort();
-            gate.record_rejection(GossipRefused::Crowded, its);
+            filter.record_rejection(GossipRefused::Crowded, its);
         }
-        let gate = Arc::clone(&gate);
-        let answering = Arc::clone(&answering);
+        let filter = Arc::clone(&filter);
+        let response_permits = Arc::clone(&response_permits);
         let go = go.clone();
-        let one = reading.spawn(async move {
+        let task = reading.spawn(async move {
             let mut stream = FilteredStream::new(stream);
-            let read = tokio::time::timeout(gate.message_timeout, stream.reader.fill(&gate));
+            let read = tokio::time::timeout(filter.message_timeout, stream.reader.fill(&filter));
             let read = read.await.unwrap_or(Err(GossipReadError::Refused(GossipRefused::Late)));
             let permit = read.and_then(|()| {
-                let permit = answering.try_acquire_owned();
+                let permit = response_permits.try_acquire_owned();
                 permit.map_err(|_| GossipReadError::Refused(GossipRefused::Crowded))
             });
             match permit {
@@ -135,13 +135,13 @@ async fn forward_streams(
                     // An error means that gossip has shut down.
                     drop(go.send(from, stream).await);
                 }
-                Err(GossipReadError::Refused(why)) => gate.record_rejection(why, from),
+                Err(GossipReadError::Refused(reason)) => filter.record_rejection(reason, from),
                 Err(GossipReadError::Lost(_)) => {
-                    gate.record_rejection(GossipRefused::Unreadable, from)
+                    filter.record_rejection(GossipRefused::Unreadable, from)
                 }
             }
         });
-        by_age.push_back((one, from));
+        by_age.push_back((task, from));
     }
 }
 
@@ -157,22 +157,22 @@ impl Transport for FilteredTransport {
 
     #[allow(clippy::disallowed_methods, reason = "ends with the transport of one gossip actor")]
     async fn new(
-        FilteredTransportOptions { net, rounds, gate }: FilteredTransportOptions,
+        FilteredTransportOptions { net, rounds, filter }: FilteredTransportOptions,
     ) -> Result<Self, GossipTransportError> {
-        let inner = Inner::new(net).await?;
+        let inner = InnerTransport::new(net).await?;
         let rounds = rounds.map(|group| MulticastSocket::open(group, *inner.advertise_address()));
         let rounds = rounds.transpose()?.map(Arc::new);
         let (packets_in, packets) = packet_stream::<Self>(PACKETS_WAITING_MAX);
         let (streams_in, streams) = promised_stream::<Self>();
         // Both tasks exit with the inner transport.
         tokio::spawn(forward_packets(
-            Arc::clone(&gate),
+            Arc::clone(&filter),
             inner.packet(),
             rounds.clone(),
             packets_in,
         ));
-        tokio::spawn(forward_streams(Arc::clone(&gate), inner.stream(), streams_in));
-        Ok(Self { inner, rounds, gate, packets, streams })
+        tokio::spawn(forward_streams(Arc::clone(&filter), inner.stream(), streams_in));
+        Ok(Self { inner, rounds, filter, packets, streams })
     }
 
     async fn resolve(&self, addr: &SocketAddr) -> Result<SocketAddr, GossipTransportError> {
@@ -208,14 +208,14 @@ impl Transport for FilteredTransport {
     async fn read(
         &self,
         _: &SocketAddr,
-        reader: &mut Reader,
+        reader: &mut FilteredReader,
     ) -> Result<usize, GossipTransportError> {
-        match reader.fill(&self.gate).await {
+        match reader.fill(&self.filter).await {
             Ok(()) => Ok(0),
             Err(GossipReadError::Lost(error)) => Err(error.into()),
-            Err(GossipReadError::Refused(why)) => {
-                let why = format!("the response was rejected ({})", why.name());
-                Err(GossipTransportError::Custom(why.into()))
+            Err(GossipReadError::Refused(reason)) => {
+                let reason = format!("the response was rejected ({})", reason.name());
+                Err(GossipTransportError::Custom(reason.into()))
             }
         }
     }
@@ -226,11 +226,11 @@ impl Transport for FilteredTransport {
         packet: Payload,
     ) -> Result<(usize, Instant), GossipTransportError> {
         if let Some(rounds) = &self.rounds
-            && self.gate.validate_bytes(packet.as_slice(), GossipChannel::Round).await.is_ok()
+            && self.filter.validate_bytes(packet.as_slice(), GossipChannel::Multicast).await.is_ok()
         {
             return Ok((rounds.send(packet.as_slice()).await?, Instant::now()));
         }
-        if !self.gate.may_respond(*addr, packet.as_slice().len()) {
+        if !self.filter.may_respond(*addr, packet.as_slice().len()) {
             // Treat the packet as lost, which gossip must tolerate anyway.
             return Ok((0, Instant::now()));
         }
@@ -277,41 +277,41 @@ enum GossipReadError {
 }
 
 impl From<GossipRefused> for GossipReadError {
-    fn from(why: GossipRefused) -> Self {
-        Self::Refused(why)
+    fn from(reason: GossipRefused) -> Self {
+        Self::Refused(reason)
     }
 }
 
 /// A gossip TCP connection, which receives one message and sends at most one.
 pub struct FilteredStream {
-    reader: Reader,
-    writer: Writer,
+    reader: FilteredReader,
+    writer: FilteredWriter,
 }
 
 impl FilteredStream {
     fn new(stream: InnerStream) -> Self {
         let (reader, writer) = stream.split();
-        let reader = Reader { inner: reader, message: Bytes::new(), is_filled: false };
-        Self { reader, writer: Writer { inner: writer, permit: None } }
+        let reader = FilteredReader { inner: reader, message: Bytes::new(), is_filled: false };
+        Self { reader, writer: FilteredWriter { inner: writer, permit: None } }
     }
 }
 
 /// The read half of a connection. It yields the message only once it is complete, and nothing after it.
-pub struct Reader {
+pub struct FilteredReader {
     inner: <InnerStream as Connection>::Reader,
     message: Bytes,
     is_filled: bool,
 }
 
-impl Reader {
-    async fn fill(&mut self, gate: &GossipFilter) -> Result<(), GossipReadError> {
+impl FilteredReader {
+    async fn fill(&mut self, filter: &GossipFilter) -> Result<(), GossipReadError> {
         if self.is_filled {
             return Ok(());
         }
         let mut bytes = BytesMut::new();
         let mut buffer = vec![0; READ_BYTES];
         let len = loop {
-            match gate.frame_len(&bytes)? {
+            match filter.frame_len(&bytes)? {
                 Some(len) if bytes.len() >= len => break len,
                 _ => {}
             }
@@ -321,7 +321,7 @@ impl Reader {
             }
         };
         bytes.truncate(len);
-        gate.validate_bytes(&bytes, GossipChannel::Stream).await?;
+        filter.validate_bytes(&bytes, GossipChannel::Stream).await?;
         self.message = bytes.freeze();
         self.is_filled = true;
         Ok(())
@@ -338,7 +338,7 @@ impl Reader {
     }
 }
 
-impl ProtoReader for Reader {
+impl ProtoReader for FilteredReader {
     async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.copy_buffered(buffer);
         self.message.advance(count);
@@ -361,12 +361,12 @@ impl ProtoReader for Reader {
 
 /// The write half of a gossip connection. It counts against the limit on concurrent responses until it is closed or
 /// dropped.
-pub struct Writer {
+pub struct FilteredWriter {
     inner: <InnerStream as Connection>::Writer,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl ProtoWriter for Writer {
+impl ProtoWriter for FilteredWriter {
     async fn close(&mut self) -> io::Result<()> {
         ProtoWriter::close(&mut self.inner).await?;
         self.permit = None;
@@ -383,10 +383,10 @@ impl ProtoWriter for Writer {
 }
 
 impl Connection for FilteredStream {
-    type Reader = Reader;
-    type Writer = Writer;
+    type Reader = FilteredReader;
+    type Writer = FilteredWriter;
 
-    fn split(self) -> (Reader, Writer) {
+    fn split(self) -> (FilteredReader, FilteredWriter) {
         (self.reader, self.writer)
     }
 

@@ -6,7 +6,7 @@ use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatche
 use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
 use duramen_api::plugins::PluginError;
-use duramen_client::wire::plugin::{PluginConnection, Verdict};
+use duramen_client::wire::plugin::{PluginConnection, PluginDecision};
 use duramen_model::released_texts::THE_PLUGIN;
 use duramen_model::{Record, TopicName};
 use parking_lot::{Mutex, MutexGuard};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// After a plugin call fails, queued requests and those that arrive within this time get the same error without a call.
 /// They then neither wait for a hung plugin one by one, nor overtake the failed request before its producer retries it.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const FAILURE_BACKOFF: Duration = Duration::from_millis(100);
 /// The time for which `duramen explain` reports a plugin failure, unless a call to that plugin succeeds sooner.
 const FAILURE_RECENT: Duration = Duration::from_secs(60);
 /// The maximum number of records in a request that goes through plugins. This bounds memory use, because a record that
@@ -48,7 +48,7 @@ pub struct Chain {
 pub struct Failure {
     at: Instant,
     error: PluginError,
-    /// Whether this failure suspends calls to the plugin for [`PAUSE`].
+    /// Whether this failure suspends calls to the plugin for [`FAILURE_BACKOFF`].
     pauses: bool,
 }
 
@@ -57,7 +57,7 @@ impl Chain {
     pub(super) async fn apply(
         &self,
         body: ProposalBody,
-        arrived: Instant,
+        arrived_at: Instant,
     ) -> Result<ProposalBody, ProduceError> {
         if self.names.is_empty() {
             return Ok(body);
@@ -66,7 +66,7 @@ impl Chain {
         let (batches, as_body): (_, fn(ValidBatches, BatchTransactionContext) -> ProposalBody) =
             match body {
                 ProposalBody::Records(mut records) => {
-                    self.transform(&mut records, arrived).await?;
+                    self.transform(&mut records, arrived_at).await?;
                     return Ok(ProposalBody::Records(records));
                 }
                 ProposalBody::Batches(batches) => {
@@ -92,7 +92,7 @@ impl Chain {
         let decoded = batch::records(batches.bytes().clone(), self.limits);
         let records: Result<_, _> = decoded.map(|item| item.map(|(_, record)| record)).collect();
         let mut records = records.map_err(invalid)?;
-        if !self.transform(&mut records, arrived).await? {
+        if !self.transform(&mut records, arrived_at).await? {
             return Ok(as_body(batches, claim));
         }
         rebuild(&batches, &records, self.limits)
@@ -104,25 +104,25 @@ impl Chain {
     async fn transform(
         &self,
         records: &mut Vec<Record>,
-        arrived: Instant,
+        arrived_at: Instant,
     ) -> Result<bool, ProduceError> {
         let mut is_changed = false;
         for name in &self.names {
-            let verdict = self.call_plugin(name, records, arrived).await;
+            let verdict = self.call_plugin(name, records, arrived_at).await;
             if let Ok(plugin) = self.plugins.get(name) {
                 count(plugin, &verdict);
             }
             match verdict {
-                Ok(Verdict::Accepted) => {}
-                Ok(Verdict::Changed(changed)) => (*records, is_changed) = (changed, true),
-                Ok(Verdict::Rejected(reason)) => {
+                Ok(PluginDecision::Accepted) => {}
+                Ok(PluginDecision::Changed(changed)) => (*records, is_changed) = (changed, true),
+                Ok(PluginDecision::Rejected(reason)) => {
                     let message = format!("{THE_PLUGIN}{name} rejects the records: {reason}");
                     return Err(ProduceError::Invalid { message });
                 }
                 Err(_) if self.skips => {}
                 Err(error) => {
                     let message = format!("nothing was stored, because {error}");
-                    return Err(ProduceError::Restarting { message, retry_after: PAUSE });
+                    return Err(ProduceError::Restarting { message, retry_after: FAILURE_BACKOFF });
                 }
             }
         }
@@ -133,16 +133,16 @@ impl Chain {
         &self,
         name: &str,
         records: &[Record],
-        arrived: Instant,
-    ) -> Result<Verdict, PluginError> {
-        let is_paused = |last: &&Failure| last.pauses && arrived < last.at + PAUSE;
+        arrived_at: Instant,
+    ) -> Result<PluginDecision, PluginError> {
+        let is_paused = |last: &&Failure| last.pauses && arrived_at < last.at + FAILURE_BACKOFF;
         if let Some(last) = self.failures().get(name).filter(is_paused) {
             return Err(last.error.clone());
         }
         let (topic, partition) = &self.place;
         let call = |to: PluginConnection| to.transform(topic.as_str(), *partition, records);
         let start_wait = if self.skips { Duration::ZERO } else { self.deadline };
-        let began = Instant::now();
+        let started_at = Instant::now();
         let verdict =
             async { self.plugins.get(name)?.call(start_wait, self.deadline, call).await }.await;
         match &verdict {
@@ -150,7 +150,7 @@ impl Chain {
             Err(error) => {
                 // If the topic skips unavailable plugins, records are stored unchecked while calls are paused. Pause
                 // only after a timeout in that case, so that one bad request cannot disable the plugin for others.
-                let pauses = !self.skips || began.elapsed() >= self.deadline;
+                let pauses = !self.skips || started_at.elapsed() >= self.deadline;
                 self.failures().insert(
                     name.into(),
                     Failure { at: Instant::now(), error: error.clone(), pauses },
@@ -174,10 +174,10 @@ impl Chain {
     }
 }
 
-fn count(plugin: &Plugin, verdict: &Result<Verdict, PluginError>) {
+fn count(plugin: &Plugin, verdict: &Result<PluginDecision, PluginError>) {
     match verdict {
-        Ok(Verdict::Accepted | Verdict::Changed(_)) => plugin.accepted.one(),
-        Ok(Verdict::Rejected(_)) => plugin.rejected.one(),
+        Ok(PluginDecision::Accepted | PluginDecision::Changed(_)) => plugin.accepted.one(),
+        Ok(PluginDecision::Rejected(_)) => plugin.rejected.one(),
         Err(_) => plugin.unavailable.one(),
     }
 }

@@ -27,7 +27,7 @@ const START_WAIT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Plugin {
     name: String,
-    answer_bytes_max: usize,
+    response_bytes_max: usize,
     server: watch::Sender<Option<PluginEndpoint>>,
     accepted: Counter,
     rejected: Counter,
@@ -58,7 +58,7 @@ impl Plugin {
     /// # Errors
     /// The address is not valid.
     pub fn attach(&self, address: String, pid: Option<u32>) -> Result<Attachment<'_>, String> {
-        let connection = PluginConnection::to(&address, self.answer_bytes_max)?;
+        let connection = PluginConnection::to(&address, self.response_bytes_max)?;
         self.server.send_replace(Some(PluginEndpoint { connection, address, pid }));
         Ok(Attachment(self))
     }
@@ -81,8 +81,8 @@ impl Plugin {
                 self.name
             ))
         })?;
-        let answer = timeout_at(until, call(connection)).await;
-        answer
+        let response = timeout_at(until, call(connection)).await;
+        response
             .unwrap_or_else(|_| Err(format!("it did not respond within {deadline:?}")))
             .map_err(failed)
     }
@@ -102,10 +102,10 @@ impl Plugins {
     }
 
     /// Adds a plugin that does not run yet.
-    pub fn add(&mut self, name: &str, answer_bytes_max: usize) -> Arc<Plugin> {
+    pub fn add(&mut self, name: &str, response_bytes_max: usize) -> Arc<Plugin> {
         let plugin = Arc::new(Plugin {
             name: name.into(),
-            answer_bytes_max,
+            response_bytes_max,
             server: watch::Sender::new(None),
             accepted: Counter::default(),
             rejected: Counter::default(),

@@ -82,7 +82,7 @@ impl PluginProgram {
             info!(self.logger, "output"; "line" => &line);
             last_line = Some(line);
         };
-        let ended = loop {
+        let result = loop {
             tokio::select! {
                 Some(line) = output.next() => {
                     if attachment.is_none() && line.parse::<SocketAddr>().is_ok() {
@@ -106,7 +106,7 @@ impl PluginProgram {
         };
         let has_started = attachment.is_some();
         drop((attachment, input));
-        group.signal(if ended.is_ok() { Signal::TERM } else { Signal::KILL });
+        group.signal(if result.is_ok() { Signal::TERM } else { Signal::KILL });
         let rest = async {
             while let Some(line) = output.next().await {
                 log(line);
@@ -116,7 +116,7 @@ impl PluginProgram {
         let _ = timeout(STOP_GRACE, rest).await;
         // The last line of output is included only if the plugin never started. Failure reasons are kept in crash
         // reports, and the output of a running plugin may contain records.
-        ended.map_err(|reason| match last_line {
+        result.map_err(|reason| match last_line {
             Some(line) if !has_started => format!("{reason}; its last line: {line}"),
             _ => reason,
         })

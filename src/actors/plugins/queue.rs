@@ -1,6 +1,6 @@
 //! Queues a partition's produce requests for the topic's plugins. The requests reach the raft actor in arrival order.
 
-use super::chain::{Chain, PAUSE};
+use super::chain::{Chain, FAILURE_BACKOFF};
 use crate::actors::raft::ProposalBody;
 use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwapOption;
@@ -18,17 +18,17 @@ pub struct PluginQueue {
     /// Takes the place of `chain` once the topic's settings have changed.
     replacement: ArcSwapOption<Chain>,
     /// The receiver of requests that arrive before the actor starts. See [`PluginQueue::open_early`].
-    early_requests: Mutex<Option<mpsc::Receiver<Request>>>,
+    early_requests: Mutex<Option<mpsc::Receiver<QueuedPluginRequest>>>,
     limits: Admission,
     free_bytes: Arc<Semaphore>,
     /// The channel to the latest incarnation of the actor.
-    requests: ArcSwapOption<mpsc::Sender<Request>>,
+    requests: ArcSwapOption<mpsc::Sender<QueuedPluginRequest>>,
 }
 
-struct Request {
+struct QueuedPluginRequest {
     body: ProposalBody,
-    arrived: Instant,
-    answer: AckSender,
+    arrived_at: Instant,
+    reply: AckSender,
     _bytes: OwnedSemaphorePermit,
 }
 
@@ -52,7 +52,7 @@ impl PluginQueue {
         *self.early_requests.lock() = Some(self.open());
     }
 
-    fn open(&self) -> mpsc::Receiver<Request> {
+    fn open(&self) -> mpsc::Receiver<QueuedPluginRequest> {
         let (sender, requests) = mpsc::channel(self.limits.messages_max);
         self.requests.store(Some(Arc::new(sender)));
         requests
@@ -86,11 +86,11 @@ impl PluginQueue {
                            (admission.messages_max, admission.bytes_max); nothing was stored";
             return Some(Err(ProduceError::Overloaded {
                 message: message.into(),
-                retry_after: PAUSE,
+                retry_after: FAILURE_BACKOFF,
             }));
         };
-        let (answer, pending) = PendingAck::channel();
-        slot.send(Request { body, arrived: Instant::now(), answer, _bytes });
+        let (reply, pending) = PendingAck::channel();
+        slot.send(QueuedPluginRequest { body, arrived_at: Instant::now(), reply, _bytes });
         Some(Ok(pending))
     }
 
@@ -99,21 +99,23 @@ impl PluginQueue {
         let early_requests = self.early_requests.lock().take();
         let mut requests = early_requests.unwrap_or_else(|| self.open());
         let mut refused: Option<(Instant, ProduceError)> = None;
-        while let Some(Request { body, arrived, answer, _bytes }) = requests.recv().await {
+        while let Some(QueuedPluginRequest { body, arrived_at, reply, _bytes }) =
+            requests.recv().await
+        {
             // Requests that were already queued must not overtake a request that the partition rejected, because its
             // producer will retry it.
-            if let Some((_, error)) = refused.as_ref().filter(|(until, _)| arrived < *until) {
-                answer.send(Err(error.clone()));
+            if let Some((_, error)) = refused.as_ref().filter(|(until, _)| arrived_at < *until) {
+                reply.send(Err(error.clone()));
                 continue;
             }
             let replacement = self.replacement.load_full();
-            match replacement.as_deref().unwrap_or(&self.chain).apply(body, arrived).await {
+            match replacement.as_deref().unwrap_or(&self.chain).apply(body, arrived_at).await {
                 Ok(body) => {
-                    if let Err(error) = partition.propose_transformed(body, answer) {
+                    if let Err(error) = partition.propose_transformed(body, reply) {
                         refused = error.retry_after().map(|after| (Instant::now() + after, error));
                     }
                 }
-                Err(error) => answer.send(Err(error)),
+                Err(error) => reply.send(Err(error)),
             }
         }
     }

@@ -9,21 +9,21 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 
 /// The time to wait for a majority to confirm leadership, as a multiple of the election timeout.
-const PATIENCE_ELECTIONS: usize = 4;
+const CONFIRM_TIMEOUT_ELECTIONS: usize = 4;
 
 impl RaftActor {
     /// Responds with the high watermark once it covers everything that any leader has acknowledged so far.
-    fn confirm(&mut self, answer: ReadIndexSender) {
+    fn confirm(&mut self, reply: ReadIndexSender) {
         let is_trusted =
             is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();
         if self.is_alone() || is_trusted {
             // The only replica needs no confirmation, because no other can have acknowledged a write. A failed send
             // only means that the caller has stopped waiting.
-            let _ = answer.send(Ok(self.plan.published.high_watermark()));
+            let _ = reply.send(Ok(self.plan.published.high_watermark()));
             return;
         }
-        let patience = self.plan.options.election_ticks * PATIENCE_ELECTIONS;
-        let Some(read) = self.reads.enqueue(answer, patience) else { return };
+        let timeout_ticks = self.plan.options.election_ticks * CONFIRM_TIMEOUT_ELECTIONS;
+        let Some(read) = self.reads.enqueue(reply, timeout_ticks) else { return };
         self.wake();
         if let Some(raft) = &mut self.raft {
             raft.read_index(read);
@@ -48,18 +48,18 @@ impl RaftActor {
             return;
         }
         if self.is_alone() {
-            return rejected.into_iter().for_each(|(answer, error)| answer.fail(error, Vec::new()));
+            return rejected.into_iter().for_each(|(reply, error)| reply.fail(error, Vec::new()));
         }
         let term = self.plan.published.leads();
-        let (answer, confirmed) = oneshot::channel();
-        self.confirm(answer);
+        let (reply, confirmed) = oneshot::channel();
+        self.confirm(reply);
         context.spawn(confirmed.into_actor(self).map(move |confirmed, actor, _| {
             let leads = term.is_some() && actor.plan.published.leads() == term;
             let is_confirmed = leads && matches!(confirmed, Ok(Ok(_)));
-            for (answer, error) in rejected {
+            for (reply, error) in rejected {
                 let message = "no majority has confirmed this leader; nothing was stored".into();
                 let unconfirmed = ProduceError::NotLeader { message, leader: None };
-                answer.fail(if is_confirmed { error } else { unconfirmed.into() }, Vec::new());
+                reply.fail(if is_confirmed { error } else { unconfirmed.into() }, Vec::new());
             }
         }));
     }
@@ -68,8 +68,8 @@ impl RaftActor {
 impl actix::Handler<ReadIndex> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, ReadIndex { answer }: ReadIndex, context: &mut Self::Context) {
-        self.confirm(answer);
+    fn handle(&mut self, ReadIndex { answer: reply }: ReadIndex, context: &mut Self::Context) {
+        self.confirm(reply);
         self.update_ticking(context);
     }
 }

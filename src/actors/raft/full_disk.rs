@@ -17,7 +17,7 @@ impl RaftActor {
     /// Whether the current tick is passed to the Raft state machine. A non-leader with a full disk ticks more slowly,
     /// so that other replicas win elections.
     pub(super) fn ticks_with_full_disk(&self) -> bool {
-        if self.full.is_none() {
+        if self.disk_full_reason.is_none() {
             return true;
         }
         let leads = self.published_role.role == Some(Role::Leader);
@@ -26,7 +26,7 @@ impl RaftActor {
 
     /// Returns an error message if this replica leads but cannot commit, because too many followers have a full disk.
     /// Such followers drop the entries that they cannot store, so without this error producers would just time out.
-    pub(super) fn why_no_majority_has_room(&self) -> Option<String> {
+    pub(super) fn full_majority_reason(&self) -> Option<String> {
         let conditions = self.plan.leadership.conditions();
         if !conditions.is_any_disk_full() || self.plan.published.uses_reserve() {
             return None;
@@ -51,7 +51,7 @@ impl RaftActor {
     /// space. Called at each tick.
     pub(super) fn hand_over_if_full(&mut self) {
         let pause_ticks = HAND_OVER_ELECTIONS * self.plan.options.election_ticks as u64;
-        if self.full.is_none() || !self.ticks.is_multiple_of(pause_ticks) {
+        if self.disk_full_reason.is_none() || !self.ticks.is_multiple_of(pause_ticks) {
             return;
         }
         let Some(raft) = self.raft.as_mut().filter(|raft| raft.role() == Role::Leader) else {

@@ -18,7 +18,7 @@ use slog::info;
 use std::time::Duration;
 
 /// The retry delay for producers while the log cannot be opened because the process has too many files open.
-const LOOK_FOR_FILES_AFTER: Duration = Duration::from_millis(250);
+const OUT_OF_FILES_RETRY_AFTER: Duration = Duration::from_millis(250);
 
 receives!(
     RaftActor: Propose, FromPeer, Committed, PeerLost, PeerFound, TargetMembersChanged, Transfer, ReadIndex, Pump,
@@ -39,10 +39,11 @@ impl RaftActor {
     pub(super) fn on_proposal_queued(&mut self, context: &mut actix::Context<Self>) {
         // Check for free disk space before rejecting the proposal. The log polls only a few times a second, so a client
         // may know that space was freed before the log does.
-        if self.full.is_some() && self.plan.published.has_awaited_space() {
+        if self.disk_full_reason.is_some() && self.plan.published.has_awaited_space() {
             self.resume_after_full_disk(context);
         }
-        if let Some(message) = self.full.clone().or_else(|| self.why_no_majority_has_room()) {
+        if let Some(message) = self.disk_full_reason.clone().or_else(|| self.full_majority_reason())
+        {
             let full = ProduceError::DiskFull { message };
             return self.propose_while_full(&full, context);
         }
@@ -51,10 +52,10 @@ impl RaftActor {
             && let Phase::Unopened { reason } = &*self.plan.published.phase()
         {
             let message = reason.clone();
-            let retry_after = LOOK_FOR_FILES_AFTER;
-            let answers =
+            let retry_after = OUT_OF_FILES_RETRY_AFTER;
+            let outcomes =
                 self.proposals.reject_pending(&ProduceError::Restarting { message, retry_after });
-            return self.record_outcomes(answers);
+            return self.record_outcomes(outcomes);
         }
         // Normally the mailbox is drained first, so that more proposals share one disk sync. Skip that if the log uses
         // the journal, which already shares one sync among many partitions.
@@ -81,7 +82,8 @@ impl RaftActor {
         let result = self.pump();
         // Pump again if only some conditional writes were handled and no append has started. The others were deferred
         // to follow an entry that was never created, so no completed append would trigger them.
-        if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditional_count())
+        if self.in_flight_append.is_none()
+            && (1..conditions).contains(&self.proposals.conditional_count())
         {
             self.queue_pump(context);
         }
@@ -170,8 +172,8 @@ impl actix::Handler<WaitOver> for RaftActor {
 
     fn handle(&mut self, _: WaitOver, context: &mut Self::Context) {
         // If the batching delay expires during a flush, do not count it for the proposals that are pending now.
-        self.waited = self.appending.is_none();
-        self.wait_asked = false;
+        self.has_lingered = self.in_flight_append.is_none();
+        self.is_linger_requested = false;
         self.queue_pump(context);
     }
 }
@@ -186,7 +188,7 @@ impl actix::Handler<SpaceReturned> for RaftActor {
 
 impl RaftActor {
     fn resume_after_full_disk(&mut self, context: &mut actix::Context<Self>) {
-        let Some(reason) = self.full.take() else { return };
+        let Some(reason) = self.disk_full_reason.take() else { return };
         self.plan.published.set_space_wait(None);
         info!(self.env.logger(), "the disk has room again"; "was" => reason);
         // Clearing the cached role makes `publish_role` publish everything again, including that the partition is

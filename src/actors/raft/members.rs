@@ -16,9 +16,9 @@ const HAND_BACK_AFTER_ELECTIONS: u64 = 2;
 ///
 /// The waves shorten a pause in franz-go's consumer. Its first request to a restarted node fails on the old connection.
 /// It then waits for a second, unless another of its partitions changes leader sooner, as happens in the next wave.
-const HAND_BACK_TURNS: u32 = 7;
+const HAND_BACK_WAVES: u32 = 7;
 /// The number of ticks between two waves of transfers to the preferred leader.
-const HAND_BACK_APART_TICKS: u64 = 2;
+const HAND_BACK_WAVE_TICKS: u64 = 2;
 
 impl RaftActor {
     /// Returns whether it is time to transfer leadership to the preferred replica `to`. The caller has already found
@@ -28,9 +28,9 @@ impl RaftActor {
         if !self.plan.post.reaches(to.node()) {
             return false;
         }
-        let turn = self.plan.group.partition().map_or(0, |(_, number)| number % HAND_BACK_TURNS);
+        let wave = self.plan.group.partition().map_or(0, |(_, number)| number % HAND_BACK_WAVES);
         let least = HAND_BACK_AFTER_ELECTIONS * self.plan.options.election_ticks as u64
-            + u64::from(turn) * HAND_BACK_APART_TICKS;
+            + u64::from(wave) * HAND_BACK_WAVE_TICKS;
         let is_to_stay = self.plan.wanted.load().contains(&self.plan.me);
         let known = self.successor.filter(|(known, _)| *known == to);
         let (_, since) = *self.successor.insert(known.unwrap_or((to, self.ticks)));
@@ -46,14 +46,14 @@ impl RaftActor {
     fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let Some(raft) = &self.raft else { return Vec::new() };
         let members = raft.membership();
-        let wanted = self.plan.wanted.load();
-        let rest = members.voters.iter().filter(|voter| !wanted.contains(voter));
+        let target_replicas = self.plan.wanted.load();
+        let rest = members.voters.iter().filter(|voter| !target_replicas.contains(voter));
         let may_stand = |one: &&ReplicaId| {
-            let is_able = **one != self.plan.me || self.full.is_none();
+            let is_able = **one != self.plan.me || self.disk_full_reason.is_none();
             let is_sick = self.condition_of(**one).must_hand_over();
             one.node() != lost && members.is_voter(**one) && is_able && !is_sick
         };
-        wanted.iter().chain(rest).filter(may_stand).copied().collect()
+        target_replicas.iter().chain(rest).filter(may_stand).copied().collect()
     }
 
     /// Returns the next membership change or leadership transfer that brings the Raft group closer to its target
@@ -70,16 +70,16 @@ impl RaftActor {
         {
             return None;
         }
-        let wanted = self.plan.wanted.load();
+        let target_replicas = self.plan.wanted.load();
         let mut progress = raft.progress();
         for member in &mut progress {
             // Treat a replica with a stalled disk as inactive. It responds to heartbeats, but cannot store entries.
             member.is_active =
                 member.is_active && !self.condition_of(member.replica).is_disk_stalled;
         }
-        match reconcile(self.plan.me, &members, &progress, raft.last(), &wanted)? {
+        match reconcile(self.plan.me, &members, &progress, raft.last(), &target_replicas)? {
             MembershipReconcileAction::Transfer(to)
-                if wanted.contains(&self.plan.me) && self.is_worse_leader(to) =>
+                if target_replicas.contains(&self.plan.me) && self.is_worse_leader(to) =>
             {
                 None
             }
@@ -138,7 +138,7 @@ impl actix::Handler<PeerLost> for RaftActor {
         let Some(raft) = &mut self.raft else { return };
         if raft.leader().is_some_and(|leader| leader.node() == node) {
             // Resume ticking if the replica was idle, so that its election timeout can expire if the leader is dead.
-            self.is_quiet = false;
+            self.is_quiesced = false;
             debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
                 "leader_node" => self.plan.name_of(node), "candidates" => ?candidates);
             raft.suspect_leader(candidates, at_once);
@@ -150,11 +150,11 @@ impl actix::Handler<PeerLost> for RaftActor {
             raft.report_unreachable(replica);
         }
         // Wake an idle leader that can no longer reach a majority. It has to tick to notice that and step down.
-        let is_there = |replica: ReplicaId| {
+        let is_reachable = |replica: ReplicaId| {
             replica == self.plan.me
                 || replica.node() != node && self.plan.post.reaches(replica.node())
         };
-        if raft.role() == Role::Leader && !members.has_majority(is_there) {
+        if raft.role() == Role::Leader && !members.has_majority(is_reachable) {
             self.wake();
         }
         self.drive();

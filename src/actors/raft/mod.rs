@@ -56,7 +56,7 @@ use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
-use proposals::{GatheredEntry, ProposalOutcomes, Proposals};
+use proposals::{GatheredEntry, ProposalOutcomes, ProposalQueue};
 use reads::PendingReadQueue;
 use replica::PublishedRole;
 use slog::{debug, info, warn};
@@ -84,10 +84,10 @@ struct PersistedEntry {
 /// The append in flight.
 #[derive(Debug)]
 pub(crate) struct InFlightAppend {
-    number: u64,
+    step_number: u64,
     hard_state: Option<Box<HardState>>,
     /// If the append resets the log, the index of the entry after which the log then starts.
-    pub(crate) installed: Option<RaftIndex>,
+    pub(crate) snapshot_index: Option<RaftIndex>,
 }
 
 #[derive(Debug)]
@@ -100,8 +100,8 @@ pub struct RaftActor {
     tail: Rc<RefCell<TailCache>>,
     /// The payloads of entries that were passed to the Raft state machine, which handles only placeholders. Each
     /// payload is rejoined with its entry when the state machine asks for that entry to be persisted.
-    staged: BTreeMap<(RaftIndex, Term), EntryPayload>,
-    pub(crate) proposals: Proposals,
+    staged_payloads: BTreeMap<(RaftIndex, Term), EntryPayload>,
+    pub(crate) proposals: ProposalQueue,
     persisted_entries: VecDeque<PersistedEntry>,
     /// The state of idempotent producers.
     pub(crate) sequences: ProducerSequenceTracker,
@@ -109,39 +109,39 @@ pub struct RaftActor {
     applied: RaftIndex,
     reads: PendingReadQueue,
     pub(crate) writes: BufferedWrites,
-    pub(crate) appending: Option<InFlightAppend>,
+    pub(crate) in_flight_append: Option<InFlightAppend>,
     resets: resets::PendingLogResets,
     /// The newest hard state known to be on disk.
     hard_state: Option<HardState>,
     /// The newest entry known to be in the log.
     last_persisted: RaftIndex,
     /// The reason for rejecting writes. It is set only while the disk is full.
-    full: Option<String>,
+    disk_full_reason: Option<String>,
     /// Whether the state machine must be rebuilt before it is used again. This is set when the only replica of a group
     /// has a full disk, because the state machine then has entries that the log rejected.
     pub(crate) needs_rebuild: bool,
     /// The role of this replica, as last published.
     published_role: PublishedRole,
-    ticking: Option<SpawnHandle>,
+    tick_timer: Option<SpawnHandle>,
     /// The time of the last tick.
-    ticked: Option<Instant>,
+    last_tick_at: Option<Instant>,
     ticks: u64,
     /// The preferred leader, and the tick since which it has been ready to take over. Only a leader sets this.
     successor: Option<(ReplicaId, u64)>,
-    /// The number of ticks for which the Raft group has been idle with its log ending at `idle_at`.
+    /// The number of ticks for which the Raft group has been idle with its log ending at `idle_index`.
     idle_ticks: usize,
-    idle_at: RaftIndex,
+    idle_index: RaftIndex,
     /// Permission to stand for election, and the tick at which it was given.
     election_permit: Option<(ElectionPermit, u64)>,
     /// Whether this replica has stopped ticking because its Raft group is idle.
-    is_quiet: bool,
+    is_quiesced: bool,
     hand_over: Option<Box<send::DeferredHandOver>>,
     hand_over_attempts: sick_node::HandOverAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerTracker,
     pump_queued: bool,
-    wait_asked: bool,
-    waited: bool,
+    is_linger_requested: bool,
+    has_lingered: bool,
 }
 
 impl RaftActor {
@@ -154,7 +154,7 @@ impl RaftActor {
         env.recorder().waits_by(published.raft_wait());
         let tail = TailCache::new(plan.options.tail_bytes_max, RaftIndex(0));
         Self {
-            proposals: Proposals::new(&plan),
+            proposals: ProposalQueue::new(&plan),
             env,
             log,
             plan,
@@ -162,32 +162,32 @@ impl RaftActor {
             followers: FollowerTracker::default(),
             view: None,
             tail: Rc::new(RefCell::new(tail)),
-            staged: BTreeMap::new(),
+            staged_payloads: BTreeMap::new(),
             persisted_entries: VecDeque::new(),
             sequences: ProducerSequenceTracker::default(),
             applied: RaftIndex(0),
             reads: PendingReadQueue::default(),
             writes: BufferedWrites::default(),
-            appending: None,
+            in_flight_append: None,
             hard_state: None,
             last_persisted: RaftIndex(0),
-            full: None,
+            disk_full_reason: None,
             needs_rebuild: false,
             resets: resets::PendingLogResets::default(),
             published_role: PublishedRole::default(),
-            ticking: None,
-            ticked: None,
+            tick_timer: None,
+            last_tick_at: None,
             ticks: 0,
             successor: None,
             idle_ticks: 0,
-            idle_at: RaftIndex(0),
+            idle_index: RaftIndex(0),
             election_permit: None,
-            is_quiet: false,
+            is_quiesced: false,
             hand_over: None,
             hand_over_attempts: sick_node::HandOverAttempts::default(),
             pump_queued: false,
-            wait_asked: false,
-            waited: false,
+            is_linger_requested: false,
+            has_lingered: false,
         }
     }
 
@@ -202,9 +202,9 @@ impl RaftActor {
     /// Returns what the actor is waiting for before it can build the next Raft entry.
     fn wait_reason(&self) -> Wait {
         match () {
-            () if self.raft.is_none() && self.full.is_none() => Wait::Recovery,
-            () if self.appending.is_some() => Wait::Flush,
-            () if self.wait_asked => Wait::Gather,
+            () if self.raft.is_none() && self.disk_full_reason.is_none() => Wait::Recovery,
+            () if self.in_flight_append.is_some() => Wait::Flush,
+            () if self.is_linger_requested => Wait::Gather,
             () => Wait::Work,
         }
     }
@@ -212,12 +212,12 @@ impl RaftActor {
     /// Combines the pending proposals into a Raft entry, unless a flush is in flight or the entry has to wait.
     fn pump(&mut self) -> Result<(), RaftError> {
         let Some(raft) = &mut self.raft else { return Ok(()) };
-        if self.appending.is_some() || self.proposals.is_empty() {
+        if self.in_flight_append.is_some() || self.proposals.is_empty() {
             return Ok(());
         }
         if raft.role() != Role::Leader {
-            let answers = self.proposals.reject_pending(&self.not_leader());
-            self.record_outcomes(answers);
+            let outcomes = self.proposals.reject_pending(&self.not_leader());
+            self.record_outcomes(outcomes);
             return Ok(());
         }
         if raft.is_handing_over() {
@@ -230,26 +230,28 @@ impl RaftActor {
             return Ok(());
         }
         // Waiting for more proposals saves no disk sync if the journal already shares each sync among many partitions.
-        match self.proposals.decide(self.waited || self.plan.published.shares_syncs()) {
+        match self.proposals.decide(self.has_lingered || self.plan.published.shares_syncs()) {
             FlushDecision::Wait => {
-                if !self.wait_asked {
-                    self.wait_asked = true;
+                if !self.is_linger_requested {
+                    self.is_linger_requested = true;
                     self.send_to_log(WaitAwhile { wait: self.proposals.wait_max() });
                 }
                 return Ok(());
             }
             // The log sends no reply to a `WaitAwhile` that an append overtakes, so the wait is cleared here.
-            FlushDecision::Go => (self.wait_asked, self.waited) = (false, false),
+            FlushDecision::Flush => (self.is_linger_requested, self.has_lingered) = (false, false),
         }
         self.wake();
         self.evaluate_conditions();
-        let (gathered, answers) = self.proposals.gather(&mut self.sequences);
-        self.record_outcomes(answers);
-        let Some(GatheredEntry { payload, requesters, handle }) = gathered else { return Ok(()) };
+        let (gathered, outcomes) = self.proposals.gather(&mut self.sequences);
+        self.record_outcomes(outcomes);
+        let Some(GatheredEntry { payload, requesters, placeholder: handle }) = gathered else {
+            return Ok(());
+        };
         let Some(raft) = &mut self.raft else { return Ok(()) };
         let term = raft.term();
         let index = raft.propose(handle)?;
-        self.staged.insert((index, term), payload);
+        self.staged_payloads.insert((index, term), payload);
         self.proposals.add_in_flight(index, requesters);
         self.drive();
         Ok(())
@@ -258,19 +260,19 @@ impl RaftActor {
     /// Executes all pending effects of the state machine.
     fn drive(&mut self) {
         while let Some(effects) = self.raft.as_mut().and_then(PartitionRaft::step) {
-            self.carry_out(effects);
+            self.apply_effects(effects);
         }
         if let Some(dropped) = self.raft.as_mut().map(PartitionRaft::take_dropped) {
             self.plan.metrics.raft_dropped.add(dropped);
         }
         // Any payload that is still staged belongs to an entry that the state machine did not accept.
-        self.staged.clear();
+        self.staged_payloads.clear();
         self.flush();
         self.release_hand_over();
         self.publish_role();
     }
 
-    fn carry_out(&mut self, effects: RaftStepEffects) {
+    fn apply_effects(&mut self, effects: RaftStepEffects) {
         let RaftStepEffects {
             number,
             hard_state,
@@ -296,7 +298,7 @@ impl RaftActor {
         }
         self.respond_to_reads();
         // A Raft step with nothing to write counts as persisted once all earlier steps are persisted.
-        if self.appending.is_none()
+        if self.in_flight_append.is_none()
             && self.writes.is_empty()
             && let Some(raft) = &mut self.raft
         {
@@ -329,7 +331,7 @@ impl RaftActor {
         let payload = match content {
             RaftEntryContent::Internal(bytes) => EntryPayload::Internal(bytes),
             RaftEntryContent::Data(_) => self
-                .staged
+                .staged_payloads
                 .remove(&(index, term))
                 .expect("a payload stays staged until the next Raft step returns its entry"),
         };
@@ -349,17 +351,21 @@ impl RaftActor {
 
     /// Starts the next flush, when none is in flight.
     fn flush(&mut self) {
-        if self.appending.is_some() || self.writes.is_empty() {
+        if self.in_flight_append.is_some() || self.writes.is_empty() {
             return;
         }
-        let BufferedWrites { number, hard_state, install, entries, .. } =
+        let BufferedWrites { step_number: number, hard_state, install, entries, .. } =
             std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
             // The append first truncates the log at this index, so the entries from there on are lost even if it fails.
             self.last_persisted = self.last_persisted.min(RaftIndex(first.index.0 - 1));
         }
-        let installed = install.as_ref().map(|install| install.start.index);
-        self.appending = Some(InFlightAppend { number, hard_state: hard_state.clone(), installed });
+        let snapshot_index = install.as_ref().map(|install| install.start.index);
+        self.in_flight_append = Some(InFlightAppend {
+            step_number: number,
+            hard_state: hard_state.clone(),
+            snapshot_index,
+        });
         let traces = self.proposals.spans();
         let hard_state = hard_state.map(|state| *state);
         self.send_to_log(Append { number, hard_state, install, entries, traces });
@@ -377,8 +383,8 @@ impl RaftActor {
                 break;
             };
             self.plan.published.commit(placed.base.plus(u64::from(placed.records)));
-            let answers = self.proposals.acknowledge_committed(placed, durability);
-            self.record_outcomes(answers);
+            let outcomes = self.proposals.acknowledge_committed(placed, durability);
+            self.record_outcomes(outcomes);
             reached = Some(placed.index);
         }
         // Entries that were recovered at startup are not in `persisted_entries`, so the log provides their end offset.
@@ -389,37 +395,38 @@ impl RaftActor {
         }
     }
 
-    pub(crate) fn record_outcomes(&self, answers: ProposalOutcomes) {
-        self.env.recorder().answered(self.env.clock().monotonic(), answers);
+    pub(crate) fn record_outcomes(&self, outcomes: ProposalOutcomes) {
+        self.env.recorder().answered(self.env.clock().monotonic(), outcomes);
     }
 
     /// Handles a completed append.
-    fn on_append_persisted(&mut self, number: u64, kept: AppendResult) {
-        let AppendResult { durability, entries } = kept;
-        self.proposals.tracing.persisted();
+    fn on_append_persisted(&mut self, number: u64, result: AppendResult) {
+        let AppendResult { durability, entries } = result;
+        self.proposals.tracer.persisted();
         // A later Raft step may have replaced some or all of these entries while they were being written.
         let replaced = self.writes.first().unwrap_or(RaftIndex(u64::MAX));
-        let Some(appending) = self.appending.take() else { return };
-        let InFlightAppend { number: appended, hard_state, installed } = appending;
+        let Some(appending) = self.in_flight_append.take() else { return };
+        let InFlightAppend { step_number: appended, hard_state, snapshot_index } = appending;
         assert_eq!(number, appended, "one append is in flight at a time");
-        if let Some(last) = entries.last().map(|placed| placed.index).or(installed) {
+        if let Some(last) = entries.last().map(|placed| placed.index).or(snapshot_index) {
             self.last_persisted = last;
         }
-        if let Some(index) = installed {
+        if let Some(index) = snapshot_index {
             // The state machine never reports a snapshot's entries as committed, and there may be no later entry to
             // commit, so the committed index is advanced here.
             self.applied = self.applied.max(index);
             self.plan.published.set_committed_index(self.applied);
             self.respond_to_reads();
         }
-        self.resets.persisted(installed, &entries);
+        self.resets.persisted(snapshot_index, &entries);
         let staying = entries.into_iter().filter(|placed| placed.index < replaced);
         let staying = staying.inspect(|placed| self.sequences.record_base_offset(placed));
         self.persisted_entries.extend(staying.map(|placed| PersistedEntry { placed, durability }));
         self.hard_state = hard_state.map(|state| *state).or(self.hard_state.take());
         let Some(raft) = &mut self.raft else { return };
         // Later steps that had nothing to write are as durable as this one.
-        let number = if self.writes.is_empty() { self.writes.number.max(number) } else { number };
+        let number =
+            if self.writes.is_empty() { self.writes.step_number.max(number) } else { number };
         raft.persisted(number);
         self.trim_tail();
         self.drive();
@@ -445,24 +452,24 @@ impl RaftActor {
                 ),
             }
         };
-        let answers = self.proposals.fail_in_flight(&in_flight);
-        self.record_outcomes(answers);
+        let outcomes = self.proposals.fail_in_flight(&in_flight);
+        self.record_outcomes(outcomes);
         self.persisted_entries.clear();
         self.sequences = self.resets.undo().unwrap_or_else(|| std::mem::take(&mut self.sequences));
         self.sequences.forget_in_flight();
         self.sequences.forget_from(self.last_persisted.next());
-        self.appending = None;
+        self.in_flight_append = None;
         let Some(needed_bytes) = needed_bytes else {
             warn!(self.env.logger(), "an append was refused"; "reason" => reason);
             return self.rebuild_raft();
         };
-        let answers = self.proposals.reject_pending(&refused);
-        self.record_outcomes(answers);
-        if self.full.is_none() {
+        let outcomes = self.proposals.reject_pending(&refused);
+        self.record_outcomes(outcomes);
+        if self.disk_full_reason.is_none() {
             warn!(self.env.logger(), "the partition rejects writes"; "reason" => &reason);
         }
         self.plan.published.set_phase(Phase::Full { reason: reason.clone() });
-        self.full = Some(reason);
+        self.disk_full_reason = Some(reason);
         self.send_to_log(AwaitSpace { needed_bytes });
         // If the group has other members, one of them can lead, and this replica continues as a follower without the
         // rejected entries.

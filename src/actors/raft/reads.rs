@@ -23,48 +23,48 @@ pub(super) struct PendingReadQueue {
     /// The waiting reads, keyed by the id of the first confirmation requested for each.
     waiting: BTreeMap<u64, PendingLinearizableRead>,
     /// The id of the confirmation that was requested last.
-    last: u64,
+    last_id: u64,
 }
 
 #[derive(Debug)]
 struct PendingLinearizableRead {
-    answer: ReadIndexSender,
+    reply: ReadIndexSender,
     /// The ticks left until the read times out.
-    patience: usize,
+    ticks_left: usize,
     /// The index that must be applied before the read is served, or `None` until leadership has been confirmed.
-    at: Option<RaftIndex>,
+    read_index: Option<RaftIndex>,
 }
 
 impl PendingReadQueue {
     /// Adds a read. Returns the id of the confirmation to request, or `None` if the read was rejected.
-    pub fn enqueue(&mut self, answer: ReadIndexSender, patience_ticks: usize) -> Option<u64> {
+    pub fn enqueue(&mut self, reply: ReadIndexSender, timeout_ticks: usize) -> Option<u64> {
         if self.waiting.len() >= READS_MAX {
-            reject_read(answer, "too many linearizable reads wait on this partition");
+            reject_read(reply, "too many linearizable reads wait on this partition");
             return None;
         }
-        self.last += 1;
+        self.last_id += 1;
         self.waiting.insert(
-            self.last,
-            PendingLinearizableRead { answer, patience: patience_ticks, at: None },
+            self.last_id,
+            PendingLinearizableRead { reply, ticks_left: timeout_ticks, read_index: None },
         );
-        Some(self.last)
+        Some(self.last_id)
     }
 
     /// Records a confirmation of leadership, and gives its read index to the waiting reads that it covers.
     pub fn record_confirmation(&mut self, ReadIndexResult { read, index }: ReadIndexResult) {
         for (_, waiting) in self.waiting.range_mut(..=read) {
-            waiting.at.get_or_insert(index);
+            waiting.read_index.get_or_insert(index);
         }
     }
 
     /// Responds with the high watermark to each read whose read index is committed on this replica.
     pub fn respond_to_committed(&mut self, committed: RaftIndex, high_watermark: Offset) {
         let is_ready = |_: &u64, waiting: &mut PendingLinearizableRead| {
-            waiting.at.is_some_and(|at| at <= committed)
+            waiting.read_index.is_some_and(|at| at <= committed)
         };
         for (_, waiting) in self.waiting.extract_if(.., is_ready) {
             // The reader may be gone, which is not an error.
-            let _ = waiting.answer.send(Ok(high_watermark));
+            let _ = waiting.reply.send(Ok(high_watermark));
         }
     }
 
@@ -73,16 +73,16 @@ impl PendingReadQueue {
     /// If any read is still unconfirmed, returns the id for a new request to confirm leadership, because the previous
     /// request may have found no leader. Earlier requests stay valid, since a round trip may take longer than a tick.
     pub fn tick(&mut self) -> Option<u64> {
-        for (_, waiting) in self.waiting.extract_if(.., |_, waiting| waiting.patience == 0) {
-            reject_read(waiting.answer, "no leader confirmed in time that it still leads");
+        for (_, waiting) in self.waiting.extract_if(.., |_, waiting| waiting.ticks_left == 0) {
+            reject_read(waiting.reply, "no leader confirmed in time that it still leads");
         }
         let mut is_open = false;
         for waiting in self.waiting.values_mut() {
-            waiting.patience -= 1;
-            is_open |= waiting.at.is_none();
+            waiting.ticks_left -= 1;
+            is_open |= waiting.read_index.is_none();
         }
-        self.last += u64::from(is_open);
-        is_open.then_some(self.last)
+        self.last_id += u64::from(is_open);
+        is_open.then_some(self.last_id)
     }
 
     /// Whether no read waits.
@@ -91,11 +91,11 @@ impl PendingReadQueue {
     }
 }
 
-fn reject_read(answer: ReadIndexSender, reason: &str) {
+fn reject_read(reply: ReadIndexSender, reason: &str) {
     let message = format!(
         "{reason}; retry when a majority is available (a read of records also works without --consistency linearizable, and one of keys with --stale)"
     );
-    let _ = answer.send(Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }));
+    let _ = reply.send(Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }));
 }
 
 #[cfg(test)]
@@ -106,21 +106,21 @@ mod tests {
         reads: &mut PendingReadQueue,
         patience: usize,
     ) -> (u64, oneshot::Receiver<Result<Offset, ReadError>>) {
-        let (answer, receiver) = oneshot::channel();
-        (reads.enqueue(answer, patience).expect("there is room"), receiver)
+        let (reply, receiver) = oneshot::channel();
+        (reads.enqueue(reply, patience).expect("there is room"), receiver)
     }
 
     #[test]
     fn a_read_is_answered_once_its_entry_is_committed_here() {
         let mut reads = PendingReadQueue::default();
-        let (number, mut answer) = asked(&mut reads, 5);
+        let (number, mut reply) = asked(&mut reads, 5);
         reads.respond_to_committed(RaftIndex(100), Offset(7));
-        assert!(answer.try_recv().is_err(), "no leader has confirmed it");
+        assert!(reply.try_recv().is_err(), "no leader has confirmed it");
         reads.record_confirmation(ReadIndexResult { read: number, index: RaftIndex(101) });
         reads.respond_to_committed(RaftIndex(100), Offset(7));
-        assert!(answer.try_recv().is_err(), "not applied here yet");
+        assert!(reply.try_recv().is_err(), "not applied here yet");
         reads.respond_to_committed(RaftIndex(101), Offset(8));
-        assert_eq!(answer.try_recv().expect("answered"), Ok(Offset(8)));
+        assert_eq!(reply.try_recv().expect("answered"), Ok(Offset(8)));
         assert!(reads.is_empty());
     }
 
@@ -146,10 +146,10 @@ mod tests {
     #[test]
     fn an_unconfirmed_read_is_repeated_and_given_up_in_the_end() {
         let mut reads = PendingReadQueue::default();
-        let (number, mut answer) = asked(&mut reads, 2);
+        let (number, mut reply) = asked(&mut reads, 2);
         assert!(reads.tick().is_some_and(|again| again > number));
         assert!(reads.tick().is_some());
         assert_eq!(reads.tick(), None);
-        assert!(matches!(answer.try_recv(), Ok(Err(ReadError::Unavailable { .. }))));
+        assert!(matches!(reply.try_recv(), Ok(Err(ReadError::Unavailable { .. }))));
     }
 }

@@ -17,7 +17,8 @@ impl RaftActor {
         if message.kind != PeerKind::HeartbeatAnswer {
             self.wake();
         }
-        let admitted = if self.full.is_some() { admit_while_full(message) } else { Some(message) };
+        let admitted =
+            if self.disk_full_reason.is_some() { admit_while_full(message) } else { Some(message) };
         let Some(message) = admitted else { return };
         if self.is_disk_stalled() && self.ignores_while_stalled(&message) {
             return;
@@ -38,7 +39,7 @@ impl RaftActor {
             Ok(()) => self.drive(),
             Err(error) => self.log_unusable(&message, &error.to_string()),
         }
-        self.staged.clear();
+        self.staged_payloads.clear();
     }
 
     /// Returns whether to ignore this message while the disk is stalled.
@@ -62,7 +63,7 @@ impl RaftActor {
             let checked =
                 groups.iter().map(|g| batch::receive(g.clone(), &self.plan.options.limits));
             let groups = checked.collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
-            self.staged.insert((entry.index, entry.term), EntryPayload::Data(groups));
+            self.staged_payloads.insert((entry.index, entry.term), EntryPayload::Data(groups));
         }
         Ok(())
     }

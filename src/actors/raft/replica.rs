@@ -108,7 +108,7 @@ impl RaftActor {
         if was_leader && role != Role::Leader {
             self.step_down(leader);
         }
-        if self.full.is_none() {
+        if self.disk_full_reason.is_none() {
             self.plan.published.set_phase(Phase::Serving);
         }
     }
@@ -147,10 +147,10 @@ impl RaftActor {
                 stored: send them again with the same producer id, or check the log's end first"
                 .into(),
         };
-        let mut answers: ProposalOutcomes = self.proposals.fail_in_flight(&open);
-        answers.extend(self.proposals.reject_pending(&self.not_leader()));
+        let mut outcomes: ProposalOutcomes = self.proposals.fail_in_flight(&open);
+        outcomes.extend(self.proposals.reject_pending(&self.not_leader()));
         self.sequences.forget_in_flight();
-        self.record_outcomes(answers);
+        self.record_outcomes(outcomes);
     }
 
     /// Evicts the cached entries that are already in the log and that no active peer still needs.

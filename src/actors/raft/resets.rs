@@ -12,12 +12,12 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(super) struct PendingLogResets {
     /// The terms of the log before the newest snapshot was received.
-    offered: RunLengthTerms,
+    terms_before_snapshot: RunLengthTerms,
     /// The resets that are not on disk yet, oldest first. There is more than one only if snapshots arrive during an
     /// append.
     unpersisted: VecDeque<UnpersistedReset>,
     /// The terms of the old log, which remains in use because the append that would have reset it was rejected.
-    restored: Option<RunLengthTerms>,
+    restored_terms: Option<RunLengthTerms>,
 }
 
 #[derive(Debug)]
@@ -31,12 +31,12 @@ struct UnpersistedReset {
 impl PendingLogResets {
     /// Saves the log's current terms. Must be called before the state machine gets a snapshot.
     pub fn offer(&mut self, terms: RunLengthTerms) {
-        self.offered = terms;
+        self.terms_before_snapshot = terms;
     }
 
     /// Records that the state machine has accepted the offered snapshot.
     pub fn begin(&mut self, index: RaftIndex, old_sequences: ProducerSequenceTracker) {
-        let old_terms = std::mem::take(&mut self.offered);
+        let old_terms = std::mem::take(&mut self.terms_before_snapshot);
         self.unpersisted.push_back(UnpersistedReset { index, old_terms, old_sequences });
     }
 
@@ -52,12 +52,12 @@ impl PendingLogResets {
     /// pending, returns the producer state of the old log, which is still on disk.
     pub fn undo(&mut self) -> Option<ProducerSequenceTracker> {
         let oldest = std::mem::take(&mut self.unpersisted).pop_front()?;
-        self.restored = Some(oldest.old_terms);
+        self.restored_terms = Some(oldest.old_terms);
         Some(oldest.old_sequences)
     }
 
     /// Takes the terms of the old log, if [`PendingLogResets::undo`] has restored them since the last call.
     pub fn take_restored(&mut self) -> Option<RunLengthTerms> {
-        self.restored.take()
+        self.restored_terms.take()
     }
 }

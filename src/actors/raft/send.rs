@@ -7,7 +7,7 @@ use duramen_model::{PeerKind, PeerMessage};
 
 /// The maximum number of ticks that a leadership transfer waits for entries to be committed. The limit ensures that
 /// even a leader with a slow disk completes the transfer.
-const SETTLE_TICKS_MAX: u64 = 2;
+const TRANSFER_DELAY_TICKS_MAX: u64 = 2;
 
 /// The final message of a leadership transfer, which tells the successor to start an election. The leader delays it
 /// while entries are uncommitted, because their producers would otherwise get an unknown outcome.
@@ -21,7 +21,8 @@ impl RaftActor {
     pub(super) fn send(&mut self, messages: Vec<PeerMessage>) {
         for message in messages {
             if message.kind == PeerKind::TimeoutNow {
-                let since_tick = self.hand_over.as_ref().map_or(self.ticks, |held| held.since_tick);
+                let since_tick =
+                    self.hand_over.as_ref().map_or(self.ticks, |deferred| deferred.since_tick);
                 self.hand_over = Some(Box::new(DeferredHandOver { message, since_tick }));
             } else {
                 self.post(message);
@@ -29,13 +30,14 @@ impl RaftActor {
         }
     }
 
-    /// Sends the [`DeferredHandOver`] once the entries in flight are committed, or after `SETTLE_TICKS_MAX` ticks.
+    /// Sends the [`DeferredHandOver`] once the entries in flight are committed, or after `TRANSFER_DELAY_TICKS_MAX` ticks.
     pub(super) fn release_hand_over(&mut self) {
-        let is_due = |held: &mut Box<DeferredHandOver>| {
-            !self.proposals.has_in_flight() || self.ticks >= held.since_tick + SETTLE_TICKS_MAX
+        let is_due = |deferred: &mut Box<DeferredHandOver>| {
+            !self.proposals.has_in_flight()
+                || self.ticks >= deferred.since_tick + TRANSFER_DELAY_TICKS_MAX
         };
-        if let Some(held) = self.hand_over.take_if(is_due) {
-            self.post(held.message);
+        if let Some(deferred) = self.hand_over.take_if(is_due) {
+            self.post(deferred.message);
         }
     }
 

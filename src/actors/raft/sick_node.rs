@@ -44,9 +44,9 @@ struct UnhealthyLeaderGroup<'a> {
     leader: ReplicaId,
     condition: &'a NodeCondition,
     members: &'a Membership,
-    last: RaftIndex,
+    last_index: RaftIndex,
     /// The replicas in order of preference.
-    wanted: &'a [ReplicaId],
+    preferred_replicas: &'a [ReplicaId],
     /// The members that respond.
     peers: Vec<PeerHealth>,
 }
@@ -67,7 +67,7 @@ impl UnhealthyLeaderGroup<'_> {
             return None;
         }
         let is_near =
-            |peer: &PeerHealth| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last.0;
+            |peer: &PeerHealth| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last_index.0;
         let candidates = working().filter(|peer| {
             self.members.voters.contains(&peer.progress.replica)
                 && peer.condition.handicap() < self.condition.handicap()
@@ -75,7 +75,7 @@ impl UnhealthyLeaderGroup<'_> {
         });
         let best = candidates.max_by_key(|peer| {
             let ReplicaProgress { replica, matched, .. } = peer.progress;
-            let preference = self.wanted.iter().position(|wanted| *wanted == replica);
+            let preference = self.preferred_replicas.iter().position(|wanted| *wanted == replica);
             let preference = Reverse(preference.unwrap_or(usize::MAX));
             let has_room = !peer.condition.is_disk_full;
             (is_near(peer), has_room, Reverse(peer.condition.handicap()), matched, preference)
@@ -161,8 +161,8 @@ impl RaftActor {
             leader: self.plan.me,
             condition: &condition,
             members: &members,
-            last: raft.last(),
-            wanted: &wanted,
+            last_index: raft.last(),
+            preferred_replicas: &wanted,
             peers: peers.collect(),
         };
         group.successor()
@@ -247,8 +247,8 @@ mod tests {
             leader: replica(1),
             condition,
             members: &members,
-            last: RaftIndex(LAST),
-            wanted: &wanted,
+            last_index: RaftIndex(LAST),
+            preferred_replicas: &wanted,
             peers,
         };
         group.successor().map(|successor| successor.node().0)

@@ -79,7 +79,8 @@ pub(crate) fn decode(mut state: Bytes) -> Result<SnapshotState, String> {
     let mut list = ColdList::default();
     if state.starts_with(WITH_COLD_FILES) {
         state.advance(WITH_COLD_FILES.len());
-        list = take_list(&mut state).map_err(|why| format!("the list of cold files: {why}"))?;
+        list =
+            take_list(&mut state).map_err(|reason| format!("the list of cold files: {reason}"))?;
     }
     let (offset, producers) = read_snapshot_state(state).map_err(|error| error.to_string())?;
     if !list.is_empty() && list.end < offset {

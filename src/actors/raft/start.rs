@@ -4,7 +4,7 @@ use super::tail::{EntrySizeLookup, TailCache};
 use super::writes::BufferedWrites;
 use super::{RaftActor, RaftPlan};
 use crate::raft::{PartitionRaft, RaftConfig, RaftError, RecoveredRaftState, Role};
-use duramen_api::conditions::Handicap;
+use duramen_api::conditions::NodeImpairment;
 use duramen_model::RaftIndex;
 use slog::{Drain, Level, LevelFilter, Logger, o};
 use std::rc::Rc;
@@ -17,7 +17,7 @@ impl RaftActor {
         terms.truncate_after(self.last_persisted);
         self.needs_rebuild = false;
         self.writes = BufferedWrites::default();
-        self.staged.clear();
+        self.staged_payloads.clear();
         *self.tail.borrow_mut() =
             TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         // Raise the saved commit index, which is only a lower bound, to the applied index. Retention may have removed
@@ -42,11 +42,11 @@ impl RaftActor {
             seed: options.seed ^ group.raw() ^ me.raw().rotate_left(17) ^ self.env.generation(),
         };
         let sizes = Rc::new(EntrySizeLookup::new(Rc::clone(&self.tail), view));
-        let logger = quiet(self.env.logger());
+        let logger = raft_logger(self.env.logger());
         // The first of a new group's initial voters stands for election at once. Otherwise each new group would have no
         // leader for a whole election timeout.
         let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
-        let is_well = self.condition_of(*me).handicap() == Handicap::None;
+        let is_well = self.condition_of(*me).handicap() == NodeImpairment::None;
         let begins = is_new && is_well && founders.first() == Some(me);
         let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
         self.plan.leadership.starts_at(*group, raft.term());
@@ -66,7 +66,7 @@ impl RaftActor {
 
 /// Returns a logger that hides the Raft engine's info messages unless debug logging is on. The engine logs each step of
 /// an election, which matters only when something is wrong.
-fn quiet(logger: &Logger) -> Logger {
+fn raft_logger(logger: &Logger) -> Logger {
     let wanted = if logger.is_debug_enabled() { Level::Debug } else { Level::Warning };
     Logger::root(LevelFilter::new(logger.clone(), wanted).ignore_res(), o!())
 }

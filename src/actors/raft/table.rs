@@ -38,8 +38,8 @@ impl RaftActor {
         let end = published.high_watermark();
         let start = published.deleted_before();
         let look_up = |key| table?.look_up(key, end, start);
-        let answers = self.proposals.evaluate_conditions(look_up, &self.sequences, raft.term());
-        self.record_outcomes(answers);
+        let outcomes = self.proposals.evaluate_conditions(look_up, &self.sequences, raft.term());
+        self.record_outcomes(outcomes);
     }
 }
 

@@ -145,7 +145,7 @@ impl fmt::Debug for EntrySizeLookup {
 }
 
 impl EntrySizes for EntrySizeLookup {
-    fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
+    fn count_fitting(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let tail = self.tail.borrow();
         tail.fit(low, high, bytes_max).unwrap_or_else(|| {
             let upto = tail.first().map_or(high, |first| first.min(high));

@@ -3,7 +3,7 @@
 use super::{RaftActor, RaftOptions, RaftPlan};
 use crate::raft::{PartitionRaft, Role};
 use actix::prelude::*;
-use duramen_api::conditions::Handicap;
+use duramen_api::conditions::NodeImpairment;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const QUIET_AFTER_ELECTIONS: usize = 3;
 /// The number of election timeouts for which a node counts as starved of CPU time after a tick has fired late.
 const STARVED_ELECTIONS: u32 = 2;
 /// The number of election timeouts during which only the first initial voter of a new group stands for election.
-const FOUNDING_ELECTIONS: u64 = 6;
+const BOOTSTRAP_ELECTIONS: u64 = 6;
 
 impl RaftActor {
     /// Starts or stops the tick timer. No ticks are needed while the group is quiesced, or while its leader is the only
@@ -25,17 +25,17 @@ impl RaftActor {
         let leads = self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
         let has_work = !(self.is_alone() && leads)
             || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
-        let is_needed = self.raft.is_some() && has_work && !self.is_quiet;
-        self.plan.published.set_quiet(self.is_quiet);
-        match (self.ticking, is_needed) {
+        let is_needed = self.raft.is_some() && has_work && !self.is_quiesced;
+        self.plan.published.set_quiet(self.is_quiesced);
+        match (self.tick_timer, is_needed) {
             (None, true) => {
                 let every = self.plan.options.tick;
-                self.ticking = Some(context.run_interval(every, Self::tick));
+                self.tick_timer = Some(context.run_interval(every, Self::tick));
             }
             (Some(handle), false) => {
                 context.cancel_future(handle);
-                self.ticking = None;
-                self.ticked = None;
+                self.tick_timer = None;
+                self.last_tick_at = None;
             }
             _ => {}
         }
@@ -44,16 +44,16 @@ impl RaftActor {
     fn tick(&mut self, context: &mut Context<Self>) {
         let now = Instant::now();
         let RaftOptions { tick, election_ticks, .. } = self.plan.options;
-        if is_catch_up_tick(self.ticked, now, tick) {
+        if is_catch_up_tick(self.last_tick_at, now, tick) {
             return;
         }
-        if self.ticked.replace(now).is_some_and(|last| now > last + tick + tick / 2) {
+        if self.last_tick_at.replace(now).is_some_and(|last| now > last + tick + tick / 2) {
             self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
         self.hand_over_if_full();
         let goes_on =
-            self.ticks_with_full_disk() && self.take_founding_turn() && self.may_campaign();
+            self.ticks_with_full_disk() && self.tick_during_bootstrap() && self.may_campaign();
         let Some(raft) = &mut self.raft else { return };
         match (goes_on, self.plan.leadership.is_starved()) {
             (true, false) => raft.tick(),
@@ -86,9 +86,9 @@ impl RaftActor {
     ///
     /// The preferred leader repeats its vote requests, because they are lost until the other replicas have started. The
     /// other replicas delay their own elections, unless the preferred leader's node is unreachable or unfit to lead.
-    fn take_founding_turn(&mut self) -> bool {
+    fn tick_during_bootstrap(&mut self) -> bool {
         let RaftPlan { founders, me, options, post, .. } = &*self.plan;
-        let is_early = self.ticks < FOUNDING_ELECTIONS * options.election_ticks as u64;
+        let is_early = self.ticks < BOOTSTRAP_ELECTIONS * options.election_ticks as u64;
         let is_new = |raft: &&mut PartitionRaft| {
             is_early && raft.last() == RaftIndex(0) && raft.leader().is_none()
         };
@@ -96,11 +96,11 @@ impl RaftActor {
         else {
             return true;
         };
-        if self.plan.leadership.conditions().of(first.node()).handicap() > Handicap::None {
+        if self.plan.leadership.conditions().of(first.node()).handicap() > NodeImpairment::None {
             return true;
         }
-        let is_turn = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);
-        if first == me && raft.term() == Term(0) && is_turn {
+        let is_due = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);
+        if first == me && raft.term() == Term(0) && is_due {
             raft.campaign_at_next_tick();
         }
         first == me || post.misses(first.node())
@@ -109,8 +109,9 @@ impl RaftActor {
     /// Returns whether this replica may tick. To limit concurrent elections on this node, a replica that is about to
     /// start an election stops ticking until it gets a permit.
     fn may_campaign(&mut self) -> bool {
-        let patience = 2 * self.plan.options.election_ticks as u64;
-        self.election_permit.take_if(|(_, since)| self.ticks.saturating_sub(*since) > patience);
+        let timeout_ticks = 2 * self.plan.options.election_ticks as u64;
+        self.election_permit
+            .take_if(|(_, since)| self.ticks.saturating_sub(*since) > timeout_ticks);
         let is_about_to = self.election_permit.is_none()
             && self.raft.as_ref().is_some_and(PartitionRaft::is_about_to_campaign);
         !is_about_to || self.request_election_permit()
@@ -132,17 +133,18 @@ impl RaftActor {
     fn quiesce_if_idle(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
-        let is_there = |replica| replica == self.plan.me || !is_away(replica);
+        let is_reachable = |replica| replica == self.plan.me || !is_away(replica);
         let is_idle = raft.is_idle_without(is_away)
             // A leader without a reachable majority must keep ticking, because only ticks make it step down.
-            && (raft.membership().has_majority(is_there) || is_injected(InjectedBug::QuietWithoutMajority))
+            && (raft.membership().has_majority(is_reachable) || is_injected(InjectedBug::QuietWithoutMajority))
             && self.proposals.is_idle()
             && self.reads.is_empty()
             && self.successor.is_none()
             && !self.is_sick_leader()
-            && self.appending.is_none()
-            && self.full.is_none();
-        let is_same = is_idle && std::mem::replace(&mut self.idle_at, raft.last()) == raft.last();
+            && self.in_flight_append.is_none()
+            && self.disk_full_reason.is_none();
+        let is_same =
+            is_idle && std::mem::replace(&mut self.idle_index, raft.last()) == raft.last();
         self.idle_ticks = if is_same { self.idle_ticks + 1 } else { 0 };
         if self.idle_ticks < QUIET_AFTER_ELECTIONS * self.plan.options.election_ticks {
             return;
@@ -167,7 +169,7 @@ impl RaftActor {
             ..PeerMessage::new(group, PeerKind::Quiesce, me, progress.replica, term)
         });
         let messages = messages.collect();
-        self.is_quiet = true;
+        self.is_quiesced = true;
         self.send(messages);
     }
 
@@ -181,13 +183,13 @@ impl RaftActor {
             && raft.role() != Role::Leader
             // A replica with waiting reads must keep ticking, because ticks drive their retries and timeouts.
             && self.reads.is_empty()
-            && self.appending.is_none();
-        self.is_quiet = agrees;
+            && self.in_flight_append.is_none();
+        self.is_quiesced = agrees;
     }
 
     /// Leaves the quiesced state, so that the replica ticks again.
     pub(super) fn wake(&mut self) {
-        if !std::mem::take(&mut self.is_quiet) {
+        if !std::mem::take(&mut self.is_quiesced) {
             return;
         }
         self.idle_ticks = 0;

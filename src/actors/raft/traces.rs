@@ -87,6 +87,6 @@ impl ProposalTracer {
 pub fn parent_spans<'a>(entries: impl IntoIterator<Item = &'a InFlightEntry>) -> Vec<TraceContext> {
     let requesters = entries.into_iter().flat_map(|entry| &entry.requesters);
     let traced =
-        requesters.filter_map(|requester| requester.traced.map(|appending| appending.append));
+        requesters.filter_map(|requester| requester.span.map(|appending| appending.append));
     traced.take(TRACES_PER_FLUSH_MAX).collect()
 }

@@ -8,7 +8,7 @@ use duramen_model::RaftIndex;
 #[derive(Debug, Default)]
 pub struct BufferedWrites {
     /// The number of the newest state machine step whose writes are buffered.
-    pub number: u64,
+    pub step_number: u64,
     /// The newest hard state, which is written before the entries. It is boxed because it is rarely set.
     pub hard_state: Option<Box<HardState>>,
     /// A snapshot that resets the log before the entries are written.
@@ -29,7 +29,7 @@ impl BufferedWrites {
         install: Option<SnapshotInstall>,
         entries: Vec<Entry>,
     ) {
-        self.number = number;
+        self.step_number = number;
         // If this step resets the log, the commit index in its hard state is also valid for the old log.
         let before_reset = install.as_ref().and(hard_state.as_ref()).map(|state| state.commit);
         let before_entries = entries.first().map(|first| RaftIndex(first.index.0 - 1));
@@ -130,7 +130,7 @@ mod tests {
         writes.add(1, None, None, entries(1, 5..8));
         writes.add(2, None, None, entries(2, 6..7));
         assert_eq!(shown(&writes), [(5, 1), (6, 2)]);
-        assert_eq!((writes.number, writes.first()), (2, Some(RaftIndex(5))));
+        assert_eq!((writes.step_number, writes.first()), (2, Some(RaftIndex(5))));
         writes.add(3, None, None, entries(3, 4..5));
         assert_eq!(shown(&writes), [(4, 3)]);
     }

@@ -43,8 +43,8 @@ struct PayloadReadTask {
     task: JoinHandle<Result<DequeuedMessage, String>>,
 }
 
-fn is_stored(held: &DequeuedMessage) -> bool {
-    let mut entries = held.outgoing.message.entries.iter();
+fn is_stored(dequeued: &DequeuedMessage) -> bool {
+    let mut entries = dequeued.outgoing.message.entries.iter();
     entries.any(|entry| entry.payload == PeerPayload::Stored)
 }
 
@@ -53,8 +53,8 @@ impl PayloadLoader {
     /// heartbeat. If many Raft groups queued all their duplicates, the disk reads and the follower would never catch
     /// up.
     pub fn repeated_by(&mut self, new: &DequeuedMessage) -> Option<&mut DequeuedMessage> {
-        let place = |held: &DequeuedMessage| {
-            let message = &held.outgoing.message;
+        let place = |dequeued: &DequeuedMessage| {
+            let message = &dequeued.outgoing.message;
             (message.group, message.to, message.term, message.index)
         };
         if !self.groups.contains_key(&new.outgoing.message.group) || !is_stored(new) {
@@ -64,16 +64,16 @@ impl PayloadLoader {
     }
 
     /// Returns the message if it can be sent at once, and otherwise queues it.
-    pub fn pass_or_enqueue(&mut self, held: DequeuedMessage) -> Option<DequeuedMessage> {
-        let group = held.outgoing.message.group;
-        let kind = held.outgoing.message.kind;
+    pub fn pass_or_enqueue(&mut self, dequeued: DequeuedMessage) -> Option<DequeuedMessage> {
+        let group = dequeued.outgoing.message.group;
+        let kind = dequeued.outgoing.message.kind;
         let waits =
-            is_stored(&held) || kind == PeerKind::Append && self.groups.contains_key(&group);
+            is_stored(&dequeued) || kind == PeerKind::Append && self.groups.contains_key(&group);
         if !waits {
-            return Some(held);
+            return Some(dequeued);
         }
         *self.groups.entry(group).or_default() += 1;
-        self.waiting.push_back(held);
+        self.waiting.push_back(dequeued);
         None
     }
 
@@ -81,16 +81,16 @@ impl PayloadLoader {
     pub async fn next(&mut self) -> Result<DequeuedMessage, UnreadableMessage> {
         loop {
             let Some(reading) = &mut self.reading else {
-                let Some(held) = self.waiting.pop_front() else {
+                let Some(dequeued) = self.waiting.pop_front() else {
                     return std::future::pending().await;
                 };
-                let group = held.outgoing.message.group;
-                let counted_bytes = held.counted_bytes;
-                if !is_stored(&held) {
+                let group = dequeued.outgoing.message.group;
+                let counted_bytes = dequeued.counted_bytes;
+                if !is_stored(&dequeued) {
                     self.decrement_group(group);
-                    return Ok(held);
+                    return Ok(dequeued);
                 }
-                let task = tokio::task::spawn_blocking(move || load_payloads(held));
+                let task = tokio::task::spawn_blocking(move || load_payloads(dequeued));
                 self.reading =
                     Some(PayloadReadTask { group, counted_bytes, is_stale: false, task });
                 continue;
@@ -129,25 +129,25 @@ impl PayloadLoader {
 }
 
 /// Reads the message's missing payloads from the log. This function blocks on disk I/O.
-fn load_payloads(mut held: DequeuedMessage) -> Result<DequeuedMessage, String> {
-    let Outgoing { message, log } = &mut held.outgoing;
+fn load_payloads(mut dequeued: DequeuedMessage) -> Result<DequeuedMessage, String> {
+    let Outgoing { message, log } = &mut dequeued.outgoing;
     let log = log.as_deref().ok_or("it refers to stored entries but has no log")?;
     for entry in &mut message.entries {
         if entry.payload == PeerPayload::Stored {
             entry.payload = read(log, entry)?;
         }
     }
-    Ok(held)
+    Ok(dequeued)
 }
 
 /// Reads an entry's payload. Checks the term, because the entry may have been replaced since the message was created.
-fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
-    let stored = log.entry(meant.index).inspect_err(|error| log.damage().note(error));
+fn read(log: &LogView, expected: &PeerEntry) -> Result<PeerPayload, String> {
+    let stored = log.entry(expected.index).inspect_err(|error| log.damage().note(error));
     let stored = stored.map_err(|error| with_causes(&error))?;
-    if stored.term != meant.term {
-        let index = meant.index;
+    if stored.term != expected.term {
+        let index = expected.index;
         let found = stored.term;
-        return Err(format!("entry {index} has term {found} now, not {}", meant.term));
+        return Err(format!("entry {index} has term {found} now, not {}", expected.term));
     }
     Ok(if stored.is_data {
         PeerPayload::Data(vec![stored.payload])

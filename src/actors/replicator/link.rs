@@ -11,8 +11,8 @@ use duramen_api::leadership::Leadership;
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
-    CONDITION_REPLICAS_MAX, Denial, Notices, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, commit_to_pb,
-    message_to_pb, wire_bytes,
+    CONDITION_REPLICAS_MAX, FrameAckStream, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient,
+    PeerRequestRejection, commit_to_pb, message_to_pb, wire_bytes,
 };
 use duramen_guards::tls::ExpectedServer;
 use duramen_model::{Chance, Clock, CommitNotice, GroupId, NodeId, ReplicaId, Term, with_causes};
@@ -52,9 +52,11 @@ enum DisconnectReason {
 impl From<ClientError> for DisconnectReason {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(refusal) => match Denial::of(&refusal) {
-                Denial::NotFound => Self::Removed(refusal.message),
-                Denial::NotNow | Denial::Foreign => Self::Rejected(refusal.message),
+            ClientError::Refused(refusal) => match PeerRequestRejection::of(&refusal) {
+                PeerRequestRejection::NotFound => Self::Removed(refusal.message),
+                PeerRequestRejection::NotNow | PeerRequestRejection::Foreign => {
+                    Self::Rejected(refusal.message)
+                }
                 _ => Self::Broken(refusal.message),
             },
             other => Self::Broken(with_causes(&other)),
@@ -67,9 +69,9 @@ impl From<ClientError> for DisconnectReason {
 struct SendQueue {
     ready: VecDeque<DequeuedMessage>,
     ready_bytes: u64,
-    leads: ReportedLeaderships,
+    reported_leaderships: ReportedLeaderships,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
-    leads_due: bool,
+    is_report_due: bool,
     /// The condition of this node, as last reported to the peer.
     condition: Arc<NodeCondition>,
     commits: BTreeMap<GroupId, CommitNotice>,
@@ -113,7 +115,7 @@ fn condition_to_pb(condition: &NodeCondition) -> pb::NodeCondition {
 /// The backoff between connection attempts, which doubles each time, with jitter.
 struct ReconnectBackoff {
     attempts: u32,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl ReconnectBackoff {
@@ -122,7 +124,7 @@ impl ReconnectBackoff {
         let doubled =
             backoff.min.saturating_mul(1u32.checked_shl(self.attempts).unwrap_or(u32::MAX));
         self.attempts = self.attempts.saturating_add(1).min(31);
-        let share = backoff.jitter.clamp(0.0, 1.0) * self.chance.fraction();
+        let share = backoff.jitter.clamp(0.0, 1.0) * self.rng.fraction();
         doubled.min(backoff.max).mul_f64(1.0 - share)
     }
 }
@@ -131,9 +133,9 @@ impl PeerLink {
     /// Keeps a connection to the peer open, reconnecting after each loss. Runs until the future is dropped.
     pub async fn run(self) {
         let parts = Arc::clone(&self.parts);
-        let mut filling = PayloadLoader::default();
+        let mut loader = PayloadLoader::default();
         let seed = parts.seed ^ u64::from(self.peer.0) << 32;
-        let mut waits = ReconnectBackoff { attempts: 0, chance: Chance::new(seed) };
+        let mut waits = ReconnectBackoff { attempts: 0, rng: Chance::new(seed) };
         let mut changes = parts.addresses.changes();
         // Drops messages from before a restart of the actor.
         self.outbox.close();
@@ -143,17 +145,17 @@ impl PeerLink {
                 continue;
             };
             self.outbox.open();
-            let mut taken = 0;
-            let ended = match self.connect(&place, &mut filling, &mut taken).await {
+            let mut accepted_frames = 0;
+            let disconnect = match self.connect(&place, &mut loader, &mut accepted_frames).await {
                 Ok(never) => match never {},
-                Err(ended) => ended,
+                Err(disconnect) => disconnect,
             };
             self.outbox.close();
-            filling.clear();
-            if taken > 0 {
+            loader.clear();
+            if accepted_frames > 0 {
                 waits.attempts = 0;
             }
-            let (reason, wait) = match ended {
+            let (reason, wait) = match disconnect {
                 DisconnectReason::Moved => ("its address changed".to_owned(), Duration::ZERO),
                 DisconnectReason::Rejected(reason) => (reason, parts.options.backoff.max),
                 DisconnectReason::Removed(reason) => {
@@ -179,12 +181,12 @@ impl PeerLink {
         }
     }
 
-    /// Connects and exchanges frames until the connection closes. `taken` counts the frames that the peer has accepted.
+    /// Connects and exchanges frames until the connection closes. `accepted_frames` counts the frames that the peer has accepted.
     async fn connect(
         &self,
         place: &NodeLocation,
-        filling: &mut PayloadLoader,
-        taken: &mut u64,
+        loader: &mut PayloadLoader,
+        accepted_frames: &mut u64,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let peer = self.peer;
         let PeersParts { me, options, addresses, tls, .. } = &*self.parts;
@@ -215,19 +217,19 @@ impl PeerLink {
         self.outbox.counters.connections.one();
         self.outbox.connected();
         self.actor.complete(Connected { address: place.rpc_addr.clone() });
-        self.exchange(place, filling, frames, notices, taken).await
+        self.exchange(place, loader, frames, notices, accepted_frames).await
     }
 
     async fn exchange(
         &self,
         place: &NodeLocation,
-        filling: &mut PayloadLoader,
+        loader: &mut PayloadLoader,
         frames: mpsc::Sender<pb::PeerFrame>,
-        mut notices: Notices,
-        taken: &mut u64,
+        mut notices: FrameAckStream,
+        accepted_frames: &mut u64,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let PeersParts { options, addresses, leadership, .. } = &*self.parts;
-        let mut queue = SendQueue { leads_due: true, ..SendQueue::default() };
+        let mut queue = SendQueue { is_report_due: true, ..SendQueue::default() };
         let mut drop_log = DropLog { last_logged: None, unlogged: 0 };
         let mut led = leadership.changes();
         let mut condition = leadership.conditions().watch_own();
@@ -235,24 +237,25 @@ impl PeerLink {
         let mut sent = 0;
         let mut silence = pin!(sleep(options.silence_max));
         loop {
-            let has_work = !queue.ready.is_empty() || queue.leads_due || !queue.commits.is_empty();
+            let has_work =
+                !queue.ready.is_empty() || queue.is_report_due || !queue.commits.is_empty();
             tokio::select! {
                 notice = notices.next() => {
                     let Some(count) = notice? else {
                         return Err(DisconnectReason::Broken("the peer closed the stream".into()));
                     };
-                    *taken = count.min(sent);
+                    *accepted_frames = count.min(sent);
                     silence.as_mut().reset(Instant::now() + options.silence_max);
                 }
                 () = self.outbox.filled(), if !has_work => {
                     // Lets other actors run first, so that their messages join the same frame.
                     tokio::task::yield_now().await;
-                    self.drain_outbox(&mut queue, filling);
+                    self.drain_outbox(&mut queue, loader);
                 }
-                filled = filling.next(), if queue.ready_bytes < options.frame_bytes => {
+                filled = loader.next(), if queue.ready_bytes < options.frame_bytes => {
                     match filled {
-                        Ok(held) => queue.push(held),
-                        Err(unread) => self.drop_unreadable(unread, &mut drop_log),
+                        Ok(dequeued) => queue.push(dequeued),
+                        Err(unreadable) => self.drop_unreadable(unreadable, &mut drop_log),
                     }
                 }
                 permit = frames.reserve(), if has_work => {
@@ -264,8 +267,8 @@ impl PeerLink {
                         }
                         return Err(DisconnectReason::Broken("the peer closed the stream".into()));
                     };
-                    self.drain_outbox(&mut queue, filling);
-                    if sent == *taken {
+                    self.drain_outbox(&mut queue, loader);
+                    if sent == *accepted_frames {
                         silence.as_mut().reset(Instant::now() + options.silence_max);
                     }
                     if let Some(frame) = self.build_frame(&mut queue, &notices, &mut drop_log) {
@@ -273,14 +276,14 @@ impl PeerLink {
                         permit.send(frame);
                     }
                 }
-                changed = led.changed() => queue.leads_due |= changed.is_ok(),
-                changed = condition.changed() => queue.leads_due |= changed.is_ok(),
+                changed = led.changed() => queue.is_report_due |= changed.is_ok(),
+                changed = condition.changed() => queue.is_report_due |= changed.is_ok(),
                 () = changes.next() => {
                     if !addresses.of(self.peer).is_some_and(|now| now.is_same_place(place)) {
                         return Err(DisconnectReason::Moved);
                     }
                 }
-                () = &mut silence, if sent > *taken => {
+                () = &mut silence, if sent > *accepted_frames => {
                     let silent = options.silence_max;
                     return Err(DisconnectReason::Broken(format!("it accepted no frame within {silent:?}")));
                 }
@@ -289,15 +292,15 @@ impl PeerLink {
     }
 
     /// Takes all messages and notices from the outbox.
-    fn drain_outbox(&self, queue: &mut SendQueue, filling: &mut PayloadLoader) {
+    fn drain_outbox(&self, queue: &mut SendQueue, loader: &mut PayloadLoader) {
         queue.commits.append(&mut self.outbox.take_commits());
         for outgoing in self.outbox.take() {
             let counted_bytes = wire_bytes(&outgoing.message);
-            let held = DequeuedMessage { outgoing, counted_bytes };
-            if let Some(older) = filling.repeated_by(&held) {
-                self.outbox.gone(1, std::mem::replace(older, held).counted_bytes);
-            } else if let Some(held) = filling.pass_or_enqueue(held) {
-                queue.push(held);
+            let dequeued = DequeuedMessage { outgoing, counted_bytes };
+            if let Some(older) = loader.repeated_by(&dequeued) {
+                self.outbox.gone(1, std::mem::replace(older, dequeued).counted_bytes);
+            } else if let Some(dequeued) = loader.pass_or_enqueue(dequeued) {
+                queue.push(dequeued);
             }
         }
     }
@@ -306,13 +309,13 @@ impl PeerLink {
     fn build_frame(
         &self,
         queue: &mut SendQueue,
-        peer: &Notices,
+        peer: &FrameAckStream,
         drop_log: &mut DropLog,
     ) -> Option<pb::PeerFrame> {
         let counters = &self.outbox.counters;
         let mut frame = pb::PeerFrame::default();
-        if std::mem::take(&mut queue.leads_due) {
-            frame.leads = queue.leads.take_changes(&self.parts.leadership);
+        if std::mem::take(&mut queue.is_report_due) {
+            frame.leads = queue.reported_leaderships.take_changes(&self.parts.leadership);
             let condition = self.parts.leadership.conditions().own();
             if condition != queue.condition {
                 frame.condition = Some(condition_to_pb(&condition));
@@ -323,17 +326,17 @@ impl PeerLink {
         let mut bytes = 0;
         let mut gone = 0;
         let mut gone_bytes = 0;
-        while let Some(held) = queue.ready.front() {
-            let size = wire_bytes(&held.outgoing.message);
+        while let Some(dequeued) = queue.ready.front() {
+            let size = wire_bytes(&dequeued.outgoing.message);
             if !frame.messages.is_empty() && bytes + size > self.parts.options.frame_bytes {
                 break;
             }
-            let Some(held) = queue.ready.pop_front() else { break };
+            let Some(dequeued) = queue.ready.pop_front() else { break };
             queue.ready_bytes = queue.ready_bytes.saturating_sub(size);
             gone += 1;
-            gone_bytes += held.counted_bytes;
-            let group = held.outgoing.message.group;
-            match message_to_pb(held.outgoing.message) {
+            gone_bytes += dequeued.counted_bytes;
+            let group = dequeued.outgoing.message.group;
+            match message_to_pb(dequeued.outgoing.message) {
                 Ok(message) => {
                     bytes += size;
                     frame.messages.push(message);
@@ -361,17 +364,17 @@ impl PeerLink {
         Some(frame)
     }
 
-    fn drop_unreadable(&self, unread: UnreadableMessage, drop_log: &mut DropLog) {
-        self.outbox.gone(1, unread.counted_bytes);
+    fn drop_unreadable(&self, unreadable: UnreadableMessage, drop_log: &mut DropLog) {
+        self.outbox.gone(1, unreadable.counted_bytes);
         self.outbox.counters.dropped.one();
-        drop_log.log(self, unread.group, &unread.reason);
+        drop_log.log(self, unreadable.group, &unreadable.reason);
     }
 }
 
 impl SendQueue {
-    fn push(&mut self, held: DequeuedMessage) {
-        self.ready_bytes += wire_bytes(&held.outgoing.message);
-        self.ready.push_back(held);
+    fn push(&mut self, dequeued: DequeuedMessage) {
+        self.ready_bytes += wire_bytes(&dequeued.outgoing.message);
+        self.ready.push_back(dequeued);
     }
 }
 

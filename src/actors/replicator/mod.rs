@@ -148,7 +148,7 @@ pub struct ReplicatorActor {
     parts: Arc<PeersParts>,
     outbox: Arc<Outbox>,
     /// The last reported reason for being disconnected. It is `None` before the first failure and while connected.
-    lost: Option<String>,
+    disconnect_reason: Option<String>,
 }
 
 impl ReplicatorActor {
@@ -158,7 +158,7 @@ impl ReplicatorActor {
         parts: Arc<PeersParts>,
         outbox: Arc<Outbox>,
     ) -> Self {
-        Self { env, peer, parts, outbox, lost: None }
+        Self { env, peer, parts, outbox, disconnect_reason: None }
     }
 }
 
@@ -196,7 +196,7 @@ impl Handler<Connected> for ReplicatorActor {
     fn handle(&mut self, message: Connected, _: &mut Self::Context) {
         info!(self.env.logger(), "connected to a peer"; "peer" => %self.peer,
             "peer_name" => self.parts.addresses.name_of(self.peer), "address" => message.address);
-        self.lost = None;
+        self.disconnect_reason = None;
         self.parts.events.reachable(self.peer);
     }
 }
@@ -209,14 +209,14 @@ impl Handler<ConnectionLost> for ReplicatorActor {
         let logger = self.env.logger();
         let peer = self.peer;
         let name = self.parts.addresses.name_of(peer);
-        if self.lost.as_ref() == Some(&reason) {
+        if self.disconnect_reason.as_ref() == Some(&reason) {
             debug!(logger, "no connection to a peer"; "peer" => %peer, "peer_name" => name,
                 "address" => address, "reason" => reason);
             return;
         }
         warn!(logger, "no connection to a peer; retrying";
             "peer" => %peer, "peer_name" => name, "address" => address, "reason" => &reason);
-        if self.lost.replace(reason).is_none() {
+        if self.disconnect_reason.replace(reason).is_none() {
             self.parts.events.unreachable(peer);
         }
     }

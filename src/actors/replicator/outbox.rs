@@ -38,7 +38,7 @@ pub struct PeerCounters {
 pub struct Outbox {
     limits: OutboxLimits,
     state: Mutex<OutboxState>,
-    filled: Notify,
+    not_empty: Notify,
     pub counters: PeerCounters,
 }
 
@@ -54,9 +54,9 @@ struct OutboxState {
     commits: BTreeMap<GroupId, CommitNotice>,
     commits_due: Option<Instant>,
     /// The count and size of all unsent messages, whether reserved, queued, or already taken by the connection.
-    load: OutboxUsage,
+    usage: OutboxUsage,
     /// A generation number that is incremented each time the outbox is closed, which invalidates earlier reservations.
-    era: u64,
+    generation: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -86,15 +86,15 @@ impl OutboxUsage {
 #[derive(Debug)]
 pub struct OutboxReservation {
     outbox: Arc<Outbox>,
-    load: OutboxUsage,
-    era: u64,
+    usage: OutboxUsage,
+    generation: u64,
 }
 
 impl Drop for OutboxReservation {
     fn drop(&mut self) {
-        let mut waiting = self.outbox.lock_state();
-        if waiting.era == self.era {
-            waiting.load = waiting.load.minus(self.load);
+        let mut state = self.outbox.lock_state();
+        if state.generation == self.generation {
+            state.usage = state.usage.minus(self.usage);
         }
     }
 }
@@ -109,7 +109,7 @@ impl Outbox {
     /// An empty outbox that accepts no messages yet.
     pub fn new(limits: OutboxLimits) -> Arc<Self> {
         let (state, filled, counters) = Default::default();
-        Arc::new(Self { limits, state, filled, counters })
+        Arc::new(Self { limits, state, not_empty: filled, counters })
     }
 
     fn lock_state(&self) -> MutexGuard<'_, OutboxState> {
@@ -118,14 +118,14 @@ impl Outbox {
 
     /// Adds `wanted` to the outbox's usage, and returns `false` if it does not fit. To make room, the oldest queued
     /// heartbeats are dropped.
-    fn admit(&self, waiting: &mut OutboxState, wanted: OutboxUsage) -> bool {
+    fn admit(&self, state: &mut OutboxState, wanted: OutboxUsage) -> bool {
         let OutboxLimits { messages_max, bytes_max } = self.limits;
         let fits = |load: OutboxUsage| {
             load.messages + wanted.messages <= messages_max
                 && (load.messages == 0 || load.bytes + wanted.bytes <= bytes_max)
         };
-        if waiting.open && !fits(waiting.load) {
-            let OutboxState { queue, load, .. } = waiting;
+        if state.open && !fits(state.usage) {
+            let OutboxState { queue, usage: load, .. } = state;
             queue.retain(|outgoing| {
                 let goes = is_heartbeat(outgoing) && !fits(*load);
                 if goes {
@@ -135,9 +135,9 @@ impl Outbox {
                 !goes
             });
         }
-        let is_admitted = waiting.open && fits(waiting.load);
+        let is_admitted = state.open && fits(state.usage);
         if is_admitted {
-            waiting.load = waiting.load.plus(wanted);
+            state.usage = state.usage.plus(wanted);
         } else {
             self.counters.dropped.add(wanted.messages as u64)
         }
@@ -148,69 +148,69 @@ impl Outbox {
     pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
         let load =
             messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
-        let mut waiting = self.lock_state();
-        let era = self.admit(&mut waiting, load).then_some(waiting.era)?;
-        Some(OutboxReservation { outbox: Arc::clone(self), load, era })
+        let mut state = self.lock_state();
+        let generation = self.admit(&mut state, load).then_some(state.generation)?;
+        Some(OutboxReservation { outbox: Arc::clone(self), usage: load, generation })
     }
 
     /// Queues a message, if there is room.
     pub(super) fn push(&self, outgoing: Outgoing) -> bool {
-        let mut waiting = self.lock_state();
-        if !self.admit(&mut waiting, OutboxUsage::of(&outgoing)) {
+        let mut state = self.lock_state();
+        if !self.admit(&mut state, OutboxUsage::of(&outgoing)) {
             return false;
         }
         if outgoing.message.kind == PeerKind::Append {
             // The append carries the commit index, so the notice is redundant.
-            waiting.commits.remove(&outgoing.message.group);
+            state.commits.remove(&outgoing.message.group);
         }
-        let is_first = waiting.queue.is_empty();
-        waiting.queue.push_back(outgoing);
-        drop(waiting);
+        let is_first = state.queue.is_empty();
+        state.queue.push_back(outgoing);
+        drop(state);
         if is_first {
-            self.filled.notify_one();
+            self.not_empty.notify_one();
         }
         true
     }
 
     /// Stores a group's new commit index, to be sent with the next frame.
     pub(super) fn announce(&self, notice: CommitNotice) {
-        let mut waiting = self.lock_state();
-        if !waiting.open {
+        let mut state = self.lock_state();
+        if !state.open {
             return;
         }
-        waiting.commits.insert(notice.group, notice);
-        if waiting.commits_due.is_none() {
-            waiting.commits_due = Some(Instant::now() + COMMITS_WAIT);
-            drop(waiting);
-            self.filled.notify_one();
+        state.commits.insert(notice.group, notice);
+        if state.commits_due.is_none() {
+            state.commits_due = Some(Instant::now() + COMMITS_WAIT);
+            drop(state);
+            self.not_empty.notify_one();
         }
     }
 
     /// Takes all pending commit notices.
     pub(super) fn take_commits(&self) -> BTreeMap<GroupId, CommitNotice> {
-        let mut waiting = self.lock_state();
-        waiting.commits_due = None;
-        std::mem::take(&mut waiting.commits)
+        let mut state = self.lock_state();
+        state.commits_due = None;
+        std::mem::take(&mut state.commits)
     }
 
     /// Queues messages for which room was reserved.
     pub fn put(&self, messages: Vec<Outgoing>, room: OutboxReservation) {
-        let mut waiting = self.lock_state();
-        if room.era == waiting.era {
+        let mut state = self.lock_state();
+        if room.generation == state.generation {
             let load = messages
                 .iter()
                 .map(OutboxUsage::of)
                 .fold(OutboxUsage::default(), OutboxUsage::plus);
             // The messages are counted here, because dropping the reservation below releases the space that was
             // reserved for them.
-            waiting.load = waiting.load.plus(load);
-            waiting.queue.extend(messages);
+            state.usage = state.usage.plus(load);
+            state.queue.extend(messages);
         } else {
             self.counters.dropped.add(messages.len() as u64);
         }
-        drop(waiting);
+        drop(state);
         drop(room);
-        self.filled.notify_one();
+        self.not_empty.notify_one();
     }
 
     /// Takes all queued messages. They count against the outbox's limits until [`Outbox::gone`] is called.
@@ -221,20 +221,20 @@ impl Outbox {
     /// Releases the outbox space of messages that were taken and have now been sent or dropped. `bytes` must be the
     /// size that they had when they were queued.
     pub fn gone(&self, messages: usize, bytes: u64) {
-        let mut waiting = self.lock_state();
-        waiting.load = waiting.load.minus(OutboxUsage { messages, bytes });
+        let mut state = self.lock_state();
+        state.usage = state.usage.minus(OutboxUsage { messages, bytes });
     }
 
     /// Waits until a message is queued or commit notices are due to be sent.
     pub async fn filled(&self) {
         loop {
             let due = match &*self.lock_state() {
-                waiting if waiting.queue.is_empty() => waiting.commits_due,
+                state if state.queue.is_empty() => state.commits_due,
                 _ => return,
             };
             match due {
-                None => self.filled.notified().await,
-                Some(due) if timeout_at(due, self.filled.notified()).await.is_err() => return,
+                None => self.not_empty.notified().await,
+                Some(due) if timeout_at(due, self.not_empty.notified()).await.is_err() => return,
                 Some(_) => {}
             }
         }
@@ -247,12 +247,12 @@ impl Outbox {
 
     /// Accepts no messages from now on, and drops those that wait.
     pub fn close(&self) {
-        let mut waiting = self.lock_state();
-        let dropped = waiting.load.messages as u64;
-        let era = waiting.era + 1;
+        let mut state = self.lock_state();
+        let dropped = state.usage.messages as u64;
+        let generation = state.generation + 1;
         let before =
-            std::mem::replace(&mut *waiting, OutboxState { era, ..OutboxState::default() });
-        drop(waiting);
+            std::mem::replace(&mut *state, OutboxState { generation, ..OutboxState::default() });
+        drop(state);
         self.counters.dropped.add(dropped);
         drop(before);
     }
@@ -274,8 +274,8 @@ impl Outbox {
 
     /// Returns the number and total size of the waiting messages.
     pub fn depth(&self) -> (usize, u64) {
-        let waiting = self.lock_state();
-        (waiting.load.messages, waiting.load.bytes)
+        let state = self.lock_state();
+        (state.usage.messages, state.usage.bytes)
     }
 }
 

@@ -47,7 +47,7 @@ pub struct PeersParts {
 pub struct Peers {
     peers: RwLock<BTreeMap<NodeId, ReplicatorHandle>>,
     /// For tests: nodes to which all messages are dropped, as if the network lost them.
-    cut: RwLock<BTreeSet<NodeId>>,
+    blocked: RwLock<BTreeSet<NodeId>>,
 }
 
 #[derive(Clone)]
@@ -64,7 +64,7 @@ impl Peers {
     /// For tests: silently drops all messages to a node from now on, like a faulty network. Pass `false` to restore
     /// delivery.
     pub fn cut(&self, node: NodeId, is_cut: bool) {
-        let mut cut = self.cut.write();
+        let mut cut = self.blocked.write();
         if is_cut {
             cut.insert(node)
         } else {
@@ -173,7 +173,7 @@ fn is_frequent(kind: PeerKind) -> bool {
 
 impl PeerPost for Peers {
     fn post(&self, to: NodeId, messages: Vec<Outgoing>) -> bool {
-        if self.cut.read().contains(&to) {
+        if self.blocked.read().contains(&to) {
             return true;
         }
         let Some(peer) = self.of(to) else { return false };
@@ -189,7 +189,7 @@ impl PeerPost for Peers {
     fn post_one(&self, outgoing: Outgoing) -> bool {
         let to = outgoing.message.to.node();
         if is_frequent(outgoing.message.kind)
-            && !self.cut.read().contains(&to)
+            && !self.blocked.read().contains(&to)
             && let Some(peer) = self.peers.read().get(&to)
             && !peer.actor.is_watched::<Carry>()
         {
@@ -200,7 +200,7 @@ impl PeerPost for Peers {
 
     fn announce(&self, notice: CommitNotice) {
         let to = notice.to.node();
-        if !self.cut.read().contains(&to)
+        if !self.blocked.read().contains(&to)
             && let Some(peer) = self.peers.read().get(&to)
         {
             peer.outbox.announce(notice);

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of replicas that list or delete objects concurrently. Uploading replicas have a separate limit.
-const UPKEEP_MAX: usize = 8;
+const MAINTENANCE_MAX: usize = 8;
 
 /// Access to the object store. There is one per node with a store, and it outlives restarts of the tiering actor.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct StoreAccess {
     /// The tiering actor. It needs the registry of partitions, so this field is set after the partitions are built,
     /// though before any actor runs.
     actor: OnceLock<ActorRef<TieringActor>>,
-    upkeep: Arc<Semaphore>,
+    maintenance: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
 }
 
@@ -29,7 +29,7 @@ impl Default for StoreAccess {
             cache: TieredObjectCache::default(),
             activities: ActiveStoreRequests::default(),
             actor: OnceLock::new(),
-            upkeep: Arc::new(Semaphore::new(UPKEEP_MAX)),
+            maintenance: Arc::new(Semaphore::new(MAINTENANCE_MAX)),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
         }
     }
@@ -49,7 +49,7 @@ impl StoreAccess {
         &self,
         may_upload: bool,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        let room = Arc::clone(if may_upload { &self.uploads } else { &self.upkeep });
+        let room = Arc::clone(if may_upload { &self.uploads } else { &self.maintenance });
         async { room.acquire_owned().await.ok() }
     }
 }

@@ -13,20 +13,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout of a listing or an upload.
-pub(super) const LONG_REQUEST_MAX: Duration = Duration::from_secs(300);
+pub(super) const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// The timeout of an object store request other than a listing or an upload.
-pub(super) const REQUEST_MAX: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct TieringContext {
     pub store: Store,
     pub is_directory: bool,
-    pub candidate: Arc<ProposedMarkerId>,
+    pub proposed_marker: Arc<ProposedMarkerId>,
     pub access: Arc<StoreAccess>,
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
     pub control: Arc<dyn ControlApi>,
-    pub holds: BackupHoldCounter,
+    pub backup_holds: BackupHoldCounter,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
@@ -56,9 +56,8 @@ pub(super) async fn request<T>(
     request: BoxFuture<'_, Result<T, StoreError>>,
 ) -> Result<T, String> {
     match tokio::time::timeout(time, request).await {
-        Ok(answer) => {
-            answer.map_err(|no| format!("a request to the store failed: {}", with_causes(&no)))
-        }
+        Ok(response) => response
+            .map_err(|error| format!("a request to the store failed: {}", with_causes(&error))),
         Err(_) => Err(format!("the store did not respond within {} s", time.as_secs())),
     }
 }

@@ -1,6 +1,6 @@
 //! Removes the tiered objects of deleted topics. The controller's leader does so a week after first finding them.
 
-use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
+use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringContext, request};
 use crate::actors::task::TaskStep;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;
@@ -11,19 +11,19 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The time for which the objects of a deleted topic are kept.
-const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+const GRACE_PERIOD_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 /// The interval at which the store is searched for objects of deleted topics.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval at which a node checks whether it leads the controller.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 impl TieringContext {
     pub(super) async fn remove_deleted_topics(&self, cluster: &str) {
         let mut due = Instant::now();
         loop {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             let leads = self.control.node().is_some_and(|me| self.control.leader() == Some(me));
-            if !leads || Instant::now() < due || self.holds.is_held() {
+            if !leads || Instant::now() < due || self.backup_holds.is_held() {
                 continue;
             }
             due = Instant::now() + SEARCH_INTERVAL;
@@ -45,7 +45,9 @@ impl TieringContext {
                 Ok(topics) => {
                     info!(self.logger, "removed the objects of deleted topics"; "topics" => topics);
                 }
-                Err(why) => warn!(self.logger, "cannot clean up deleted topics"; "error" => why),
+                Err(error) => {
+                    warn!(self.logger, "cannot clean up deleted topics"; "error" => error)
+                }
             }
         }
     }
@@ -60,7 +62,7 @@ async fn sweep(
     now: Timestamp,
 ) -> Result<u32, String> {
     let mut removed = 0;
-    for prefix in request(LONG_REQUEST_MAX, Box::pin(store.list_prefixes(cluster))).await? {
+    for prefix in request(LONG_REQUEST_TIMEOUT, Box::pin(store.list_prefixes(cluster))).await? {
         let Some(number) = last_number::<u32>(&prefix) else { continue };
         let is_live = catalogue.topics.values().any(|topic| topic.id.0 == number);
         if is_live || number > catalogue.last_topic {
@@ -68,21 +70,21 @@ async fn sweep(
         }
         let topic = format!("{cluster}/{number}");
         let marks = format!("{cluster}/{number}/deleted");
-        let marked = request(REQUEST_MAX, Box::pin(store.list(&marks))).await?;
+        let marked = request(REQUEST_TIMEOUT, Box::pin(store.list(&marks))).await?;
         let since = marked.iter().filter_map(|mark| last_number::<i64>(&mark.key)).max();
-        if since.is_some_and(|since| now.0.saturating_sub(since) < KEPT_MS) {
+        if since.is_some_and(|since| now.0.saturating_sub(since) < GRACE_PERIOD_MS) {
             continue;
         }
-        let objects = request(LONG_REQUEST_MAX, Box::pin(store.list(&topic))).await?;
+        let objects = request(LONG_REQUEST_TIMEOUT, Box::pin(store.list(&topic))).await?;
         if since.is_some() {
             // The deletion mark sorts after the partitions' objects, so it is deleted last.
             for object in &objects {
-                request(REQUEST_MAX, Box::pin(store.delete(&object.key))).await?;
+                request(REQUEST_TIMEOUT, Box::pin(store.delete(&object.key))).await?;
             }
             removed += 1;
         } else if !objects.is_empty() {
             let mark = format!("{marks}/{}", now.0);
-            request(REQUEST_MAX, Box::pin(store.put(&mark, Bytes::new()))).await?;
+            request(REQUEST_TIMEOUT, Box::pin(store.put(&mark, Bytes::new()))).await?;
         }
     }
     Ok(removed)
@@ -114,7 +116,9 @@ mod tests {
         };
         let topics = [(TopicName::new("t").unwrap(), live)].into();
         let catalogue = Catalogue { last_topic: 10, topics, ..Catalogue::default() };
-        for (now, removed) in [(5, 0), (KEPT_MS + 4, 0), (KEPT_MS + 5, 1), (9 * KEPT_MS, 0)] {
+        for (now, removed) in
+            [(5, 0), (GRACE_PERIOD_MS + 4, 0), (GRACE_PERIOD_MS + 5, 1), (9 * GRACE_PERIOD_MS, 0)]
+        {
             assert_eq!(sweep(&store, "c", &catalogue, Timestamp(now)).await, Ok(removed));
         }
         let left = store.list("").await.unwrap();

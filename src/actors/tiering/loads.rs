@@ -1,6 +1,6 @@
 //! Downloads the parts of tiered objects that readers are waiting for into the cache.
 
-use super::context::{REQUEST_MAX, TieringContext, request};
+use super::context::{REQUEST_TIMEOUT, TieringContext, request};
 use crate::actors::task::TaskStep;
 use crate::history::Event;
 use crate::log::LogError;
@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The maximum number of concurrent loads.
 const LOADS_MAX: usize = 16;
 /// The interval at which a waiting load checks for room in the cache.
-const ROOM_INTERVAL: Duration = Duration::from_millis(10);
+const CACHE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which unused parts of objects are evicted from the cache.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -47,10 +47,11 @@ impl TieringContext {
             {
                 running.push(self.load(cluster, load, index));
             }
-            let pause = if self.access.cache.has_waiting() { ROOM_INTERVAL } else { IDLE_INTERVAL };
+            let pause =
+                if self.access.cache.has_waiting() { CACHE_POLL_INTERVAL } else { IDLE_INTERVAL };
             tokio::select! {
                 Some(()) = running.next() => {}
-                () = self.access.cache.asked.notified() => {}
+                () = self.access.cache.load_requested.notified() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
@@ -69,7 +70,7 @@ impl TieringContext {
         }
         let outcome = outcome.map_err(|failure| match failure {
             // A missing object is retriable too, because the next listing shows whether retention has removed it.
-            ObjectLoadError::Store(why) => TieredReplica::retriable_error(&why),
+            ObjectLoadError::Store(reason) => TieredReplica::retriable_error(&reason),
             ObjectLoadError::Damage(message) => ReadError::Corrupt { message },
         });
         self.access.cache.end(&load, outcome);
@@ -110,7 +111,7 @@ impl TieringContext {
     }
 
     async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectLoadError> {
-        request(REQUEST_MAX, Box::pin(self.store.get_range(key, range)))
+        request(REQUEST_TIMEOUT, Box::pin(self.store.get_range(key, range)))
             .await
             .map_err(ObjectLoadError::Store)
     }
@@ -128,7 +129,7 @@ fn report(
     }
     published.report_store_event(match outcome {
         Ok(_) => Event::ObjectLoaded(None),
-        Err(ObjectLoadError::Store(why)) => Event::ObjectLoaded(Some(why.clone())),
-        Err(ObjectLoadError::Damage(why)) => Event::ObjectRead(load.from, Some(why.clone())),
+        Err(ObjectLoadError::Store(reason)) => Event::ObjectLoaded(Some(reason.clone())),
+        Err(ObjectLoadError::Damage(reason)) => Event::ObjectRead(load.from, Some(reason.clone())),
     });
 }

@@ -3,7 +3,7 @@
 //!
 //! The marker is uploaded before its id is added to the catalogue, so a store without that marker is the wrong store.
 
-use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
+use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringContext, request};
 use crate::tiering::{PartitionObjectListing, StoreIdentityMarker, TierState, list_objects};
 use bytes::Bytes;
 use duramen_api::control::until_catalogue;
@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The polling interval while waiting for a replica to recover.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff between checks of a store that cannot be used.
-const RETRIES: RetryPolicy = RetryPolicy::doubling(LOOK_INTERVAL, Duration::from_secs(16));
+const RETRIES: RetryPolicy = RetryPolicy::doubling(POLL_INTERVAL, Duration::from_secs(16));
 
 /// The id that this node proposes for the store's marker. The lock is held while the proposal is in progress.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl TieringContext {
             None => self.write_marker(cluster).await?,
         };
         let marker = StoreIdentityMarker::new(cluster, &id);
-        if request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
+        if request(REQUEST_TIMEOUT, Box::pin(marker.is_in(&self.store))).await? {
             Ok(())
         } else {
             Err(marker.missing_marker_message(&self.store))
@@ -92,8 +92,8 @@ impl TieringContext {
         // may be versioned or forbid deletions.
         if self.is_directory {
             let key = format!("{cluster}/probe-{}", self.control.node().map_or(0, |node| node.0));
-            request(REQUEST_MAX, Box::pin(self.store.put(&key, Bytes::new()))).await?;
-            request(REQUEST_MAX, Box::pin(self.store.delete(&key))).await?;
+            request(REQUEST_TIMEOUT, Box::pin(self.store.put(&key, Bytes::new()))).await?;
+            request(REQUEST_TIMEOUT, Box::pin(self.store.delete(&key))).await?;
         }
         Ok(())
     }
@@ -111,27 +111,29 @@ impl TieringContext {
 
     /// Writes the store marker, unless another node does so first. Returns the id of the marker in the catalogue.
     async fn write_marker(&self, cluster: &str) -> Result<String, String> {
-        let own = self.candidate.0.lock().await;
-        let kept = || self.control.catalogue().store_marker().map(str::to_owned);
-        let unanswered = || "the controller has not confirmed the store's marker".to_owned();
-        if kept().is_none() && timeout(REQUEST_MAX, self.control.confirm()).await != Ok(Ok(())) {
-            return Err(unanswered());
+        let own = self.proposed_marker.0.lock().await;
+        let recorded_id = || self.control.catalogue().store_marker().map(str::to_owned);
+        let unconfirmed = || "the controller has not confirmed the store's marker".to_owned();
+        if recorded_id().is_none()
+            && timeout(REQUEST_TIMEOUT, self.control.confirm()).await != Ok(Ok(()))
+        {
+            return Err(unconfirmed());
         }
-        if let Some(id) = kept() {
+        if let Some(id) = recorded_id() {
             return Ok(id);
         }
         self.check_earlier_objects(cluster).await?;
         let marker = StoreIdentityMarker::new(cluster, &own);
-        request(REQUEST_MAX, Box::pin(marker.write(&self.store))).await?;
+        request(REQUEST_TIMEOUT, Box::pin(marker.write(&self.store))).await?;
         let changed = self.control.change(Command::keep_store_marker(&own)).await;
-        changed.map_err(|error| format!("{}: {}", unanswered(), with_causes(&error)))?;
-        let id = kept().ok_or_else(unanswered)?;
+        changed.map_err(|error| format!("{}: {}", unconfirmed(), with_causes(&error)))?;
+        let id = recorded_id().ok_or_else(unconfirmed)?;
         if id == *own {
             info!(self.logger, "the object store is marked as this cluster's"; "marker" => &id);
         } else {
             // Another node's marker won. A failure to delete this node's marker is ignored, because a leftover marker
             // does no harm.
-            let _ = request(REQUEST_MAX, Box::pin(marker.delete(&self.store))).await;
+            let _ = request(REQUEST_TIMEOUT, Box::pin(marker.delete(&self.store))).await;
         }
         Ok(id)
     }
@@ -145,14 +147,14 @@ impl TieringContext {
             let Some(tier) = published.tier() else { continue };
             let is_open = || published.history().state().tier().is_some_and(TierState::is_open);
             while !is_open() && replica.state().0 == PartitionState::Recovering {
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             let state = published.history().state();
             let deleted = published.deleted_before();
             let known = state.tier().zip(published.local());
             if known.is_some_and(|(state, local)| state.expects_objects(local.start(), deleted)) {
                 let listed = list_objects(&self.store, cluster, tier.group);
-                if request(LONG_REQUEST_MAX, Box::pin(listed)).await?
+                if request(LONG_REQUEST_TIMEOUT, Box::pin(listed)).await?
                     != PartitionObjectListing::default()
                 {
                     return Ok(());

@@ -1,6 +1,6 @@
 //! Carries out the replicas' requests to the store.
 
-use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
+use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringContext, request};
 use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The timeout for a confirmation by the controller or by a majority.
-const CONFIRM_MAX: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl TieringContext {
     pub(super) async fn execute(
@@ -40,8 +40,8 @@ struct StoreRequestExecutor<'w> {
 }
 
 impl StoreRequestExecutor<'_> {
-    async fn execute(&self, asked: StoreRequest) -> Result<ObjectStoreResponse, String> {
-        Ok(match asked {
+    async fn execute(&self, store_request: StoreRequest) -> Result<ObjectStoreResponse, String> {
+        Ok(match store_request {
             StoreRequest::Check => {
                 self.node.check_store(self.cluster).await?;
                 ObjectStoreResponse::Checked
@@ -54,7 +54,7 @@ impl StoreRequestExecutor<'_> {
             }
             // A backup may have begun since the replica decided to remove records.
             StoreRequest::StartAt(_) | StoreRequest::Delete(_)
-                if self.conflicts_with_backup(&asked) =>
+                if self.conflicts_with_backup(&store_request) =>
             {
                 ObjectStoreResponse::Unanswered
             }
@@ -64,7 +64,8 @@ impl StoreRequestExecutor<'_> {
             }
             StoreRequest::Delete(names) => {
                 for name in &names {
-                    request(REQUEST_MAX, Box::pin(self.node.store.delete(&self.key(name)))).await?;
+                    request(REQUEST_TIMEOUT, Box::pin(self.node.store.delete(&self.key(name))))
+                        .await?;
                 }
                 ObjectStoreResponse::Deleted(names)
             }
@@ -73,9 +74,10 @@ impl StoreRequestExecutor<'_> {
     }
 
     /// Returns whether the request would remove records while a running backup has suspended their removal.
-    fn conflicts_with_backup(&self, asked: &StoreRequest) -> bool {
-        let removes = !matches!(asked, StoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
-        removes && self.node.holds.is_held()
+    fn conflicts_with_backup(&self, store_request: &StoreRequest) -> bool {
+        let removes =
+            !matches!(store_request, StoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
+        removes && self.node.backup_holds.is_held()
     }
 
     fn key(&self, name: &str) -> String {
@@ -83,7 +85,7 @@ impl StoreRequestExecutor<'_> {
     }
 
     async fn put_empty(&self, name: &str) -> Result<(), String> {
-        request(REQUEST_MAX, Box::pin(self.node.store.put(&self.key(name), Bytes::new()))).await
+        request(REQUEST_TIMEOUT, Box::pin(self.node.store.put(&self.key(name), Bytes::new()))).await
     }
 
     async fn list(
@@ -93,7 +95,7 @@ impl StoreRequestExecutor<'_> {
         leads: bool,
     ) -> Result<PartitionObjectListing, String> {
         let listed = list_again(&self.node.store, self.cluster, self.tier.group, known, from);
-        let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
+        let listing = request(LONG_REQUEST_TIMEOUT, Box::pin(listed)).await?;
         // Verify the store's identity again, because this listing will be used to decide which local records to remove.
         self.node.check_store(self.cluster).await?;
         if leads && listing.conflict().is_none() {
@@ -116,7 +118,7 @@ impl StoreRequestExecutor<'_> {
         let mut replicas = (self.node.replicas)().into_iter();
         let handle = replicas.find(|handle| Arc::ptr_eq(handle.published(), self.published));
         let handle = handle.ok_or_else(unconfirmed)?;
-        let Ok(Ok(end)) = timeout(CONFIRM_MAX, Box::pin(handle.read_index())).await else {
+        let Ok(Ok(end)) = timeout(CONFIRM_TIMEOUT, Box::pin(handle.read_index())).await else {
             return Err(unconfirmed());
         };
         if listing.end() <= end {
@@ -132,7 +134,7 @@ impl StoreRequestExecutor<'_> {
     async fn has_current_settings(&self) -> bool {
         let control = &self.node.control;
         let config = self.tier.config.load_full();
-        if timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
+        if timeout(CONFIRM_TIMEOUT, control.confirm()).await != Ok(Ok(())) {
             return false;
         }
         let catalogue = control.catalogue();
@@ -159,7 +161,7 @@ impl StoreRequestExecutor<'_> {
             made.and_then(|(file, bytes)| Some((TieredObject::of(&file)?, Bytes::from(bytes))));
         let Some((object, bytes)) = made else { return Ok(ObjectStoreResponse::Searched(end)) };
         let key = self.key(&object.name());
-        request(LONG_REQUEST_MAX, Box::pin(self.node.store.put(&key, bytes))).await?;
+        request(LONG_REQUEST_TIMEOUT, Box::pin(self.node.store.put(&key, bytes))).await?;
         self.tier.uploaded_bytes.fetch_add(object.bytes, Ordering::Relaxed);
         Ok(ObjectStoreResponse::Uploaded(object))
     }

@@ -5,7 +5,7 @@ use crate::backup::BackupError;
 use crate::backup::error::{failed, interrupted};
 use crate::backup::nodes::{classify_client_error, timeout_error};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Client, ClientError, Restores};
+use duramen_client::{Client, ClientError, RestoreServiceClient};
 use futures_util::future::join_all;
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use tonic::Code;
 
 /// The timeout for a call to a node.
-const CALL_MAX: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the first call on a connection.
-const FIRST_CALL_MAX: Duration = Duration::from_secs(5);
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to a node.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub(super) struct RestoreConnection {
     client: Client,
     /// Whether a call on this connection has timed out. If so, further calls on it fail immediately instead of each
     /// waiting for the timeout.
-    is_silent: Cell<bool>,
+    has_timed_out: Cell<bool>,
 }
 
 /// A restore's connections to the nodes of the target cluster.
@@ -32,18 +32,18 @@ pub(super) struct RestoreConnections<'t> {
     /// The addresses that the user gave, and those learned from the nodes.
     addresses: Vec<String>,
     /// The node that responded most recently.
-    asked: Option<RestoreConnection>,
-    has_answered: bool,
+    current: Option<RestoreConnection>,
+    has_reached_node: bool,
 }
 
 /// Converts `FailedPrecondition` and `NotFound` errors into retriable ones, because the catalogue may reject a restore
 /// step only temporarily. The restore reads the catalogue again before it retries.
 pub(super) fn make_retriable(error: BackupError) -> BackupError {
     match &error {
-        BackupError::Node(no)
-            if matches!(no.code(), Some(Code::FailedPrecondition | Code::NotFound)) =>
+        BackupError::Node(refusal)
+            if matches!(refusal.code(), Some(Code::FailedPrecondition | Code::NotFound)) =>
         {
-            interrupted(no.to_string())
+            interrupted(refusal.to_string())
         }
         _ => error,
     }
@@ -57,8 +57,8 @@ impl RestoreConnection {
         topics: Vec<String>,
     ) -> Result<(Self, pb::RestoreState), BackupError> {
         let client = Client::connect(address, target.options.clone()).await;
-        let node = Self { client: client?, is_silent: Cell::new(false) };
-        let state = timeout(FIRST_CALL_MAX, node.describe(topics)).await;
+        let node = Self { client: client?, has_timed_out: Cell::new(false) };
+        let state = timeout(FIRST_CALL_TIMEOUT, node.describe(topics)).await;
         let state = state.map_err(|_| timeout_error(address))??;
         Ok((node, state))
     }
@@ -70,7 +70,7 @@ impl RestoreConnection {
 
     pub async fn call<T>(
         &self,
-        call: impl AsyncFnOnce(Restores) -> Result<T, ClientError>,
+        call: impl AsyncFnOnce(RestoreServiceClient) -> Result<T, ClientError>,
     ) -> Result<T, BackupError> {
         self.call_client(async |client| call(client.restores()).await).await
     }
@@ -80,20 +80,22 @@ impl RestoreConnection {
         call: impl AsyncFnOnce(Client) -> Result<T, ClientError>,
     ) -> Result<T, BackupError> {
         let address = self.client.address();
-        if self.is_silent.get() {
+        if self.has_timed_out.get() {
             return Err(timeout_error(address));
         }
-        let Ok(answer) = timeout(CALL_MAX, Box::pin(call(self.client.clone()))).await else {
-            self.is_silent.set(true);
+        let Ok(response) = timeout(CALL_TIMEOUT, Box::pin(call(self.client.clone()))).await else {
+            self.has_timed_out.set(true);
             return Err(timeout_error(address));
         };
-        answer.map_err(|error| match &error {
+        response.map_err(|error| match &error {
             // Every step of a restore is safe to retry, even if its outcome is unknown.
-            ClientError::Refused(no) if no.is_outcome_unknown() || no.retry_after.is_some() => {
-                interrupted(format!("the node at {address} says: {}", no.message))
+            ClientError::Refused(refusal)
+                if refusal.is_outcome_unknown() || refusal.retry_after.is_some() =>
+            {
+                interrupted(format!("the node at {address} says: {}", refusal.message))
             }
-            ClientError::Refused(no)
-                if matches!(no.code, Code::FailedPrecondition | Code::NotFound) =>
+            ClientError::Refused(refusal)
+                if matches!(refusal.code, Code::FailedPrecondition | Code::NotFound) =>
             {
                 error.into()
             }
@@ -104,24 +106,24 @@ impl RestoreConnection {
 
 impl<'t> RestoreConnections<'t> {
     pub fn new(target: &'t ClusterTarget) -> Self {
-        Self { target, addresses: target.addresses.clone(), asked: None, has_answered: false }
+        Self { target, addresses: target.addresses.clone(), current: None, has_reached_node: false }
     }
 
     /// Returns the node that responded to [`RestoreConnections::describe`].
     pub fn current_node(&self) -> Result<&RestoreConnection, BackupError> {
-        self.asked.as_ref().ok_or_else(|| interrupted("no node responds"))
+        self.current.as_ref().ok_or_else(|| interrupted("no node responds"))
     }
 
     /// Requests the restore state from the node that responded last, or else from each node in turn. If no node was
     /// ever reached, the error is not retriable.
     pub async fn describe(&mut self, topics: Vec<String>) -> Result<pb::RestoreState, BackupError> {
-        if let Some(node) = &self.asked
-            && let Ok(Ok(state)) = timeout(FIRST_CALL_MAX, node.describe(topics.clone())).await
+        if let Some(node) = &self.current
+            && let Ok(Ok(state)) = timeout(FIRST_CALL_TIMEOUT, node.describe(topics.clone())).await
         {
             return Ok(state);
         }
         let mut failure = failed("no node address was given");
-        self.asked = None;
+        self.current = None;
         for _ in 0..self.addresses.len() {
             let address = self.addresses[0].clone();
             self.addresses.rotate_left(1);
@@ -129,12 +131,12 @@ impl<'t> RestoreConnections<'t> {
                 Ok((node, state)) => {
                     let new = state.rpc_addrs.iter().filter(|it| !self.addresses.contains(it));
                     self.addresses.extend(new.cloned().collect::<Vec<_>>());
-                    self.asked = Some(node);
-                    self.has_answered = true;
+                    self.current = Some(node);
+                    self.has_reached_node = true;
                     return Ok(state);
                 }
                 Err(BackupError::Node(error @ ClientError::Unavailable { .. })) => {
-                    failure = if self.has_answered {
+                    failure = if self.has_reached_node {
                         classify_client_error(&address, error)
                     } else {
                         error.into()
@@ -142,7 +144,7 @@ impl<'t> RestoreConnections<'t> {
                 }
                 Err(error @ BackupError::Interrupted { .. }) => {
                     failure = error;
-                    self.has_answered = true;
+                    self.has_reached_node = true;
                 }
                 Err(error) => return Err(error),
             }
@@ -159,6 +161,6 @@ impl<'t> RestoreConnections<'t> {
             .map(|address| RestoreConnection::connect(address, self.target, Vec::new()));
         let nodes: Vec<_> =
             join_all(all).await.into_iter().flatten().map(|(node, _)| node).collect();
-        if nodes.is_empty() { self.asked.iter().cloned().collect() } else { nodes }
+        if nodes.is_empty() { self.current.iter().cloned().collect() } else { nodes }
     }
 }

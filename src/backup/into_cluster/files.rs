@@ -35,22 +35,22 @@ pub(super) async fn upload_partition(
         },
         files: partition.files.iter().map(|file| file.name.clone()).collect(),
     };
-    let ask = async || {
-        let answer = node.call(async |mut it| it.fill_partition(request.clone()).await).await;
-        answer.map(|answer| BTreeSet::from_iter(answer.missing))
+    let request_fill = async || {
+        let response = node.call(async |mut it| it.fill_partition(request.clone()).await).await;
+        response.map(|response| BTreeSet::from_iter(response.missing))
     };
-    let missing = ask().await?;
+    let missing = request_fill().await?;
     for file in &partition.files {
         if missing.contains(&file.name) {
             upload(run, node, topic_id, partition, file).await?;
-            run.advanced_at.set(Instant::now());
+            run.last_progress_at.set(Instant::now());
         }
-        run.meter.advance(file.bytes);
+        run.progress.advance(file.bytes);
     }
-    if !missing.is_empty() && !ask().await?.is_empty() {
+    if !missing.is_empty() && !request_fill().await?.is_empty() {
         return Err(interrupted("a node has lost files that it was sent"));
     }
-    run.advanced_at.set(Instant::now());
+    run.last_progress_at.set(Instant::now());
     Ok(())
 }
 

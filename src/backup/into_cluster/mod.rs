@@ -27,13 +27,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The interval at which a restore polls the cluster while replicas catch up.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before a failed step of the restore is retried.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The interval between progress messages that say what the restore is waiting for.
-const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+const WAIT_MESSAGE_INTERVAL: Duration = Duration::from_secs(15);
 /// The number of consecutive failed attempts after which a restore chooses other nodes to upload partitions to.
-const ROUNDS_PER_CHOICE: usize = 6;
+const FAILED_ROUNDS_BEFORE_REASSIGNMENT: usize = 6;
 
 /// The cluster to restore into, and the options of the restore.
 #[derive(Debug, Clone)]
@@ -45,14 +45,14 @@ pub struct ClusterTarget {
     /// The topics, each with its name in the backup and its new one.
     pub topics: Vec<(TopicName, TopicName)>,
     /// Whether to turn off retention for the restored topics, by removing `delete` from their `cleanup` setting.
-    pub ends_retention: bool,
+    pub disables_retention: bool,
     /// Whether to restore the consumer groups' committed offsets for these topics.
-    pub has_positions: bool,
+    pub restores_offsets: bool,
     /// Whether to add the topics' schemas to the registry. Without them, the schema ids in the restored records may
     /// resolve to the wrong schemas.
-    pub has_schemas: bool,
+    pub restores_schemas: bool,
     /// The maximum time for which failures are retried without any progress.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
 }
 
 /// The result of a restore into a running cluster.
@@ -92,21 +92,21 @@ struct TopicToRestore<'m> {
 
 struct ClusterRestoreRun<'r> {
     store: &'r Store,
-    meter: &'r ProgressReporter,
+    progress: &'r ProgressReporter,
     target: &'r ClusterTarget,
     backup: &'r str,
-    wanted: Vec<TopicToRestore<'r>>,
+    topics: Vec<TopicToRestore<'r>>,
     nodes: RestoreConnections<'r>,
     has_begun: bool,
     /// The new ids of the topics, once they are known.
     ids: Vec<u32>,
-    positions: OffsetsToRestore,
+    committed_offsets: OffsetsToRestore,
     /// The backup's schemas, or `None` if it has none or they were not requested.
     schemas: Option<&'r BackupSchemas>,
     schema_selection: Option<SchemaSelection>,
     restored_schemas: usize,
     /// The time of the last progress, that is, when a file, a partition or a group's offsets were last restored.
-    advanced_at: Cell<Instant>,
+    last_progress_at: Cell<Instant>,
     failed_rounds: usize,
 }
 
@@ -119,7 +119,7 @@ pub async fn restore_into_cluster(
     store: &Store,
     manifest: &Manifest,
     target: &ClusterTarget,
-    meter: &ProgressReporter,
+    progress: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
     let (catalogue, _) = manifest.snapshot().map_err(failed)?;
     let wanted = target
@@ -132,12 +132,12 @@ pub async fn restore_into_cluster(
     if let Some(fault) = check(store, &needed, VerifyDepth::Sizes, &mut |_| {}).await?.pop() {
         return Err(fault);
     }
-    let positions = if target.has_positions {
+    let committed_offsets = if target.restores_offsets {
         OffsetsToRestore::read(store, manifest, &catalogue, &wanted).await?
     } else {
         OffsetsToRestore::of(std::iter::empty(), &wanted)
     };
-    let schemas = if target.has_schemas {
+    let schemas = if target.restores_schemas {
         BackupSchemas::read(store, manifest, &catalogue).await?
     } else {
         None
@@ -150,22 +150,22 @@ pub async fn restore_into_cluster(
     let has_begun = false;
     let mut run = ClusterRestoreRun {
         store,
-        meter,
+        progress,
         target,
         backup,
-        wanted,
+        topics: wanted,
         nodes,
         has_begun,
         ids,
-        positions,
+        committed_offsets,
         schemas: schemas.as_ref(),
         schema_selection: None,
         restored_schemas: 0,
-        advanced_at,
+        last_progress_at: advanced_at,
         failed_rounds,
     };
     Box::pin(run.until_visible()).await?;
-    let topics = run.wanted.iter().zip(&run.positions.groups).map(|(it, groups)| {
+    let topics = run.topics.iter().zip(&run.committed_offsets.groups).map(|(it, groups)| {
         let files = || it.partitions.iter().flat_map(|partition| &partition.files);
         RestoredTopic {
             topic: it.name.clone(),
@@ -177,7 +177,7 @@ pub async fn restore_into_cluster(
         }
     });
     let topics = topics.collect();
-    let OffsetsToRestore { lowered, omitted, .. } = run.positions;
+    let OffsetsToRestore { lowered, omitted, .. } = run.committed_offsets;
     let schemas = run.restored_schemas;
     Ok(RestoredTopics { topics, lowered_positions: lowered, omitted_groups: omitted, schemas })
 }
@@ -194,7 +194,7 @@ impl<'m> TopicToRestore<'m> {
         from: &'m TopicName,
         name: &'m TopicName,
     ) -> Result<Self, BackupError> {
-        let why = match catalogue.topics.get(from) {
+        let reason = match catalogue.topics.get(from) {
             None => "the backup does not have it",
             Some(old) if old.internal().is_some() => {
                 "it belongs to a service of the nodes, such as the work queue"
@@ -203,17 +203,17 @@ impl<'m> TopicToRestore<'m> {
                 return Ok(Self { from, name, old, partitions: partitions_of(manifest, old) });
             }
         };
-        Err(BackupError::NotRestorable { topic: from.clone(), why })
+        Err(BackupError::NotRestorable { topic: from.clone(), why: reason })
     }
 
     fn begin_request(&self, backup: &str, target: &ClusterTarget) -> pb::BeginRestoreRequest {
         let mut settings = self.old.settings.clone();
         let mut origin = format!("--backup {backup} --topic {}", self.from);
-        if target.ends_retention {
+        if target.disables_retention {
             settings.end_retention();
             origin += " --no-retention";
         }
-        if !target.has_schemas {
+        if !target.restores_schemas {
             origin += " --no-schemas";
         }
         let terms = self.old.partitions.iter().map(|placement| placement.term);
@@ -235,21 +235,21 @@ impl ClusterRestoreRun<'_> {
             let (waits_for, pause) = match self.run_round().await {
                 Ok(None) => return Ok(()),
                 Ok(Some(waits_for)) => {
-                    self.advanced_at.set(Instant::now());
+                    self.last_progress_at.set(Instant::now());
                     self.failed_rounds = 0;
-                    (waits_for, LOOK_INTERVAL)
+                    (waits_for, POLL_INTERVAL)
                 }
                 Err(BackupError::Interrupted { reason })
-                    if self.advanced_at.get().elapsed() < self.target.patience =>
+                    if self.last_progress_at.get().elapsed() < self.target.retry_timeout =>
                 {
                     self.failed_rounds += 1;
-                    (reason, PAUSE)
+                    (reason, RETRY_DELAY)
                 }
                 Err(error) => return Err(error),
             };
-            if noted_at.elapsed() >= NOTE_INTERVAL {
+            if noted_at.elapsed() >= WAIT_MESSAGE_INTERVAL {
                 noted_at = Instant::now();
-                self.meter.add_warning(format!("the restore is waiting: {waits_for}"));
+                self.progress.add_warning(format!("the restore is waiting: {waits_for}"));
             }
             sleep(pause).await;
         }
@@ -258,12 +258,12 @@ impl ClusterRestoreRun<'_> {
     /// Performs the next step of the restore. Returns a description of what the restore is waiting for, or `None` if
     /// the restore is complete.
     async fn run_round(&mut self) -> Result<Option<String>, BackupError> {
-        let names = self.wanted.iter().map(|it| it.name.to_string()).collect();
+        let names = self.topics.iter().map(|it| it.name.to_string()).collect();
         let state = self.nodes.describe(names).await?;
         let find = |it: &TopicToRestore<'_>| {
             state.topics.iter().find(|topic| topic.name == it.name.as_str())
         };
-        let found: Vec<_> = self.wanted.iter().map(find).collect();
+        let found: Vec<_> = self.topics.iter().map(find).collect();
         if !self.has_begun {
             self.begin(&found).await?;
             self.has_begun = true;
@@ -272,7 +272,7 @@ impl ClusterRestoreRun<'_> {
         let ids = |at| self.ids.get(at).copied();
         let is_same = |at: usize| found[at].is_some_and(|it| ids(at).is_none_or(|id| id == it.id));
         if let Some(at) = (0..found.len()).find(|at| !is_same(*at)) {
-            let name = self.wanted[at].name;
+            let name = self.topics[at].name;
             return Err(failed(format!(
                 "{name} was deleted while it was being restored; the same command starts over"
             )));
@@ -293,7 +293,7 @@ impl ClusterRestoreRun<'_> {
             )));
         }
         let nodes = self.nodes.reachable(&state).await;
-        self.positions.store(&nodes, &self.ids, &self.advanced_at).await?;
+        self.committed_offsets.store(&nodes, &self.ids, &self.last_progress_at).await?;
         let finish = pb::FinishRestoreRequest { topic_ids: self.ids.clone() };
         let node = self.nodes.current_node()?;
         node.call(async |mut it| it.finish_restore(finish).await).await.map_err(make_retriable)?;
@@ -305,11 +305,11 @@ impl ClusterRestoreRun<'_> {
     async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
         let mut beginnings = Vec::new();
         let mut taken = Vec::new();
-        for (wanted, found) in self.wanted.iter().zip(found) {
-            let beginning = wanted.begin_request(self.backup, self.target);
+        for (wanted, found) in self.topics.iter().zip(found) {
+            let begin_request = wanted.begin_request(self.backup, self.target);
             match found {
-                None => beginnings.push(beginning),
-                Some(topic) if topic.origin == beginning.origin => {}
+                None => beginnings.push(begin_request),
+                Some(topic) if topic.origin == begin_request.origin => {}
                 Some(topic) if topic.origin.is_empty() => taken.push(topic.name.clone()),
                 Some(topic) => {
                     return Err(failed(duramen_metadata::cluster::restoring_message(
@@ -325,10 +325,10 @@ impl ClusterRestoreRun<'_> {
         if !beginnings.is_empty() {
             Box::pin(self.restore_schemas()).await?;
         }
-        for beginning in beginnings {
+        for begin_request in beginnings {
             self.nodes
                 .current_node()?
-                .call(async |mut it| it.begin_restore(beginning).await)
+                .call(async |mut it| it.begin_restore(begin_request).await)
                 .await?;
         }
         Ok(())
@@ -343,17 +343,18 @@ impl ClusterRestoreRun<'_> {
     ) -> Result<(), BackupError> {
         let nodes = self.nodes.reachable(state).await;
         let mut left = Vec::new();
-        for (wanted, topic) in self.wanted.iter().zip(topics) {
+        for (wanted, topic) in self.topics.iter().zip(topics) {
             let partitions =
                 topic.unfilled.iter().filter_map(|it| wanted.partitions.get(*it as usize));
             left.extend(partitions.map(|partition| (wanted, topic.id, partition)));
         }
         let bytes = |partition: &Partition| partition.files.iter().map(|it| it.bytes).sum::<u64>();
-        let total: u64 = self.wanted.iter().flat_map(|it| it.partitions).map(bytes).sum();
-        self.meter.set(total - left.iter().map(|it| bytes(it.2)).sum::<u64>(), total);
+        let total: u64 = self.topics.iter().flat_map(|it| it.partitions).map(bytes).sum();
+        self.progress.set(total - left.iter().map(|it| bytes(it.2)).sum::<u64>(), total);
         let fills = stream::iter(left).map(|(wanted, id, partition)| {
-            let choice =
-                id as usize + partition.partition as usize + self.failed_rounds / ROUNDS_PER_CHOICE;
+            let choice = id as usize
+                + partition.partition as usize
+                + self.failed_rounds / FAILED_ROUNDS_BEFORE_REASSIGNMENT;
             let node = nodes.get(choice % nodes.len().max(1));
             async move {
                 let node = node.ok_or_else(|| interrupted("no node responds"))?;

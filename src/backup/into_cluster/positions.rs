@@ -20,13 +20,13 @@ use tonic::Code;
 
 /// The maximum number of committed offsets in one request. This keeps the request within the message size limit, even
 /// if every offset has metadata of the maximum length.
-const POSITIONS_MAX: usize = 500;
+const OFFSETS_PER_REQUEST_MAX: usize = 500;
 
 /// The committed offsets for the topics that are being restored.
 #[derive(Default)]
 pub(super) struct OffsetsToRestore {
     /// The requests that have not completed yet, each with the index of its topic among the restored topics.
-    left: Vec<(usize, pb::RestorePositionsRequest)>,
+    pending_requests: Vec<(usize, pb::RestorePositionsRequest)>,
     /// The number of groups with committed offsets, for each restored topic.
     pub groups: Vec<usize>,
     pub lowered: Vec<LoweredPosition>,
@@ -42,10 +42,11 @@ impl OffsetsToRestore {
     ) -> Result<Self, BackupError> {
         let places: BTreeMap<_, _> =
             wanted.iter().enumerate().map(|(at, it)| (it.from, at)).collect();
-        let place_of = |stored: &StoredGroupOffset| {
-            let at = *places.get(&stored.at.topic)?;
+        let topic_index_of = |stored: &StoredGroupOffset| {
+            let at = *places.get(&stored.topic_partition.topic)?;
             let is_its = stored.topic.is_none_or(|id| id == wanted[at].old.id);
-            (is_its && (stored.at.partition as usize) < wanted[at].partitions.len()).then_some(at)
+            (is_its && (stored.topic_partition.partition as usize) < wanted[at].partitions.len())
+                .then_some(at)
         };
         let of_groups = catalogue.topics.values().filter(|topic| topic.internal() == Some(SERVICE));
         let mut newest = BTreeMap::new();
@@ -60,7 +61,7 @@ impl OffsetsToRestore {
                         None => settings.remove(&key.0),
                     };
                     let stored = value.and_then(|value| StoredGroupOffset::read(&key, value));
-                    match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
+                    match stored.and_then(|stored| Some((topic_index_of(&stored)?, stored))) {
                         // Copy the key, so that it does not keep the whole file in memory.
                         Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
                         None => newest.remove(&key.0),
@@ -71,7 +72,7 @@ impl OffsetsToRestore {
         }
         let mut all = Self::of(newest.into_values(), wanted);
         let settings: BTreeMap<_, _> = settings.into_values().collect();
-        for (_, request) in all.left.iter_mut().filter(|(_, it)| it.is_share_group) {
+        for (_, request) in all.pending_requests.iter_mut().filter(|(_, it)| it.is_share_group) {
             let own = settings.get(&request.group).cloned().unwrap_or_default();
             request.share_settings = own.0.into_iter().collect();
         }
@@ -84,7 +85,11 @@ impl OffsetsToRestore {
     ) -> Self {
         let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
-        for (place, StoredGroupOffset { group, is_share, at, position, .. }) in found {
+        for (
+            place,
+            StoredGroupOffset { group, is_share, topic_partition: at, committed: position, .. },
+        ) in found
+        {
             let partition = at.partition;
             let end = wanted[place].partitions[at.partition as usize].end.0;
             let offset = position.offset.min(end.cast_signed());
@@ -104,9 +109,9 @@ impl OffsetsToRestore {
         }
         for ((group, is_share_group, place), positions) in by_group {
             all.groups[place] += 1;
-            all.left.extend(positions.chunks(POSITIONS_MAX).map(|some| {
+            all.pending_requests.extend(positions.chunks(OFFSETS_PER_REQUEST_MAX).map(|chunk| {
                 let group = group.clone();
-                let positions = some.to_vec();
+                let positions = chunk.to_vec();
                 (
                     place,
                     pb::RestorePositionsRequest {
@@ -129,7 +134,7 @@ impl OffsetsToRestore {
         advanced_at: &Cell<Instant>,
     ) -> Result<(), BackupError> {
         let mut first = 0;
-        while let Some((place, request)) = self.left.last() {
+        while let Some((place, request)) = self.pending_requests.last() {
             let request = pb::RestorePositionsRequest { topic_id: ids[*place], ..request.clone() };
             let mut outcome = Err(interrupted("no node responds"));
             for at in (first..nodes.len()).chain(0..first) {
@@ -145,19 +150,19 @@ impl OffsetsToRestore {
                 Ok(_) => {}
                 // Skip a group that the coordinator rejects, so that the topic is still restored. This happens, for
                 // example, if a share group now has the consumer group's name.
-                Err(BackupError::Node(ClientError::Refused(no)))
+                Err(BackupError::Node(ClientError::Refused(refusal)))
                     if matches!(
-                        no.code,
+                        refusal.code,
                         Code::FailedPrecondition | Code::ResourceExhausted | Code::InvalidArgument
                     ) =>
                 {
-                    self.omitted.push(format!("{}: {}", one_line(&request.group), no.message));
+                    self.omitted.push(format!("{}: {}", one_line(&request.group), refusal.message));
                     self.omitted.dedup();
                 }
                 Err(error) => return Err(error),
             }
             advanced_at.set(Instant::now());
-            self.left.pop();
+            self.pending_requests.pop();
         }
         Ok(())
     }

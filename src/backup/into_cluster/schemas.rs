@@ -11,7 +11,7 @@ use crate::backup::error::{failed, interrupted};
 use crate::backup::run::COPIES_MAX;
 use crate::backup::{BackupError, Manifest};
 use duramen_api::schemas::{
-    BackupVersion, RESTORE_PATH, Registry, RestoreRequest, RestoreResponse, SERVICE,
+    BackupVersion, RESTORE_PATH, RegistryState, RestoreRequest, RestoreResponse, SERVICE,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
@@ -31,7 +31,7 @@ const REQUEST_BYTES: usize = 256 << 10;
 /// The number of schema versions at which a restore request is full.
 const REQUEST_VERSIONS: usize = 500;
 /// The maximum number of conflicts that are listed in an error or in warnings.
-const NAMED_MAX: usize = 10;
+const LISTED_CONFLICTS_MAX: usize = 10;
 /// The suffixes that form a topic's subject names from the topic name.
 const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 
@@ -40,7 +40,7 @@ type VersionKey = (Arc<str>, i32);
 
 /// The schema registry of a backup.
 pub(super) struct BackupSchemas {
-    registry: Registry,
+    registry: RegistryState,
     cluster_id: String,
 }
 
@@ -60,7 +60,7 @@ impl BackupSchemas {
         manifest: &Manifest,
         catalogue: &Catalogue,
     ) -> Result<Option<Self>, BackupError> {
-        let mut registry = Registry::default();
+        let mut registry = RegistryState::default();
         let topics = catalogue.topics.values().filter(|topic| topic.internal() == Some(SERVICE));
         for partition in topics.flat_map(|topic| partitions_of(manifest, topic)) {
             for file in &partition.files {
@@ -134,9 +134,9 @@ impl ClusterRestoreRun<'_> {
         let Some(selection) = &self.schema_selection else { return Ok(()) };
         let response = self.send_schemas(backup, selection, false).await?.ok_or_else(too_old)?;
         check_conflicts(&response, &selection.required_ids)?;
-        for (id, reason) in response.conflicts.iter().take(NAMED_MAX) {
+        for (id, reason) in response.conflicts.iter().take(LISTED_CONFLICTS_MAX) {
             let reason = one_line(reason);
-            self.meter
+            self.progress
                 .add_warning(format!("schema {id}, which no record needs, is left out: {reason}"));
         }
         self.restored_schemas += response.new_ids.len();
@@ -157,7 +157,7 @@ impl ClusterRestoreRun<'_> {
             if is_same_cluster {
                 let note = "the nodes are too old to restore schemas, so any that were deleted remain \
                      deleted";
-                self.meter.add_warning(note.into());
+                self.progress.add_warning(note.into());
                 return Ok(nothing());
             }
             return Err(too_old());
@@ -167,7 +167,7 @@ impl ClusterRestoreRun<'_> {
         check_conflicts(&survey, &required_ids)?;
         // A renamed topic needs subjects under its new name, because permissions and `--encode` depend on the subject
         // names.
-        let is_renamed = self.wanted.iter().any(|topic| topic.from != topic.name);
+        let is_renamed = self.topics.iter().any(|topic| topic.from != topic.name);
         if is_same_cluster && required_ids.is_empty() && !is_renamed {
             return Ok(nothing());
         }
@@ -188,7 +188,7 @@ impl ClusterRestoreRun<'_> {
     /// Maps the topics' subjects in the backup to their names in the cluster. Permissions are based on these names.
     fn subject_names(&self) -> BTreeMap<String, String> {
         let mut names = BTreeMap::new();
-        for topic in &self.wanted {
+        for topic in &self.topics {
             for suffix in SUBJECT_SUFFIXES {
                 names.insert(format!("{}{suffix}", topic.from), format!("{}{suffix}", topic.name));
             }
@@ -203,7 +203,7 @@ impl ClusterRestoreRun<'_> {
         ids: &BTreeSet<u32>,
     ) -> Result<BTreeSet<u32>, BackupError> {
         let mut files = Vec::new();
-        for topic in &self.wanted {
+        for topic in &self.topics {
             let has_subjects = SUBJECT_SUFFIXES.map(|suffix| {
                 backup.registry.versions(&format!("{}{suffix}", topic.from)).next().is_some()
             });
@@ -214,7 +214,7 @@ impl ClusterRestoreRun<'_> {
                 );
             }
         }
-        self.meter.set(0, files.iter().map(|(_, file, ..)| file.bytes).sum());
+        self.progress.set(0, files.iter().map(|(_, file, ..)| file.bytes).sum());
         let searches =
             stream::iter(files).map(|(partition, file, start, has_subjects)| async move {
                 let mut found = BTreeSet::new();
@@ -227,8 +227,8 @@ impl ClusterRestoreRun<'_> {
                     }
                 };
                 visit_records(self.store, partition, file, start, search).await?;
-                self.meter.advance(file.bytes);
-                self.advanced_at.set(Instant::now());
+                self.progress.advance(file.bytes);
+                self.last_progress_at.set(Instant::now());
                 Ok::<_, BackupError>(found)
             });
         let mut searches = searches.buffer_unordered(COPIES_MAX);
@@ -238,7 +238,7 @@ impl ClusterRestoreRun<'_> {
         {
             found.extend(in_file?);
         }
-        self.meter.set(0, 0);
+        self.progress.set(0, 0);
         Ok(found)
     }
 
@@ -282,7 +282,7 @@ impl ClusterRestoreRun<'_> {
             let Some(response) = send(self.nodes.current_node()?, &request).await? else {
                 return Ok(None);
             };
-            self.advanced_at.set(Instant::now());
+            self.last_progress_at.set(Instant::now());
             total.new_ids.extend(response.new_ids);
             total.conflicts.extend(response.conflicts);
         }
@@ -326,7 +326,8 @@ async fn send(
 }
 
 fn check_conflicts(response: &RestoreResponse, ids: &BTreeSet<u32>) -> Result<(), BackupError> {
-    let conflicts = response.conflicts.iter().filter(|(id, _)| ids.contains(id)).take(NAMED_MAX);
+    let conflicts =
+        response.conflicts.iter().filter(|(id, _)| ids.contains(id)).take(LISTED_CONFLICTS_MAX);
     let lines: Vec<_> = conflicts
         .map(|(id, reason)| format!("records have the schema id {id}, but {reason}"))
         .collect();

@@ -1,7 +1,7 @@
 //! Talks to the brokers of the source cluster: manages connections, fetches topic metadata, and retries failed
 //! requests.
 
-use super::connection::{CLIENT_ID, Connection};
+use super::connection::{BrokerConnection, CLIENT_ID};
 use super::error::check;
 use super::selection::unmatched;
 use super::throttle::{FetchSize, ThrottleTime};
@@ -20,16 +20,16 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The maximum size of a response that carries no records.
-const ANSWER_BYTES_MAX: usize = 100 << 20;
+const RESPONSE_BYTES_MAX: usize = 100 << 20;
 /// The pause before a failed request to Kafka is retried.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The interval between progress messages that say what the backup is waiting for.
-const NOTE_INTERVAL: Duration = Duration::from_secs(5);
+const WAIT_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest that the backup waits when a broker throttles it. If the broker asks for more, the backup continues on a
 /// new connection after this time.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
 /// The interval between warnings that a quota is slowing down the copy.
-const QUOTA_NOTE_INTERVAL: Duration = Duration::from_secs(60);
+const QUOTA_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const GROUPS_TOPIC: &str = "__consumer_offsets";
 
 pub(super) struct SourceBrokers<'s> {
@@ -37,12 +37,12 @@ pub(super) struct SourceBrokers<'s> {
     /// The cluster id under which backups of this Kafka cluster are stored.
     pub cluster_id: String,
     pub fetch_size: FetchSize,
-    meter: &'s ProgressReporter,
+    progress: &'s ProgressReporter,
     /// The addresses that the user gave, and those learned from the brokers, in the order in which they are tried.
     addresses: RefCell<Vec<String>>,
-    idle: RefCell<Vec<Connection>>,
-    noted_at: Cell<Option<Instant>>,
-    quota_noted_at: Cell<Option<Instant>>,
+    idle: RefCell<Vec<BrokerConnection>>,
+    wait_reported_at: Cell<Option<Instant>>,
+    quota_reported_at: Cell<Option<Instant>>,
 }
 
 /// The selected topics, as reported by one broker.
@@ -79,14 +79,14 @@ pub(super) fn kafka_name(name: &str) -> messages::TopicName {
     messages::TopicName(StrBytes::from_string(name.into()))
 }
 
-fn cluster_id_in(answer: &MetadataResponse) -> String {
+fn cluster_id_in(response: &MetadataResponse) -> String {
     let id =
-        answer.cluster_id.as_deref().unwrap_or_default().chars().filter(char::is_ascii_graphic);
+        response.cluster_id.as_deref().unwrap_or_default().chars().filter(char::is_ascii_graphic);
     "kafka-".chars().chain(id).take(64).collect()
 }
 
-fn addresses_in(answer: &MetadataResponse) -> BTreeMap<i32, String> {
-    let all = answer.brokers.iter().map(|it| {
+fn addresses_in(response: &MetadataResponse) -> BTreeMap<i32, String> {
+    let all = response.brokers.iter().map(|it| {
         if it.host.contains(':') {
             (it.node_id.0, format!("[{}]:{}", &*it.host, it.port))
         } else {
@@ -150,17 +150,17 @@ impl<'s> SourceBrokers<'s> {
     /// Connects to the cluster and fetches its id. Each of the given brokers is tried at most once.
     pub async fn connect(
         source: &'s KafkaSource,
-        meter: &'s ProgressReporter,
+        progress: &'s ProgressReporter,
     ) -> Result<Self, KafkaError> {
         let mut brokers = Self {
             source,
             cluster_id: String::new(),
             fetch_size: FetchSize::default(),
-            meter,
+            progress,
             addresses: RefCell::new(source.addresses.clone()),
             idle: RefCell::default(),
-            noted_at: Cell::default(),
-            quota_noted_at: Cell::default(),
+            wait_reported_at: Cell::default(),
+            quota_reported_at: Cell::default(),
         };
         brokers.cluster_id = cluster_id_in(&brokers.metadata(Some(&[])).await?);
         Ok(brokers)
@@ -178,13 +178,14 @@ impl<'s> SourceBrokers<'s> {
                 Err(error) if error.fault == KafkaFault::Unavailable => error,
                 outcome => return outcome,
             };
-            if failing_since.get_or_insert_with(Instant::now).elapsed() >= self.source.patience {
+            if failing_since.get_or_insert_with(Instant::now).elapsed() >= self.source.retry_timeout
+            {
                 return Err(error);
             }
-            if is_due(&self.noted_at, NOTE_INTERVAL) {
-                self.meter.add_warning(format!("the backup is waiting: {error}"));
+            if is_due(&self.wait_reported_at, WAIT_MESSAGE_INTERVAL) {
+                self.progress.add_warning(format!("the backup is waiting: {error}"));
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -196,7 +197,7 @@ impl<'s> SourceBrokers<'s> {
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response, KafkaError> {
-        self.send_request_with_limit(address, versions, request, ANSWER_BYTES_MAX).await
+        self.send_request_with_limit(address, versions, request, RESPONSE_BYTES_MAX).await
     }
 
     /// Sends a request like `send_request`, with `bytes_max` as the maximum response size.
@@ -218,8 +219,8 @@ impl<'s> SourceBrokers<'s> {
         };
         let throttle_time = response.throttle_time();
         if !throttle_time.is_zero() {
-            if is_due(&self.quota_noted_at, QUOTA_NOTE_INTERVAL) {
-                self.meter.add_warning(format!(
+            if is_due(&self.quota_reported_at, QUOTA_WARNING_INTERVAL) {
+                self.progress.add_warning(format!(
                     "a quota at the broker {address} slows the copy: to speed it up, raise \
                      consumer_byte_rate or request_percentage for this user, or for the client id \
                      {CLIENT_ID}"
@@ -246,12 +247,12 @@ impl<'s> SourceBrokers<'s> {
         Ok(is_supported)
     }
 
-    async fn connection(&self, address: &str) -> Result<Connection, KafkaError> {
+    async fn connection(&self, address: &str) -> Result<BrokerConnection, KafkaError> {
         let place = self.idle.borrow().iter().position(|it| it.address == address);
         let idle = place.map(|place| self.idle.borrow_mut().swap_remove(place));
         match idle {
             Some(connection) => Ok(connection),
-            None => Connection::open(address, &self.source.security).await,
+            None => BrokerConnection::open(address, &self.source.security).await,
         }
     }
 
@@ -262,15 +263,16 @@ impl<'s> SourceBrokers<'s> {
         let mut failure = None;
         for address in addresses {
             match self.send_request(&address, 4..=12, &request).await {
-                Ok(answer)
-                    if self.cluster_id.is_empty() || self.cluster_id == cluster_id_in(&answer) =>
+                Ok(response)
+                    if self.cluster_id.is_empty()
+                        || self.cluster_id == cluster_id_in(&response) =>
                 {
-                    let named = addresses_in(&answer).into_values().chain([address.clone()]);
+                    let named = addresses_in(&response).into_values().chain([address.clone()]);
                     let known = &mut *self.addresses.borrow_mut();
                     known.extend(named);
                     known.sort_unstable_by_key(|it| (*it != address, it.clone()));
                     known.dedup();
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Ok(_) => {
                     return Err(KafkaFault::Changed
@@ -325,7 +327,7 @@ impl<'s> SourceBrokers<'s> {
             let codes: BTreeMap<&str, i16> =
                 response.topics.iter().map(|it| (name_of(it), it.error_code)).collect();
             for name in topics {
-                let why = match codes.get(name).map(|code| Code::try_from_code(*code)) {
+                let reason = match codes.get(name).map(|code| Code::try_from_code(*code)) {
                     Some(Some(Code::UnknownTopicOrPartition)) => continue,
                     Some(Some(Code::TopicAuthorizationFailed)) => "the user may not describe it",
                     None => "Kafka neither shows it nor reports it as deleted",
@@ -336,7 +338,7 @@ impl<'s> SourceBrokers<'s> {
                     }
                 };
                 return Err(KafkaFault::Hidden
-                    .with_reason(format!("the topic {name} was copied before, but now {why}")));
+                    .with_reason(format!("the topic {name} was copied before, but now {reason}")));
             }
         }
         Ok(())

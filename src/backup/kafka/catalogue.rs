@@ -9,7 +9,7 @@ use crate::backup::error::failed;
 use crate::backup::lease::now_ms;
 use crate::backup::run::BackupDestination;
 use crate::backup::unfinished::StoredPartitions;
-use crate::backup::writer::Writer;
+use crate::backup::writer::PartitionFileWriter;
 use crate::backup::{BackupError, Manifest, Partition};
 use crate::log::batch::BatchBuilder;
 use bytes::Bytes;
@@ -28,18 +28,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The id of the default topic `log`, which every cluster has.
-const FIRST: TopicId = TopicId(1);
+const DEFAULT_TOPIC_ID: TopicId = TopicId(1);
 /// The id of the internal topic for consumer groups.
-const GROUPS: TopicId = TopicId(2);
+const GROUPS_TOPIC_ID: TopicId = TopicId(2);
 const GROUPS_REPLICAS: u32 = 3;
 /// The maximum number of topics in one request for settings.
 const TOPICS_MAX: usize = 200;
 /// The maximum number of committed offsets in one record batch.
-const POSITIONS_MAX: usize = 200;
+const OFFSETS_PER_BATCH_MAX: usize = 200;
 /// Kafka's resource type for topics.
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The default of `delete.retention.ms` in Kafka.
-const TOMBSTONES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+const DEFAULT_DELETE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The name and id of the catalogue's only node, which represents Kafka. A restore never keeps this node.
 const NODE: &str = "kafka";
@@ -80,7 +80,7 @@ pub(super) struct CopiedTopic<'s> {
     /// whether the topic is compacted. The manifest stores it in the `cut_id` of each partition.
     pub identity: u64,
     /// The time for which Kafka retains a tombstone, if the topic is compacted.
-    pub tombstones_kept: Option<Duration>,
+    pub delete_retention: Option<Duration>,
     settings: TopicSettings,
 }
 
@@ -101,34 +101,34 @@ impl<'s> KafkaCopyLayout<'s> {
     ) -> Result<Self, KafkaError> {
         let known: BTreeMap<_, _> = stored
             .values()
-            .filter(|it| it.topic > GROUPS)
+            .filter(|it| it.topic > GROUPS_TOPIC_ID)
             .map(|it| (it.topic, it.cut_id))
             .collect();
-        let mut last = known.last_key_value().map_or(GROUPS, |(id, _)| *id);
+        let mut last = known.last_key_value().map_or(GROUPS_TOPIC_ID, |(id, _)| *id);
         let known: BTreeMap<_, _> =
             known.into_iter().map(|(id, identity)| (identity, id)).collect();
         let all = Vec::from_iter(&survey.topics);
         let mut topics = Vec::new();
         let mut left_out = BTreeMap::<String, Vec<&str>>::new();
-        for some in all.chunks(TOPICS_MAX) {
-            let described = brokers.with_retries(async || settings(brokers, some).await).await?;
-            for (&(name, source), (settings, others)) in some.iter().zip(described) {
+        for chunk in all.chunks(TOPICS_MAX) {
+            let described = brokers.with_retries(async || settings(brokers, chunk).await).await?;
+            for (&(name, source), (settings, others)) in chunk.iter().zip(described) {
                 others
                     .into_iter()
                     .for_each(|setting| left_out.entry(setting).or_default().push(name.as_str()));
-                let tombstones_kept = settings
+                let delete_retention = settings
                     .for_replica(PROTOCOL)
                     .compaction()
-                    .map(|it| it.tombstone_retention.unwrap_or(TOMBSTONES_KEPT));
-                let identity = identity(name, source, tombstones_kept.is_some());
+                    .map(|it| it.tombstone_retention.unwrap_or(DEFAULT_DELETE_RETENTION));
+                let identity = identity(name, source, delete_retention.is_some());
                 let id = (name.as_str() == FIRST_TOPIC)
-                    .then_some(FIRST)
+                    .then_some(DEFAULT_TOPIC_ID)
                     .or(known.get(&identity).copied());
                 let id = id.unwrap_or_else(|| {
                     last = TopicId(last.0.saturating_add(1));
                     last
                 });
-                topics.push(CopiedTopic { name, source, id, identity, tombstones_kept, settings });
+                topics.push(CopiedTopic { name, source, id, identity, delete_retention, settings });
             }
         }
         not_copied.extend(left_out.iter().map(|(setting, topics)| match topics.len() {
@@ -139,7 +139,7 @@ impl<'s> KafkaCopyLayout<'s> {
         }));
         topics.sort_unstable_by_key(|topic| topic.id);
         let catalogue = catalogue(&brokers.cluster_id, brokers.source.is_final, &topics)
-            .map_err(|why| KafkaFault::Unsupported.with_reason(why))?;
+            .map_err(|reason| KafkaFault::Unsupported.with_reason(reason))?;
         Ok(Self { catalogue, topics })
     }
 
@@ -165,31 +165,34 @@ impl<'s> KafkaCopyLayout<'s> {
         };
         let now = Timestamp(now_ms());
         let mut records = vec![Vec::new(); groups::PARTITIONS as usize];
-        for ((group, at), position) in &survey.positions {
+        for ((group, at), position) in &survey.committed_offsets {
             let topic = self.catalogue.topics.get(&at.topic).map(|topic| topic.id);
             let stored = StoredGroupOffset {
                 group: group.clone(),
                 is_share: false,
-                at: at.clone(),
+                topic_partition: at.clone(),
                 topic,
-                position: position.clone(),
+                committed: position.clone(),
             };
             records[partition_of_group(group, groups::PARTITIONS) as usize]
                 .push(stored.into_change(now).record(now));
         }
         let mut partitions = Vec::new();
         for (number, records) in (0..).zip(records) {
-            let mut writer = Writer::new(to, empty(GROUPS, number));
+            let mut writer = PartitionFileWriter::new(to, empty(GROUPS_TOPIC_ID, number));
             let mut builder = BatchBuilder::new();
             writer.extend_to(Offset(records.len() as u64));
-            for (first, some) in (0..).step_by(POSITIONS_MAX).zip(records.chunks(POSITIONS_MAX)) {
-                some.iter().try_for_each(|record| builder.push(record)).map_err(failed)?;
+            for (first, chunk) in
+                (0..).step_by(OFFSETS_PER_BATCH_MAX).zip(records.chunks(OFFSETS_PER_BATCH_MAX))
+            {
+                chunk.iter().try_for_each(|record| builder.push(record)).map_err(failed)?;
                 let Some(batch) = builder.finish() else { continue };
                 writer.push(batch.stamped(Offset(first), 0).into_bytes()).await?;
             }
             partitions.push(writer.finish().await?);
         }
-        partitions.extend((!survey.topics.contains_key(FIRST_TOPIC)).then(|| empty(FIRST, 0)));
+        partitions
+            .extend((!survey.topics.contains_key(FIRST_TOPIC)).then(|| empty(DEFAULT_TOPIC_ID, 0)));
         Ok(partitions)
     }
 }
@@ -202,23 +205,23 @@ async fn settings(
     let resources = topics.iter().map(|(name, _)| {
         let name = StrBytes::from_string(name.to_string());
         DescribeConfigsResource::default()
-            .with_resource_type(TOPIC)
+            .with_resource_type(TOPIC_RESOURCE_TYPE)
             .with_resource_name(name)
             .with_configuration_keys(None)
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     // Look up a current leader to send the request to, because the brokers found earlier may have stopped since.
     let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
-    let answer = brokers.send_request(&leader.address, 1..=4, &request).await?;
+    let response = brokers.send_request(&leader.address, 1..=4, &request).await?;
     for (name, source) in topics {
-        let result = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
+        let result = response.results.iter().find(|it| &*it.resource_name == name.as_str());
         if result.is_some_and(|it| it.error_code == Code::UnknownTopicOrPartition.code()) {
             // Distinguish a deleted topic from stale metadata on this broker. The lookup fails for a deleted topic.
             brokers.topic(name.as_str(), source).await?;
         }
     }
     let of_topic = |(name, _): &(&TopicName, _)| {
-        let found = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
+        let found = response.results.iter().find(|it| &*it.resource_name == name.as_str());
         let found = found.ok_or_else(|| {
             KafkaFault::Unavailable.with_reason(format!("a broker omits the settings of {name}"))
         })?;
@@ -228,9 +231,9 @@ async fn settings(
             .iter()
             .filter_map(|it| Some((&*it.name, it.value.as_deref()?, it.config_source)));
         imported_settings(&values.collect::<Vec<_>>(), brokers.source.limits.batch_bytes_max as u64)
-            .map_err(|why| {
+            .map_err(|reason| {
                 KafkaFault::Unsupported
-                    .with_reason(format!("the settings of {name} cannot be copied: {why}"))
+                    .with_reason(format!("the settings of {name} cannot be copied: {reason}"))
             })
     };
     topics.iter().map(of_topic).collect()
@@ -267,14 +270,14 @@ fn catalogue(
             settings,
         },
     ] {
-        catalogue.apply(&command).map_err(|no| no.message)?;
+        catalogue.apply(&command).map_err(|error| error.message)?;
     }
     for topic in topics {
         let name = topic.name.clone();
         let settings = topic.settings.clone();
         let partitions = topic.source.leaders.len() as u32;
         let replication_factor = (topic.source.replicas as u32).clamp(1, REPLICATION_MAX);
-        let command = if topic.id == FIRST {
+        let command = if topic.id == DEFAULT_TOPIC_ID {
             Command::AlterTopic {
                 name,
                 partitions: Some(partitions),
@@ -287,7 +290,7 @@ fn catalogue(
         };
         catalogue
             .apply(&command)
-            .map_err(|no| format!("the topic {} cannot be copied: {no}", topic.name))?;
+            .map_err(|error| format!("the topic {} cannot be copied: {error}", topic.name))?;
         // Store Kafka's leader epochs as Raft terms. A restored cluster starts at higher terms, so its leader epochs
         // exceed those in the copied batches.
         let placements =

@@ -33,7 +33,7 @@ pub(crate) fn extract_committed(
     wanted: Range<Offset>,
     limits: &BatchLimits,
 ) -> Result<CommittedBatches, (Offset, BatchError)> {
-    aborted.sort_unstable_by(|one, other| other.cmp(one));
+    aborted.sort_unstable_by(|batch_bytes, other| other.cmp(batch_bytes));
     let mut found = CommittedBatches {
         batches: Vec::new(),
         records: 0,
@@ -61,7 +61,7 @@ pub(crate) fn extract_committed(
             found.next = wanted.end;
             break;
         }
-        let one = records.split_to(header.length_bytes);
+        let batch_bytes = records.split_to(header.length_bytes);
         let end = header.next_offset();
         let at = |error| (header.base_offset, error);
         while let Some((_, producer)) =
@@ -72,17 +72,17 @@ pub(crate) fn extract_committed(
         if header.is_control()
             || header.is_transactional() && aborting.contains(&header.producer_id)
         {
-            batch::verify_crc(&one).map_err(at)?;
+            batch::verify_crc(&batch_bytes).map_err(at)?;
             if header.is_control() {
                 aborting.remove(&header.producer_id);
             }
-        } else if let Some(kept) = batch::imported(&one, found.next, limits).map_err(at)? {
+        } else if let Some(kept) = batch::imported(&batch_bytes, found.next, limits).map_err(at)? {
             found.records += u64::from(BatchHeader::parse(&kept).map_err(at)?.record_count);
             found.batches.push(kept);
         }
         found.next = found.next.max(end);
         found.first.get_or_insert(header);
-        found.last = Some(one);
+        found.last = Some(batch_bytes);
     }
     Ok(found)
 }

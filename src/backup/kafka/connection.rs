@@ -1,7 +1,7 @@
 //! One connection to a broker, with one request at a time.
 
 use super::error::check;
-use super::security::{SaslCredentials, Security};
+use super::security::{KafkaSecurityConfig, SaslCredentials};
 use super::{KafkaError, KafkaFault};
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_guards::tls::{failed_handshake, in_words, is_final};
@@ -25,22 +25,22 @@ use tokio_rustls::TlsConnector;
 /// The client id sent to Kafka, which quotas can refer to.
 pub(super) const CLIENT_ID: &str = "duramen-backup";
 /// The timeout for connecting to a broker and authenticating.
-const OPEN_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time for which a broker may send nothing while a response is expected.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum response size until authentication has completed. The low limit detects a server that speaks another
 /// protocol, whose first bytes look like a huge length prefix.
-const GREETING_BYTES_MAX: usize = 64 << 10;
+const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
-pub(super) struct Connection {
+pub(super) struct BrokerConnection {
     pub address: String,
     stream: Box<dyn Stream>,
     /// The versions that the broker supports, by API key.
     versions: BTreeMap<i16, RangeInclusive<i16>>,
-    correlation: i32,
+    correlation_id: i32,
 }
 
 /// Converts an I/O error into a `KafkaError`. If the broker closed the connection, the message suggests `hint` as a
@@ -56,16 +56,20 @@ fn connection_error(address: &str, error: &io::Error, hint: &str) -> KafkaError 
     }
 }
 
-impl Connection {
-    pub async fn open(address: &str, security: &Security) -> Result<Self, KafkaError> {
+impl BrokerConnection {
+    pub async fn open(address: &str, security: &KafkaSecurityConfig) -> Result<Self, KafkaError> {
         let opening = async {
             let stream = dial(address, security).await?;
-            let mut connection =
-                Self { address: address.into(), stream, versions: BTreeMap::new(), correlation: 0 };
-            let greeting = connection
-                .send_request(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX)
+            let mut connection = Self {
+                address: address.into(),
+                stream,
+                versions: BTreeMap::new(),
+                correlation_id: 0,
+            };
+            let api_versions = connection
+                .send_request(&ApiVersionsRequest::default(), 0, HANDSHAKE_BYTES_MAX)
                 .await;
-            let greeting = greeting.map_err(|error| match error.fault {
+            let api_versions = api_versions.map_err(|error| match error.fault {
                 KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured
                     .with_reason(format!(
                         "{address} does not respond in Kafka's protocol; if it expects TLS, set \
@@ -73,8 +77,10 @@ impl Connection {
                     )),
                 _ => error,
             })?;
-            let known =
-                greeting.api_keys.iter().map(|it| (it.api_key, it.min_version..=it.max_version));
+            let known = api_versions
+                .api_keys
+                .iter()
+                .map(|it| (it.api_key, it.min_version..=it.max_version));
             connection.versions = known.collect();
             if let Some(login) = &security.login {
                 connection.sign_in(login).await?;
@@ -82,7 +88,7 @@ impl Connection {
             Ok(connection)
         };
         let late = |_| Err(connection_error(address, &io::ErrorKind::TimedOut.into(), ""));
-        timeout(OPEN_MAX, Box::pin(opening)).await.unwrap_or_else(late)
+        timeout(CONNECT_TIMEOUT, Box::pin(opening)).await.unwrap_or_else(late)
     }
 
     /// Returns the newest of these versions of a request that the broker supports.
@@ -105,11 +111,11 @@ impl Connection {
         version: i16,
         bytes_max: usize,
     ) -> Result<R::Response, KafkaError> {
-        self.correlation = self.correlation.wrapping_add(1);
+        self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
-            .with_correlation_id(self.correlation)
+            .with_correlation_id(self.correlation_id)
             .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
         let mut frame = BytesMut::zeroed(4);
         let encoded = header.encode(&mut frame, R::header_version(version));
@@ -117,15 +123,17 @@ impl Connection {
         encoded.map_err(|error| {
             KafkaFault::Unsupported.with_reason(format!("a request cannot be encoded: {error}"))
         })?;
-        let mut answer = self.exchange(frame, bytes_max).await?;
-        let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version));
-        let is_ours = header.is_ok_and(|header| header.correlation_id == self.correlation);
-        is_ours.then(|| R::Response::decode(&mut answer, version).ok()).flatten().ok_or_else(|| {
-            KafkaFault::Unsupported.with_reason(format!(
-                "a response from the broker at {} cannot be read",
-                self.address
-            ))
-        })
+        let mut response = self.exchange(frame, bytes_max).await?;
+        let header = ResponseHeader::decode(&mut response, R::Response::header_version(version));
+        let is_ours = header.is_ok_and(|header| header.correlation_id == self.correlation_id);
+        is_ours.then(|| R::Response::decode(&mut response, version).ok()).flatten().ok_or_else(
+            || {
+                KafkaFault::Unsupported.with_reason(format!(
+                    "a response from the broker at {} cannot be read",
+                    self.address
+                ))
+            },
+        )
     }
 
     async fn exchange(
@@ -135,7 +143,7 @@ impl Connection {
     ) -> Result<Bytes, KafkaError> {
         let length = (frame.len() as u32 - 4).to_be_bytes();
         frame[..4].copy_from_slice(&length);
-        let Self { address, stream, correlation, .. } = self;
+        let Self { address, stream, correlation_id: correlation, .. } = self;
         let hint =
             if *correlation <= 2 { "; does security.protocol match its listener?" } else { "" };
         let sending = async {
@@ -151,9 +159,9 @@ impl Connection {
                 "a response from the broker at {address} has {length} bytes"
             )));
         }
-        let mut answer = BytesMut::with_capacity(length).limit(length);
-        while answer.has_remaining_mut() {
-            match with_timeout(stream.read_buf(&mut answer)).await {
+        let mut response = BytesMut::with_capacity(length).limit(length);
+        while response.has_remaining_mut() {
+            match with_timeout(stream.read_buf(&mut response)).await {
                 Ok(0) => {
                     return Err(connection_error(
                         address,
@@ -164,7 +172,7 @@ impl Connection {
                 read => read.map_err(|error| connection_error(address, &error, ""))?,
             };
         }
-        Ok(answer.into_inner().freeze())
+        Ok(response.into_inner().freeze())
     }
 
     async fn sign_in(
@@ -175,9 +183,9 @@ impl Connection {
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let version = self.version(SaslHandshakeRequest::KEY, 1..=1)?;
-        let answer = self.send_request(&request, version, GREETING_BYTES_MAX).await?;
-        if answer.error_code != 0 {
-            let offered: Vec<&str> = answer.mechanisms.iter().map(|it| &**it).collect();
+        let response = self.send_request(&request, version, HANDSHAKE_BYTES_MAX).await?;
+        if response.error_code != 0 {
+            let offered: Vec<&str> = response.mechanisms.iter().map(|it| &**it).collect();
             let why = if offered.is_empty() {
                 "has no SASL on this listener".into()
             } else {
@@ -206,23 +214,26 @@ impl Connection {
     async fn authenticate(&mut self, message: String) -> Result<String, KafkaError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let version = self.version(SaslAuthenticateRequest::KEY, 0..=2)?;
-        let answer = self.send_request(&request, version, GREETING_BYTES_MAX).await?;
-        check(answer.error_code, || "signing in".into()).map_err(|error| match error.fault {
+        let response = self.send_request(&request, version, HANDSHAKE_BYTES_MAX).await?;
+        check(response.error_code, || "signing in".into()).map_err(|error| match error.fault {
             KafkaFault::Denied => KafkaFault::Denied.with_reason(format!(
                 "the broker at {} rejects the name or the password",
                 self.address
             )),
             _ => error,
         })?;
-        Ok(String::from_utf8_lossy(&answer.auth_bytes).into_owned())
+        Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
     }
 }
 
 async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(SILENCE_MAX, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(IO_TIMEOUT, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-async fn dial(address: &str, security: &Security) -> Result<Box<dyn Stream>, KafkaError> {
+async fn dial(
+    address: &str,
+    security: &KafkaSecurityConfig,
+) -> Result<Box<dyn Stream>, KafkaError> {
     let host = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let name = host
         .and_then(|(host, _)| ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok());

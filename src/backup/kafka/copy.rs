@@ -8,7 +8,7 @@ use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;
 use crate::backup::reuse::reusable;
 use crate::backup::run::BackupDestination;
-use crate::backup::writer::Writer;
+use crate::backup::writer::PartitionFileWriter;
 use crate::backup::{BackupError, Partition, ProgressReporter, StoredFile};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
@@ -22,16 +22,16 @@ const ATTEMPTS_MAX: usize = 5;
 const EXTENSIONS_MAX: usize = 8;
 
 /// The progress of a copy. Kafka does not report how many bytes are left, so they are estimated from the offsets.
-pub(super) struct Progress<'m> {
-    meter: &'m ProgressReporter,
+pub(super) struct CopyProgress<'m> {
+    reporter: &'m ProgressReporter,
     offsets_left: Cell<u64>,
     /// The number of offsets and bytes read so far.
     read: Cell<(u64, u64)>,
 }
 
-impl<'m> Progress<'m> {
-    pub fn new(meter: &'m ProgressReporter, offsets: u64) -> Self {
-        Self { meter, offsets_left: Cell::new(offsets), read: Cell::default() }
+impl<'m> CopyProgress<'m> {
+    pub fn new(progress: &'m ProgressReporter, offsets: u64) -> Self {
+        Self { reporter: progress, offsets_left: Cell::new(offsets), read: Cell::default() }
     }
 
     fn skip(&self, offsets: u64) {
@@ -44,27 +44,33 @@ impl<'m> Progress<'m> {
         let (offsets, bytes) = self.read.get();
         let left =
             u128::from(self.offsets_left.get()) * u128::from(bytes) / u128::from(offsets.max(1));
-        self.meter.set(bytes, bytes.saturating_add(left as u64));
+        self.reporter.set(bytes, bytes.saturating_add(left as u64));
     }
 }
 
-pub(super) struct Copier<'c> {
-    to: BackupDestination<'c>,
+pub(super) struct KafkaPartitionCopier<'c> {
+    destination: BackupDestination<'c>,
     topic: &'c CopiedTopic<'c>,
-    number: usize,
-    progress: &'c Progress<'c>,
+    partition: usize,
+    progress: &'c CopyProgress<'c>,
     reader: PartitionReader<'c>,
 }
 
-impl<'c> Copier<'c> {
+impl<'c> KafkaPartitionCopier<'c> {
     pub fn new(
         to: BackupDestination<'c>,
         brokers: &'c SourceBrokers<'c>,
         topic: &'c CopiedTopic<'c>,
         number: usize,
-        progress: &'c Progress<'c>,
+        progress: &'c CopyProgress<'c>,
     ) -> Self {
-        Self { to, topic, number, progress, reader: PartitionReader::new(brokers, topic, number) }
+        Self {
+            destination: to,
+            topic,
+            partition: number,
+            progress,
+            reader: PartitionReader::new(brokers, topic, number),
+        }
     }
 
     pub async fn copy(
@@ -79,7 +85,7 @@ impl<'c> Copier<'c> {
                 Ok(partition) => return Ok(partition),
                 Err(start) => offsets = start..offsets.end.max(start),
             }
-            self.to.meter.add_warning(format!(
+            self.destination.progress.add_warning(format!(
                 "Kafka has removed records of {} meanwhile, so it starts over",
                 self.reader.name()
             ));
@@ -100,8 +106,8 @@ impl<'c> Copier<'c> {
     ) -> Result<Vec<StoredFile>, KafkaError> {
         let is_same = |it: &&Partition| {
             it.cut_id == self.topic.identity
-                && self.topic.tombstones_kept.is_none()
-                && (!self.to.is_full || it.start == offsets.start)
+                && self.topic.delete_retention.is_none()
+                && (!self.destination.is_full || it.start == offsets.start)
         };
         let now = pb::PartitionCut {
             start: offsets.start.0,
@@ -119,7 +125,7 @@ impl<'c> Copier<'c> {
         };
         if found.batches.into_iter().find_map(|it| checksum_at(it, last.end)) != Some(last.last_crc)
         {
-            self.to.meter.add_warning(format!(
+            self.destination.progress.add_warning(format!(
                 "{} does not have the records of the earlier backup, and is copied again in full",
                 self.reader.name()
             ));
@@ -137,16 +143,16 @@ impl<'c> Copier<'c> {
         files: Vec<StoredFile>,
     ) -> Result<Result<Partition, Offset>, BackupError> {
         let mut next = files.last().map_or(start, |last| last.end);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let topic = self.topic.id;
-        let partition = self.number as u32;
+        let partition = self.partition as u32;
         let cut_id = self.topic.identity;
-        let mut writer = Writer::new(
-            self.to,
+        let mut writer = PartitionFileWriter::new(
+            self.destination,
             Partition { topic, partition, start, end, stable: end, cut_id, files },
         );
         let mut records = 0;
-        let mut extensions = self.topic.tombstones_kept.map_or(0, |_| EXTENSIONS_MAX);
+        let mut extensions = self.topic.delete_retention.map_or(0, |_| EXTENSIONS_MAX);
         while next < end {
             let (found, stable) = match self.reader.read(next..end, FetchAmount::Bulk).await? {
                 FetchOutcome::Batches(found, stable) => (found, stable),
@@ -172,7 +178,7 @@ impl<'c> Copier<'c> {
         }
         // If the copy took longer than tombstones are retained, the log cleaner may have removed an unread tombstone
         // for a key that was already copied. Count the records again to detect that.
-        if self.topic.tombstones_kept.is_some_and(|kept| began.elapsed() >= kept) {
+        if self.topic.delete_retention.is_some_and(|kept| started_at.elapsed() >= kept) {
             match self.count(start..end).await? {
                 Ok(left) if left == records => {}
                 other => return Ok(Err(other.err().unwrap_or(start))),

@@ -105,7 +105,8 @@ async fn groups_in(
             let records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
             let offsets = records
                 .filter_map(|(_, record)| StoredGroupOffset::read(&record.key?, &record.value?));
-            let selected = offsets.filter(|stored| selection.selects(stored.at.topic.as_str()));
+            let selected =
+                offsets.filter(|stored| selection.selects(stored.topic_partition.topic.as_str()));
             groups.extend(selected.map(|stored| stored.group));
         });
     }

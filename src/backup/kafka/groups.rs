@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-const NO_POSITIONS: &str = "committed offsets of groups: there are none in these topics, or the user may not describe \
+const NO_COMMITTED_OFFSETS: &str = "committed offsets of groups: there are none in these topics, or the user may not describe \
      the groups";
 const MAY_BE_HIDDEN: &str = "groups that the user may not describe, if there are any: Kafka is sure \
     to list all groups only to a user with Describe on the cluster";
@@ -28,9 +28,9 @@ const DESCRIBE_OPERATION: i32 = 1 << 8;
 
 #[derive(Default)]
 pub(super) struct SourceGroupOffsets {
-    pub positions: BTreeMap<(String, TopicPartition), CommittedOffset>,
+    pub committed_offsets: BTreeMap<(String, TopicPartition), CommittedOffset>,
     /// The groups that have committed offsets for the selected topics and still have members.
-    pub busy: BTreeSet<String>,
+    pub active_groups: BTreeSet<String>,
     pub not_copied: BTreeSet<String>,
 }
 
@@ -74,8 +74,8 @@ impl SourceGroupOffsets {
             return Err(KafkaFault::Unavailable.with_reason("the group coordinators are moving"));
         }
         // Warn if groups may be missing, because Kafka silently omits those that the client may not describe.
-        if groups.positions.is_empty() {
-            groups.not_copied.insert(NO_POSITIONS.into());
+        if groups.committed_offsets.is_empty() {
+            groups.not_copied.insert(NO_COMMITTED_OFFSETS.into());
         } else if !may_describe_cluster(brokers, listing).await? {
             groups.not_copied.insert(MAY_BE_HIDDEN.into());
         }
@@ -148,16 +148,21 @@ impl SourceGroupOffsets {
         }
         for topic in &offsets.topics {
             let Some((own, known)) = listing.topics.get_key_value(&*topic.name.0) else { continue };
-            for one in &topic.partitions {
-                if one.error_code == Code::UnstableOffsetCommit.code() {
+            for partition_response in &topic.partitions {
+                if partition_response.error_code == Code::UnstableOffsetCommit.code() {
                     return Err(KafkaFault::Changed.with_reason(format!(
                         "an open transaction holds an offset of the group {shown} in {own}/{}",
-                        one.partition_index
+                        partition_response.partition_index
                     )));
                 }
-                check(one.error_code, || format!("a committed offset of the group {shown}"))?;
-                let partition = u32::try_from(one.partition_index).unwrap_or(u32::MAX);
-                if one.committed_offset < 0 || partition as usize >= known.leaders.len() {
+                check(partition_response.error_code, || {
+                    format!("a committed offset of the group {shown}")
+                })?;
+                let partition =
+                    u32::try_from(partition_response.partition_index).unwrap_or(u32::MAX);
+                if partition_response.committed_offset < 0
+                    || partition as usize >= known.leaders.len()
+                {
                     continue;
                 }
                 if !(1..=GROUP_ID_BYTES_MAX).contains(&name.len()) {
@@ -166,7 +171,7 @@ impl SourceGroupOffsets {
                     ));
                     return Ok(());
                 }
-                let mut text = one.metadata.as_deref().unwrap_or_default();
+                let mut text = partition_response.metadata.as_deref().unwrap_or_default();
                 if text.len() > POSITION_TEXT_BYTES_MAX {
                     text = "";
                     self.not_copied.insert(format!(
@@ -175,17 +180,17 @@ impl SourceGroupOffsets {
                          {shown}"
                     ));
                 }
-                let position = CommittedOffset {
-                    offset: one.committed_offset,
+                let committed = CommittedOffset {
+                    offset: partition_response.committed_offset,
                     leader_epoch: -1,
                     text: text.into(),
                 };
-                self.positions.insert(
+                self.committed_offsets.insert(
                     (name.into(), TopicPartition { topic: own.clone(), partition }),
-                    position,
+                    committed,
                 );
                 if has_members {
-                    self.busy.insert(shown.to_string());
+                    self.active_groups.insert(shown.to_string());
                 }
             }
         }

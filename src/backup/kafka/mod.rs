@@ -24,7 +24,7 @@ mod throttle;
 
 pub use catalogue::CopyKind;
 pub use error::{KafkaError, KafkaFault};
-pub use security::Security;
+pub use security::KafkaSecurityConfig;
 pub use selection::TopicSelection;
 pub use survey::SCHEMAS_TOPIC;
 
@@ -35,7 +35,7 @@ use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
 use brokers::SourceBrokers;
 use catalogue::KafkaCopyLayout;
-use copy::{Copier, Progress};
+use copy::{CopyProgress, KafkaPartitionCopier};
 use duramen_store::Store;
 use earlier::EarlierCopies;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -44,7 +44,7 @@ use survey::SourceSnapshot;
 use tokio::time::{Instant, sleep_until};
 
 /// The minimum time for which Kafka must be seen not to change before a backup counts as final.
-const STILL_MIN: Duration = Duration::from_secs(2);
+const UNCHANGED_TIME_MIN: Duration = Duration::from_secs(2);
 /// The maximum number of attempts if topics are deleted or partitions lose records during the copy.
 const ATTEMPTS_MAX: usize = 5;
 const NEVER_COPIED: &str = "users, ACLs, quotas and transactional ids";
@@ -55,7 +55,7 @@ pub struct KafkaSource {
     /// The bootstrap addresses. The other brokers are discovered through them.
     pub addresses: Vec<String>,
     /// The TLS and SASL settings for all connections.
-    pub security: Security,
+    pub security: KafkaSecurityConfig,
     /// The topics to copy.
     pub topics: TopicSelection,
     /// The number of backups that the caller will keep afterwards. To prevent data loss, the new backup fails if a
@@ -69,7 +69,7 @@ pub struct KafkaSource {
     /// The size limits of the nodes that the backup will be restored to.
     pub limits: BatchLimits,
     /// The maximum time for which a failing request is retried.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
 }
 
 /// Copies the topics with their settings and the groups' committed offsets. Also returns a human-readable list of what
@@ -80,15 +80,21 @@ pub struct KafkaSource {
 pub async fn create(
     store: &Store,
     source: &KafkaSource,
-    meter: &ProgressReporter,
+    progress: &ProgressReporter,
 ) -> Result<(Manifest, Vec<String>), BackupError> {
-    let brokers = SourceBrokers::connect(source, meter).await?;
+    let brokers = SourceBrokers::connect(source, progress).await?;
     let mut not_copied = Vec::new();
     let copy = async |to: BackupDestination<'_>, stored| {
         Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
     };
-    let run =
-        run_with_lease(store, &brokers.cluster_id, source.is_full, meter, copy, async |_, ()| {});
+    let run = run_with_lease(
+        store,
+        &brokers.cluster_id,
+        source.is_full,
+        progress,
+        copy,
+        async |_, ()| {},
+    );
     let manifest = Box::pin(run).await?;
     Ok((manifest, not_copied))
 }
@@ -105,7 +111,7 @@ async fn copy_all(
     let earlier = EarlierCopies::read(to.store, &brokers.cluster_id, &source.topics, source.keep);
     let earlier = Box::pin(earlier).await?;
     for topic in &earlier.abandoned_topics {
-        to.meter.add_warning(format!(
+        to.progress.add_warning(format!(
             "the topic {topic} is no longer copied, and --keep deletes earlier copies that have it"
         ));
     }
@@ -117,7 +123,7 @@ async fn copy_all(
             Err(BackupError::Kafka(error))
                 if error.fault == KafkaFault::Replaced && attempts_left > 0 =>
             {
-                to.meter.add_warning(format!("the backup starts over: {error}"));
+                to.progress.add_warning(format!("the backup starts over: {error}"));
                 stored.extend(to.notes.stored());
             }
             outcome => return outcome,
@@ -136,7 +142,7 @@ async fn attempt(
     let taken_ms = now_ms();
     let survey = SourceSnapshot::take(brokers, earlier).await?;
     for pattern in &survey.unmatched_exclusions {
-        to.meter
+        to.progress
             .add_warning(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
     }
     let surveyed_at = Instant::now();
@@ -145,7 +151,7 @@ async fn attempt(
     }
     let layout = KafkaCopyLayout::of(brokers, &survey, stored, not_copied).await?;
     not_copied.extend(survey.not_copied.iter().cloned());
-    let progress = Progress::new(to.meter, survey.offset_count());
+    let progress = CopyProgress::new(to.progress, survey.offset_count());
     let all = layout
         .topics
         .iter()
@@ -153,19 +159,19 @@ async fn attempt(
     let copies = stream::iter(all).map(|(topic, number)| {
         let stored = stored.get(&(topic.id, number as u32));
         Box::pin(
-            Copier::new(to, brokers, topic, number, &progress)
+            KafkaPartitionCopier::new(to, brokers, topic, number, &progress)
                 .copy(survey.ends[topic.name][number], stored),
         )
     });
     let mut partitions: Vec<_> = copies.buffer_unordered(COPIES_MAX).try_collect().await?;
     partitions.extend(layout.write_other_partitions(to, &survey).await?);
     if source.is_final {
-        sleep_until(surveyed_at + STILL_MIN).await;
+        sleep_until(surveyed_at + UNCHANGED_TIME_MIN).await;
         let after = SourceSnapshot::take(brokers, earlier).await?;
         after.check_no_transaction()?;
         survey.check_same(&after)?;
-        for group in &after.busy_groups {
-            to.meter.add_warning(format!(
+        for group in &after.active_groups {
+            to.progress.add_warning(format!(
                 "the group {group} still has members, which will keep consuming from Kafka"
             ));
         }

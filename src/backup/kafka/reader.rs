@@ -27,7 +27,7 @@ const FETCH_WAIT_MS: i32 = 500;
 pub(super) struct PartitionReader<'r> {
     brokers: &'r SourceBrokers<'r>,
     topic: &'r CopiedTopic<'r>,
-    number: usize,
+    partition: usize,
     /// The leader's address, or `None` after a failure.
     leader: Option<String>,
     /// The last batch of the previous read, as the broker sent it.
@@ -53,11 +53,11 @@ pub(super) enum FetchAmount {
 impl<'r> PartitionReader<'r> {
     pub fn new(brokers: &'r SourceBrokers<'r>, topic: &'r CopiedTopic<'r>, number: usize) -> Self {
         let leader = Some(topic.source.leaders[number].address.clone());
-        Self { brokers, topic, number, leader, last_batch: None, was_interrupted: false }
+        Self { brokers, topic, partition: number, leader, last_batch: None, was_interrupted: false }
     }
 
     pub fn name(&self) -> String {
-        format!("{}/{}", self.topic.name, self.number)
+        format!("{}/{}", self.topic.name, self.partition)
     }
 
     /// Fetches the next batches from the start of `offsets`. If this continues the previous read, also verifies that
@@ -125,7 +125,7 @@ impl<'r> PartitionReader<'r> {
                         self.was_interrupted = true;
                         let name = self.topic.name.as_str();
                         let mut topic = brokers.topic(name, self.topic.source).await?;
-                        topic.leaders.swap_remove(self.number).address
+                        topic.leaders.swap_remove(self.partition).address
                     }
                 };
                 let outcome = self.fetch_at(&leader, offsets.clone(), amount).await?;
@@ -154,7 +154,7 @@ impl<'r> PartitionReader<'r> {
         let Some(partition) = partition else {
             return if is_throttled { Ok(None) } else { Err(self.empty_fetch_error(leader, from)) };
         };
-        let place = (self.topic.name, self.number);
+        let place = (self.topic.name, self.partition);
         if partition.error_code == Code::OffsetOutOfRange.code() {
             let start = start_of(self.brokers, leader, place).await?;
             if start > from {
@@ -189,7 +189,7 @@ impl<'r> PartitionReader<'r> {
             FetchAmount::Bulk => self.brokers.fetch_size.bytes(),
         };
         let partition = FetchPartition::default()
-            .with_partition(self.number as i32)
+            .with_partition(self.partition as i32)
             .with_fetch_offset(from.0.cast_signed())
             .with_partition_max_bytes(bytes);
         let topic = FetchTopic::default()
@@ -219,7 +219,7 @@ impl<'r> PartitionReader<'r> {
     /// Fails if the partition has been truncated below `end`, an offset that it had reached earlier. A new leader with
     /// a lagging high watermark causes no false alarm, because it returns a retriable error instead (KIP-207).
     async fn check_not_truncated(&self, leader: &str, end: Offset) -> Result<(), KafkaError> {
-        let now = stable_end_of(self.brokers, leader, (self.topic.name, self.number)).await?;
+        let now = stable_end_of(self.brokers, leader, (self.topic.name, self.partition)).await?;
         if now >= end {
             return Ok(());
         }
@@ -237,7 +237,7 @@ impl<'r> PartitionReader<'r> {
     }
 
     fn invalid_batch_error(&self, offset: Offset, error: &BatchError) -> KafkaError {
-        let (fault, why) = match error {
+        let (fault, reason) = match error {
             BatchError::BatchTooLarge { batch_bytes, batch_bytes_max } => (
                 KafkaFault::TooLarge,
                 format!("its batch has {batch_bytes} bytes, and the limit is {batch_bytes_max}"),
@@ -250,7 +250,7 @@ impl<'r> PartitionReader<'r> {
             }
             _ => (KafkaFault::Unsupported, error.to_string()),
         };
-        fault.with_reason(format!("{} cannot be copied at offset {offset}: {why}", self.name()))
+        fault.with_reason(format!("{} cannot be copied at offset {offset}: {reason}", self.name()))
     }
 }
 

@@ -23,7 +23,7 @@ const JAVA_STORE_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 
 /// The TLS and SASL settings for connections to Kafka. The default uses neither.
 #[derive(Clone, Default)]
-pub struct Security {
+pub struct KafkaSecurityConfig {
     pub(super) tls: Option<Arc<ClientConfig>>,
     pub(super) login: Option<SaslCredentials>,
 }
@@ -36,13 +36,18 @@ pub(super) struct SaslCredentials {
     pub password: String,
 }
 
-impl fmt::Debug for Security {
+impl fmt::Debug for KafkaSecurityConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Security(TLS: {}, SASL: {})", self.tls.is_some(), self.login.is_some())
+        write!(
+            f,
+            "KafkaSecurityConfig(TLS: {}, SASL: {})",
+            self.tls.is_some(),
+            self.login.is_some()
+        )
     }
 }
 
-impl Security {
+impl KafkaSecurityConfig {
     /// Reads the security settings from a properties file and the files that it refers to. Also returns the names of
     /// the properties that were ignored. This function blocks.
     ///
@@ -51,9 +56,9 @@ impl Security {
     pub fn read(file: &Path) -> Result<(Self, Vec<String>), KafkaError> {
         let read = read(file).and_then(|bytes| {
             let properties = properties::parse(&bytes).and_then(Self::of);
-            properties.map_err(|why| format!("{}: {why}", file.display()))
+            properties.map_err(|reason| format!("{}: {reason}", file.display()))
         });
-        read.map_err(|why| KafkaFault::Misconfigured.with_reason(why))
+        read.map_err(|reason| KafkaFault::Misconfigured.with_reason(reason))
     }
 
     pub(super) fn of(mut properties: Properties) -> Result<(Self, Vec<String>), String> {
@@ -168,8 +173,8 @@ fn tls(properties: &mut Properties) -> Result<ClientConfig, String> {
             all
         }
     };
-    let mut trusted = CaFileVerifier::new(authorities).map_err(|why| {
-        format!("the trust store cannot be used, so name one in ssl.truststore.location: {why}")
+    let mut trusted = CaFileVerifier::new(authorities).map_err(|reason| {
+        format!("the trust store cannot be used, so name one in ssl.truststore.location: {reason}")
     })?;
     trusted.checks_name =
         properties.remove("ssl.endpoint.identification.algorithm").is_none_or(|it| !it.is_empty());

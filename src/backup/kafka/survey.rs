@@ -22,9 +22,9 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 pub(super) struct SourceSnapshot {
     pub topics: BTreeMap<TopicName, SourceTopic>,
-    pub positions: BTreeMap<(String, TopicPartition), CommittedOffset>,
+    pub committed_offsets: BTreeMap<(String, TopicPartition), CommittedOffset>,
     pub ends: BTreeMap<TopicName, Vec<SourceOffsetBounds>>,
-    pub busy_groups: BTreeSet<String>,
+    pub active_groups: BTreeSet<String>,
     pub not_copied: Vec<String>,
     pub unmatched_exclusions: Vec<String>,
 }
@@ -64,9 +64,9 @@ impl SourceSnapshot {
             }
             Ok(Self {
                 topics,
-                positions: groups.positions,
+                committed_offsets: groups.committed_offsets,
                 ends,
-                busy_groups: groups.busy,
+                active_groups: groups.active_groups,
                 not_copied,
                 unmatched_exclusions,
             })
@@ -126,8 +126,9 @@ impl SourceSnapshot {
                 was.end, now.end
             ));
         }
-        let offset = |of: &Self, key| of.positions.get(key).map(|it: &CommittedOffset| it.offset);
-        let mut keys = self.positions.keys().chain(after.positions.keys());
+        let offset =
+            |of: &Self, key| of.committed_offsets.get(key).map(|it: &CommittedOffset| it.offset);
+        let mut keys = self.committed_offsets.keys().chain(after.committed_offsets.keys());
         match keys.find(|key| offset(self, *key) != offset(after, *key)) {
             Some((group, at)) => fail_as_changed(format!(
                 "the committed offset of the group {} in {}/{} has moved",
@@ -220,28 +221,33 @@ async fn list_offsets(
     timestamp: i64,
     is_committed: bool,
 ) -> Result<Vec<Offset>, KafkaError> {
-    let asked = |(_, number): &(_, usize)| {
+    let partition_request = |(_, number): &(_, usize)| {
         ListOffsetsPartition::default()
             .with_partition_index(*number as i32)
             .with_timestamp(timestamp)
     };
-    let topics = partitions.chunk_by(|one, next| one.0 == next.0).map(|some| {
-        ListOffsetsTopic::default()
-            .with_name(kafka_name(some[0].0.as_str()))
-            .with_partitions(some.iter().map(asked).collect())
-    });
+    let topics = partitions
+        .chunk_by(|partition_response, next| partition_response.0 == next.0)
+        .map(|some| {
+            ListOffsetsTopic::default()
+                .with_name(kafka_name(some[0].0.as_str()))
+                .with_partitions(some.iter().map(partition_request).collect())
+        });
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_isolation_level(is_committed.into());
-    let answer =
+    let response =
         brokers.send_request(address, 2..=7, &request.with_topics(topics.collect())).await?;
     let mut found = BTreeMap::new();
-    for topic in &answer.topics {
-        for one in &topic.partitions {
-            check(one.error_code, || {
-                format!("the offsets of {}/{}", &*topic.name.0, one.partition_index)
+    for topic in &response.topics {
+        for partition_response in &topic.partitions {
+            check(partition_response.error_code, || {
+                format!("the offsets of {}/{}", &*topic.name.0, partition_response.partition_index)
             })?;
-            found.insert((&*topic.name.0, one.partition_index), one.offset);
+            found.insert(
+                (&*topic.name.0, partition_response.partition_index),
+                partition_response.offset,
+            );
         }
     }
     let offsets = partitions.iter().map(|(name, number)| {

@@ -1,6 +1,6 @@
 use super::committed::extract_committed;
 use super::properties::{jaas_options, parse};
-use super::security::Security;
+use super::security::KafkaSecurityConfig;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, Marker};
 use bytes::Bytes;
 use duramen_model::{Chance, Offset, Record, Timestamp};
@@ -33,7 +33,7 @@ fn batch_at(base: u64, count: u64, span: u64, producer: i64, flags: u8) -> Vec<u
 
 /// A model of a Kafka log. Each batch is stored with its end offset.
 #[derive(Default)]
-struct Log {
+struct KafkaLogModel {
     batches: Vec<(u64, Vec<u8>)>,
     /// The first offset, producer id and marker offset of each aborted transaction.
     aborted: Vec<(i64, i64, u64)>,
@@ -41,7 +41,7 @@ struct Log {
     end: u64,
 }
 
-impl Log {
+impl KafkaLogModel {
     fn random(chance: &mut Chance) -> Self {
         let mut log = Self::default();
         let mut open = [const { Vec::<u64>::new() }; 3];
@@ -93,7 +93,7 @@ impl Log {
 fn exactly_the_committed_records_are_kept_wherever_fetches_begin_and_end() {
     for seed in 0..300 {
         let chance = &mut Chance::new(seed);
-        let log = Log::random(chance);
+        let log = KafkaLogModel::random(chance);
         let start = chance.below(log.end / 2);
         let mut next = Offset(start);
         let mut found = Vec::new();
@@ -164,7 +164,7 @@ fn properties_are_read_as_java_reads_them_in_any_encoding() {
     let latin = text.chars().map(|c| c as u8).collect();
     let marked = format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes();
     for bytes in [text.into(), utf16, latin, marked, text.replace('\n', "\r").into_bytes()] {
-        let (security, unused) = Security::of(parse(&bytes).unwrap()).unwrap();
+        let (security, unused) = KafkaSecurityConfig::of(parse(&bytes).unwrap()).unwrap();
         let login = security.login.unwrap();
         assert_eq!(
             (&*login.name, &*login.password, unused),
@@ -216,7 +216,7 @@ fn comments_may_stand_between_any_two_tokens_of_a_jaas_entry() {
 fn the_properties_of_librdkafka_give_a_login() {
     let text = "security.protocol=SASL_PLAINTEXT\nsasl.mechanisms=SCRAM-SHA-256\n\
         sasl.username=ada\nsasl.password=secret\n";
-    let (security, unused) = Security::of(parse(text.as_bytes()).unwrap()).unwrap();
+    let (security, unused) = KafkaSecurityConfig::of(parse(text.as_bytes()).unwrap()).unwrap();
     assert!(security.login.unwrap().scram.is_some() && unused.is_empty(), "{unused:?}");
 }
 
@@ -232,7 +232,7 @@ fn what_cannot_be_used_is_named_without_its_value() {
         ("security.protocol=SSL\nssl.truststore.location=Cargo.toml", "keytool -list -rfc"),
         ("password=secret\\u12", "line 1"),
     ] {
-        let why = parse(text.as_bytes()).and_then(Security::of).unwrap_err();
-        assert!(why.contains(named) && !why.contains("secret"), "{why}");
+        let reason = parse(text.as_bytes()).and_then(KafkaSecurityConfig::of).unwrap_err();
+        assert!(reason.contains(named) && !reason.contains("secret"), "{reason}");
     }
 }

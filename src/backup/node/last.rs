@@ -20,8 +20,8 @@ pub(crate) struct LastBackup {
     path: PathBuf,
     clock: Arc<dyn Clock>,
     holds: BackupHoldCounter,
-    at: Mutex<Option<Timestamp>>,
-    writing: Mutex<()>,
+    taken_at: Mutex<Option<Timestamp>>,
+    write_lock: Mutex<()>,
 }
 
 impl LastBackup {
@@ -32,24 +32,24 @@ impl LastBackup {
         let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();
         let at = read.and_then(|(_, bytes)| Some(i64::from_be_bytes(bytes.try_into().ok()?)));
         let clock = Arc::clone(clock);
-        let holds = context.history.holds.clone();
+        let holds = context.history.backup_holds.clone();
         let at = Mutex::new(at.map(Timestamp));
         let writing = Mutex::default();
-        Arc::new(Self { disk, path, clock, holds, at, writing })
+        Arc::new(Self { disk, path, clock, holds, taken_at: at, write_lock: writing })
     }
 
     /// Records that a backup was taken at this time. This function blocks.
     pub(super) fn record(&self, taken: Timestamp) -> Result<(), LogError> {
-        let _writing = self.writing.lock();
+        let _writing = self.write_lock.lock();
         // Never store a time in the future. It would make the last backup look recent even if later backups fail.
         let taken = taken.min(self.clock.wall());
-        *self.at.lock() = Some(taken);
+        *self.taken_at.lock() = Some(taken);
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
 
     /// Returns the age of the last backup, or `None` if there has been none.
     pub fn age_ms(&self) -> Option<u64> {
-        let at = (*self.at.lock())?;
+        let at = (*self.taken_at.lock())?;
         Some(self.clock.wall().0.saturating_sub(at.0).max(0).unsigned_abs())
     }
 

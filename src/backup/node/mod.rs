@@ -9,7 +9,7 @@ pub(crate) use last::LastBackup;
 pub(crate) use restores::NodeRestores;
 
 use crate::actors::log::Work;
-use crate::history::runner::{BackupHoldCounter, RecordsHold};
+use crate::history::runner::{BackupHoldCounter, BackupHoldGuard};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::SharedReplicaContext;
@@ -28,7 +28,7 @@ use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
 use duramen_model::{GroupId, Offset, Timestamp, TopicId, with_causes};
 use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use noted::CutHistory;
+use noted::BackupCutHistory;
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -38,23 +38,23 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum time that a backup step waits for confirmation by a majority.
-const CONFIRM_MAX: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
 /// The time for which a backup still counts as running after its last read, because the backup command may still be
 /// writing the records to this node's disk.
-const STORING_TIME: Duration = Duration::from_secs(1);
+const ACTIVE_AFTER_READ: Duration = Duration::from_secs(1);
 
 /// Serves the backup requests of one node. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeBackups(Arc<Inner>);
+pub(crate) struct NodeBackups(Arc<NodeBackupsInner>);
 
-struct Inner {
+struct NodeBackupsInner {
     topics: NodeTopics,
     transactions: NodeTransactionCoordinators,
     holds: BackupHoldCounter,
     last: Arc<LastBackup>,
-    noted: CutHistory,
+    cut_history: BackupCutHistory,
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -78,12 +78,12 @@ impl NodeBackups {
         last: Arc<LastBackup>,
         logger: Logger,
     ) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(NodeBackupsInner {
             topics,
             transactions,
-            holds: history.holds.clone(),
+            holds: history.backup_holds.clone(),
             last,
-            noted: CutHistory::default(),
+            cut_history: BackupCutHistory::default(),
             access: match settings.access.policy_file {
                 _ if crate::security::is_enabled(settings) => pb::AccessSetting::Enabled,
                 Some(_) => pb::AccessSetting::Files,
@@ -109,7 +109,7 @@ impl NodeBackups {
         if free >= self.0.free_bytes_min {
             return Ok(());
         }
-        Err(Refusal::not_now(format!(
+        Err(Refusal::failed_precondition(format!(
             "the node's disk has {free} bytes free, less than twice log.reserve_free_bytes, so \
              retention cannot wait for a backup: free some space on it"
         )))
@@ -118,7 +118,7 @@ impl NodeBackups {
     /// Returns a snapshot of the catalogue and the users that includes all changes acknowledged before this call.
     async fn catalogue(&self) -> Result<Bytes, &'static str> {
         let control = self.0.topics.control();
-        let confirmed = timeout(CONFIRM_MAX, control.confirm()).await;
+        let confirmed = timeout(CONFIRM_TIMEOUT, control.confirm()).await;
         confirmed
             .ok()
             .and_then(Result::ok)
@@ -132,18 +132,18 @@ impl NodeBackups {
     /// included only if a majority confirms this node's leadership.
     async fn cuts(&self, topics: &[u32]) -> Vec<pb::PartitionCut> {
         let topics: BTreeSet<u32> = topics.iter().copied().collect();
-        let mut cutting = FuturesUnordered::new();
+        let mut pending_cuts = FuturesUnordered::new();
         for (_, partition, local) in self.0.topics.partitions.all() {
             if let Some((topic, _)) = local.plan.group.partition()
                 && topics.contains(&topic.0)
                 && let Some(replica) = local.started()
             {
-                cutting.push(cut_of(topic, partition, replica.handle.with_deleted()));
+                pending_cuts.push(cut_of(topic, partition, replica.handle.with_deleted()));
             }
         }
         let mut cuts = Vec::new();
-        let until = Instant::now() + CONFIRM_MAX;
-        while let Ok(Some(cut)) = timeout_at(until, cutting.next()).await {
+        let until = Instant::now() + CONFIRM_TIMEOUT;
+        while let Ok(Some(cut)) = timeout_at(until, pending_cuts.next()).await {
             cuts.extend(cut);
         }
         cuts
@@ -152,7 +152,7 @@ impl NodeBackups {
     async fn record_cut(&self, cut_id: u64) -> pb::NotedCuts {
         let node = Arc::clone(&self.0);
         let (cuts, saved) =
-            blocking(move || node.noted.record(&*node.disk, &node.directory, cut_id)).await;
+            blocking(move || node.cut_history.record(&*node.disk, &node.directory, cut_id)).await;
         if let Err(error) = saved {
             warn!(self.0.logger, "the cut of a backup was not saved: after the next start, a backup \
                 compares all records"; "error" => with_causes(&error));
@@ -177,7 +177,7 @@ impl NodeBackups {
         let started = local.as_ref().and_then(|local| local.started());
         let started = started
             .ok_or_else(|| Refusal::not_found("the topic was deleted, or its replica has moved"))?;
-        started.plan.io_pool.background().note(Work::Backup, Duration::ZERO, STORING_TIME);
+        started.plan.io_pool.background().note(Work::Backup, Duration::ZERO, ACTIVE_AFTER_READ);
         let replica = started.handle.with_deleted();
         let from = Offset(request.from);
         let end = Offset(cut.end);
@@ -258,7 +258,7 @@ impl BackupApi for NodeBackups {
 
 struct BackupHoldSession {
     node: NodeBackups,
-    _records: RecordsHold,
+    _records: BackupHoldGuard,
     pause: Option<CommitPauseGuard>,
 }
 
@@ -268,57 +268,61 @@ impl BackupHoldSession {
     async fn run_cut_step(
         &mut self,
         step: pb::HoldStep,
-        asked: &pb::HoldRequest,
+        request: &pb::HoldRequest,
     ) -> Result<pb::HoldResponse, &'static str> {
-        let mut answer = pb::HoldResponse::default();
+        let mut response = pb::HoldResponse::default();
         match step {
-            pb::HoldStep::Catalogue => answer.catalogue = self.node.catalogue().await?,
+            pb::HoldStep::Catalogue => response.catalogue = self.node.catalogue().await?,
             pb::HoldStep::Pause => {
                 self.pause = None;
                 let pause = self.pause.insert(self.node.0.transactions.pause().await?);
-                answer.coordinators = pause.coordinators.iter().map(|led| led.2).collect();
+                response.coordinators = pause.coordinators.iter().map(|led| led.2).collect();
             }
-            pb::HoldStep::Ends if asked.stuck_commits => {
+            pb::HoldStep::Ends if request.stuck_commits => {
                 let stuck = self.node.0.transactions.stuck_commits();
-                (answer.cuts, answer.stuck_commits) =
-                    join(self.node.cuts(&asked.topics), stuck).await;
+                (response.cuts, response.stuck_commits) =
+                    join(self.node.cuts(&request.topics), stuck).await;
             }
-            pb::HoldStep::Ends => answer.cuts = self.node.cuts(&asked.topics).await,
-            pb::HoldStep::Check if asked.cut_id != 0 => {
-                answer.noted_cuts = Some(self.node.record_cut(asked.cut_id).await);
+            pb::HoldStep::Ends => response.cuts = self.node.cuts(&request.topics).await,
+            pb::HoldStep::Check if request.cut_id != 0 => {
+                response.noted_cuts = Some(self.node.record_cut(request.cut_id).await);
             }
             pb::HoldStep::Resume => {
                 self.pause.take().ok_or("commits were not paused")?.end().await?
             }
             pb::HoldStep::Check | pb::HoldStep::Finish => {}
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
 impl BackupHoldHandle for BackupHoldSession {
-    fn step(&mut self, asked: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>> {
+    fn step(
+        &mut self,
+        request: pb::HoldRequest,
+    ) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>> {
         Box::pin(async move {
-            let step = pb::HoldStep::try_from(asked.step);
+            let step = pb::HoldStep::try_from(request.step);
             let step = step.map_err(|_| Refusal::invalid("this node does not know the step"))?;
-            if !asked.cuts_schemas_last && self.node.has_schemas() {
-                return Err(Refusal::not_now(
+            if !request.cuts_schemas_last && self.node.has_schemas() {
+                return Err(Refusal::failed_precondition(
                     "the cluster has schemas, and this binary would back up records without \
                      theirs: upgrade it",
                 ));
             }
             match step {
                 pb::HoldStep::Check => self.node.check_disk().await?,
-                pb::HoldStep::Finish => self.node.finish(Timestamp(asked.taken_ms)).await,
+                pb::HoldStep::Finish => self.node.finish(Timestamp(request.taken_ms)).await,
                 _ => {}
             }
-            let again = |why: &str| pb::HoldResponse { again: why.into(), ..Default::default() };
-            let mut answer = self.run_cut_step(step, &asked).await.unwrap_or_else(again);
+            let again =
+                |reason: &str| pb::HoldResponse { again: reason.into(), ..Default::default() };
+            let mut response = self.run_cut_step(step, &request).await.unwrap_or_else(again);
             let control = self.node.0.topics.control();
-            answer.cluster_id.clone_from(&control.catalogue().cluster_id);
-            answer.node = control.node().map_or(0, |node| node.0);
-            answer.access_setting = self.node.0.access.into();
-            Ok(answer)
+            response.cluster_id.clone_from(&control.catalogue().cluster_id);
+            response.node = control.node().map_or(0, |node| node.0);
+            response.access_setting = self.node.0.access.into();
+            Ok(response)
         })
     }
 }

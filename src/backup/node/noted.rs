@@ -17,9 +17,9 @@ const CUTS_MAX: usize = 1024;
 
 /// The ids of the backup cuts that this node has taken part in. They are loaded from disk on first use.
 #[derive(Default)]
-pub(super) struct CutHistory(Mutex<Option<pb::NotedCuts>>);
+pub(super) struct BackupCutHistory(Mutex<Option<pb::NotedCuts>>);
 
-impl CutHistory {
+impl BackupCutHistory {
     /// Adds a backup's cut id to the history. Returns all recorded ids, and the result of saving them to disk. An
     /// unreadable history file is treated as empty. This function blocks.
     pub fn record(

@@ -1,6 +1,6 @@
 //! The node's side of restoring a topic into its cluster: it accepts the files of partitions that no node has yet.
 
-use crate::backup::restore::uploads::{PartitionUploads, UploadError, Uploads};
+use crate::backup::restore::uploads::{PartitionUploads, RestoreUploads, UploadError};
 use crate::tree::task::blocking;
 use duramen_admin::backup::RestoreApi;
 use duramen_api::control::ControlApi;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Serves the restore requests of one node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeRestores {
-    pub uploads: Arc<Uploads>,
+    pub uploads: Arc<RestoreUploads>,
     pub control: Arc<dyn ControlApi>,
 }
 
@@ -40,28 +40,36 @@ impl NodeRestores {
             return Ok(T::default());
         }
         work(&uploads, name, placement.term).map_err(|error| match error {
-            UploadError::Invalid(why) => Refusal::invalid(why),
+            UploadError::Invalid(reason) => Refusal::invalid(reason),
             other => Refusal::unavailable(with_causes(&other)),
         })
     }
 }
 
 impl RestoreApi for NodeRestores {
-    fn upload(&self, asked: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>> {
+    fn upload(&self, request: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>> {
         let node = self.clone();
         Box::pin(blocking(move || {
-            node.unless_filled(asked.topic_id, asked.partition, |uploads, _, _| {
-                uploads.write(&asked.file, asked.position, &asked.part)?;
-                if asked.is_last { uploads.complete(&asked.file) } else { Ok(()) }
+            node.unless_filled(request.topic_id, request.partition, |uploads, _, _| {
+                uploads.write(&request.file, request.position, &request.part)?;
+                if request.is_last { uploads.complete(&request.file) } else { Ok(()) }
             })
         }))
     }
 
-    fn seal(&self, asked: pb::FillPartitionRequest) -> BoxFuture<'_, Result<Vec<String>, Refusal>> {
+    fn seal(
+        &self,
+        request: pb::FillPartitionRequest,
+    ) -> BoxFuture<'_, Result<Vec<String>, Refusal>> {
         let node = self.clone();
         Box::pin(blocking(move || {
-            node.unless_filled(asked.topic_id, asked.partition, |uploads, topic, term| {
-                uploads.seal(topic, &asked.files, Offset(asked.start)..Offset(asked.end), term)
+            node.unless_filled(request.topic_id, request.partition, |uploads, topic, term| {
+                uploads.seal(
+                    topic,
+                    &request.files,
+                    Offset(request.start)..Offset(request.end),
+                    term,
+                )
             })
         }))
     }

@@ -85,7 +85,7 @@ pub(super) fn build(
     let origin = OldClusterState {
         catalogue: &catalogue,
         users: &users,
-        chosen,
+        selected_topics: chosen,
         term: Term(0),
         bytes,
         settings_access,

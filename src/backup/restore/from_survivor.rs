@@ -16,7 +16,7 @@ use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdEncoder;
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaDirectoryMarker};
-use crate::security::MARK;
+use crate::security::ACCESS_MARKER_FILE;
 use crate::tiering;
 use duramen_metadata::cluster::{Catalogue, CatalogueReplay, ReplicaState, Topic, Users};
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
@@ -34,7 +34,7 @@ use tokio::runtime::Handle;
 /// The target size of a new cold file. Each file is built in memory.
 const FILE_BYTES: u64 = 32 << 20;
 /// The maximum number of partitions that are copied concurrently.
-const COPIED_AT_ONCE: usize = 4;
+const CONCURRENT_COPIES_MAX: usize = 4;
 
 /// The old cluster's object store for tiered topics, if any, and the Tokio runtime for requests to it. Another thread
 /// must drive that runtime.
@@ -145,7 +145,8 @@ impl<'s> Survivor<'s> {
     /// Returns whether the surviving node enforced access control, according to a marker file in its directory. Unlike
     /// the catalogue, that file also reflects access control that only the node's own settings enabled.
     fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
-        let is_marked = self.path.join(MARK).try_exists().map_err(io_error_at(&self.path))?;
+        let is_marked =
+            self.path.join(ACCESS_MARKER_FILE).try_exists().map_err(io_error_at(&self.path))?;
         Ok(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off })
     }
 
@@ -200,10 +201,18 @@ impl<'s> Survivor<'s> {
         let term = *self.highest_term.lock();
         let bytes = found.iter().map(|it| it.bytes).sum();
         let settings_access = Some(self.settings_access()?);
-        let origin =
-            OldClusterState { catalogue, users, chosen: &[], term, bytes, settings_access };
+        let origin = OldClusterState {
+            catalogue,
+            users,
+            selected_topics: &[],
+            term,
+            bytes,
+            settings_access,
+        };
         let node = DataDirBuilder::begin(path, false, origin, progress)?;
-        in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
+        in_parallel(CONCURRENT_COPIES_MAX, found.len(), &|number| {
+            self.copy(&found[number], &node)
+        })?;
         node.finish()
     }
 
@@ -214,21 +223,25 @@ impl<'s> Survivor<'s> {
         let found = Mutex::new(BTreeMap::new());
         in_parallel(WAITING_THREADS, kept.len(), &|number| {
             let (group, name, topic, _) = kept[number];
-            let one = self.examine_one(me, group, name, topic)?;
-            found.lock().insert(number, one);
+            let examined = self.examine_one(me, group, name, topic)?;
+            found.lock().insert(number, examined);
             Ok(())
         })?;
         let partitions: Vec<_> = found.into_inner().into_values().collect();
         let mut ends = TopicEndOffsets::new();
-        for (one, (_, name, topic, _)) in partitions.iter().zip(kept) {
-            ends.entry(name.clone()).or_insert((topic.id, Vec::new())).1.push(Offset(one.end));
+        for (examined, (_, name, topic, _)) in partitions.iter().zip(kept) {
+            ends.entry(name.clone()).or_insert((topic.id, Vec::new())).1.push(Offset(examined.end));
         }
         let mut lowered_positions = Vec::new();
-        for one in partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE)) {
-            let Some(log) = self.log(one.group, &one.topic, one.partition)? else { continue };
+        for examined in
+            partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE))
+        {
+            let Some(log) = self.log(examined.group, &examined.topic, examined.partition)? else {
+                continue;
+            };
             let mut corrections = OffsetCorrections::default();
             let read = log.read_all(&mut |batches| corrections.scan_batches(batches, &ends));
-            read.map_err(|source| unreadable(&self.catalogue.name_of(one.group), source))?;
+            read.map_err(|source| unreadable(&self.catalogue.name_of(examined.group), source))?;
             lowered_positions.extend(corrections.finish().1);
         }
         let cluster_id = self.catalogue.cluster_id.clone();

@@ -25,14 +25,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The offset at which the restored controller log starts. It is not 0, because nodes expect a log that starts at 0 to
 /// begin with the commands that bootstrap a cluster.
-const CATALOGUE_AT: Offset = Offset(1);
+const CATALOGUE_START_OFFSET: Offset = Offset(1);
 
 /// The information that a backup or a surviving node provides about the old cluster.
 pub(super) struct OldClusterState<'o> {
     pub catalogue: &'o Catalogue,
     pub users: &'o Users,
     /// The topics to restore. An empty list selects all topics.
-    pub chosen: &'o [TopicName],
+    pub selected_topics: &'o [TopicName],
     /// The highest Raft term found in the old data. It may exceed the terms in the catalogue.
     pub term: Term,
     /// The approximate size of the records.
@@ -68,8 +68,13 @@ impl<'n> DataDirBuilder<'n> {
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let term = first_term(origin.catalogue, origin.term);
         let node_uuid = data_dir.node_id();
-        let mut catalogue =
-            build_new_catalogue(origin.catalogue, origin.chosen, &cluster_id, node_uuid, term)?;
+        let mut catalogue = build_new_catalogue(
+            origin.catalogue,
+            origin.selected_topics,
+            &cluster_id,
+            node_uuid,
+            term,
+        )?;
         let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
         catalogue.access.is_on |= access == RestoredAccess::TurnedOn;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
@@ -167,12 +172,12 @@ impl<'n> DataDirBuilder<'n> {
     fn write_controller(&self) -> Result<(), RestoreError> {
         let catalogue = self.catalogue.clone();
         let users = self.origin.users.clone();
-        let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_AT };
+        let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_START_OFFSET };
         let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
         let directory = self.data_dir.path().join(CONTROLLER);
         let me = ReplicaId::new(NODE, 1);
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let log = new_log(&disk, &directory)?;
-        Ok(write_log(log, &*disk, &directory, me, self.term, CATALOGUE_AT, &[record])?)
+        Ok(write_log(log, &*disk, &directory, me, self.term, CATALOGUE_START_OFFSET, &[record])?)
     }
 }

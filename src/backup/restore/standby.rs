@@ -23,8 +23,8 @@ use tokio::runtime::Handle;
 /// is used because it is released automatically if that other process dies.
 const FINISH: &str = "FINISH";
 /// The maximum number of polls while waiting for `duramen restore --follow` to exit.
-const LOOKS_MAX: u32 = 1500;
-const PAUSE: Duration = Duration::from_millis(20);
+const POLLS_MAX: u32 = 1500;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A locked data directory that holds a local copy of a backup, ready to be restored.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct Standby {
     path: PathBuf,
     /// The store that holds the standby's backup.
     pub store: Store,
-    finish: File,
+    finish_request_file: File,
     _lock: File,
 }
 
@@ -41,9 +41,9 @@ fn try_lock(file: &File) -> bool {
 }
 
 fn lock_with_retries(file: &File) -> bool {
-    (0..LOOKS_MAX).any(|_| {
+    (0..POLLS_MAX).any(|_| {
         try_lock(file) || {
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
             false
         }
     })
@@ -70,7 +70,7 @@ impl Standby {
     pub fn stop_following(path: &Path) -> Result<Self, RestoreError> {
         let path = std::path::absolute(path).map_err(io_error_at(path))?;
         let own = path.join(STANDBY);
-        let why = if path.join(VERSION).exists() {
+        let reason = if path.join(VERSION).exists() {
             // The restore is complete, but may have been killed before it removed the `STANDBY` subdirectory.
             let _ = fs::remove_dir_all(own);
             "it is a node's directory already"
@@ -83,7 +83,7 @@ impl Standby {
                 lock_with_retries(finish) && lock_with_retries(lock)
             });
         };
-        Err(RestoreError::NoStandby { path, why })
+        Err(RestoreError::NoStandby { path, why: reason })
     }
 
     fn locked(path: PathBuf, take: fn(&File, &File) -> bool) -> Result<Self, RestoreError> {
@@ -106,13 +106,13 @@ impl Standby {
         check_entries(&path, true)?;
         let store =
             Store::open(&Location::parse(&own.to_string_lossy())?, &StoreOptions::default())?;
-        Ok(Self { path, store, finish, _lock: lock })
+        Ok(Self { path, store, finish_request_file: finish, _lock: lock })
     }
 
     /// Returns whether another process is waiting to restore from this standby, in which case the caller must exit.
     pub fn is_asked_to_end(&self) -> bool {
-        let is_free = try_lock(&self.finish);
-        let _ = flock(&self.finish, FlockOperation::Unlock);
+        let is_free = try_lock(&self.finish_request_file);
+        let _ = flock(&self.finish_request_file, FlockOperation::Unlock);
         !is_free
     }
 

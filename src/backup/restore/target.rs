@@ -7,7 +7,7 @@
 use super::RestoreError;
 use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
-use crate::security::MARK;
+use crate::security::ACCESS_MARKER_FILE;
 use duramen_ops::data_dir::{DataDirError, STANDBY, UNFINISHED, sync_directory};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -17,10 +17,11 @@ use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const VERSION: &str = "VERSION";
-/// The files and directories that are moved out of staging before `VERSION`. All except `MARK` must exist.
-const PARTS: [&str; 6] = [PARTITIONS, CONTROLLER, MARK, "NODE", "replicas.json", "CLUSTER"];
+/// The files and directories that are moved out of staging before `VERSION`. All except `ACCESS_MARKER_FILE` must exist.
+const MOVED_ENTRIES: [&str; 6] =
+    [PARTITIONS, CONTROLLER, ACCESS_MARKER_FILE, "NODE", "replicas.json", "CLUSTER"];
 /// The directory mode. Only the node's user may access the records and the users' keys.
-const OWN_MODE: u32 = 0o700;
+const OWNER_ONLY_MODE: u32 = 0o700;
 
 /// The locked directory into which a restore writes. Dropping this value before [`TargetDirectory::publish`] removes
 /// everything that was written.
@@ -47,7 +48,7 @@ pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), Restore
     let was_begun = fs::symlink_metadata(path.join(UNFINISHED)).is_ok_and(|it| it.is_dir());
     for entry in entries {
         let name = entry.map_err(io_error_at(path))?.file_name().to_string_lossy().into_owned();
-        let is_leftover = was_begun && (name == UNFINISHED || PARTS.contains(&&*name));
+        let is_leftover = was_begun && (name == UNFINISHED || MOVED_ENTRIES.contains(&&*name));
         if !(is_leftover || name == LOCK || name == "lost+found" || is_standby && name == STANDBY) {
             return Err(RestoreError::NotEmpty { path: path.to_owned(), example: name });
         }
@@ -89,8 +90,10 @@ impl TargetDirectory {
     /// Durably moves the restored files from the staging directory into the data directory.
     pub fn publish(self, after_step: &dyn Fn()) -> Result<(), RestoreError> {
         let staging = self.staging();
-        for name in PARTS.into_iter().chain([VERSION]) {
-            if name == MARK && !staging.join(name).try_exists().map_err(io_error_at(&staging))? {
+        for name in MOVED_ENTRIES.into_iter().chain([VERSION]) {
+            if name == ACCESS_MARKER_FILE
+                && !staging.join(name).try_exists().map_err(io_error_at(&staging))?
+            {
                 continue;
             }
             after_step();
@@ -105,7 +108,7 @@ impl TargetDirectory {
     /// Removes everything that was written. The empty staging directory is kept, so that no node can start here.
     fn clear(&self) -> io::Result<()> {
         let staged = fs::read_dir(self.staging())?.map(|entry| entry.map(|entry| entry.path()));
-        for path in staged.chain(PARTS.map(|name| Ok(self.path.join(name)))) {
+        for path in staged.chain(MOVED_ENTRIES.map(|name| Ok(self.path.join(name)))) {
             let path = path?;
             match fs::symlink_metadata(&path) {
                 Ok(found) if found.is_dir() => fs::remove_dir_all(path)?,
@@ -142,7 +145,7 @@ pub(super) fn create_target(path: &Path) -> Result<PathBuf, RestoreError> {
 }
 
 pub(super) fn create_own(path: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(OWN_MODE).create(path)?;
+    DirBuilder::new().mode(OWNER_ONLY_MODE).create(path)?;
     path.parent().map_or(Ok(()), sync_directory)
 }
 

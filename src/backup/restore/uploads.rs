@@ -33,22 +33,22 @@ const SPARE_BYTES: u64 = 48 << 20;
 
 /// The backup files that restores have uploaded to this node. All methods block unless documented otherwise.
 #[derive(Debug)]
-pub(crate) struct Uploads {
+pub(crate) struct RestoreUploads {
     disk: Arc<dyn Disk>,
     space: Arc<SpaceAccount>,
     root: PathBuf,
     free_bytes_min: u64,
     /// Held while files are created, renamed or removed.
-    changing: Mutex<()>,
+    directory_lock: Mutex<()>,
     may_have_any: AtomicBool,
 }
 
 /// The locked upload directory of one partition.
 pub(crate) struct PartitionUploads<'u> {
-    uploads: &'u Uploads,
+    uploads: &'u RestoreUploads,
     group: GroupId,
     directory: PathBuf,
-    _changing: MutexGuard<'u, ()>,
+    _directory_guard: MutexGuard<'u, ()>,
 }
 
 /// An error that prevented an upload from being stored.
@@ -57,11 +57,11 @@ pub(crate) enum UploadError {
     #[error("{0}")]
     Invalid(&'static str),
     #[error("the file must be sent again from its start: {0}")]
-    Again(String),
+    ResendRequired(String),
     #[error(
         "the node's disk has {0} bytes free, and needs them for appends: free some space on it"
     )]
-    NoRoom(u64),
+    DiskFull(u64),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
@@ -84,7 +84,7 @@ fn directories(root: &Path) -> io::Result<Vec<String>> {
     names.collect::<io::Result<BTreeSet<_>>>().map(Vec::from_iter)
 }
 
-impl Uploads {
+impl RestoreUploads {
     /// Creates the upload state without blocking.
     pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
         let root = settings.data_dir.join(DIRECTORY);
@@ -94,7 +94,7 @@ impl Uploads {
             space,
             root,
             free_bytes_min,
-            changing: Mutex::new(()),
+            directory_lock: Mutex::new(()),
             may_have_any: true.into(),
         }
     }
@@ -104,9 +104,9 @@ impl Uploads {
     pub fn lock_partition(&self, group: GroupId) -> PartitionUploads<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
         let directory = self.root.join(format!("{}-{partition}", topic.0));
-        let _changing = self.changing.lock();
+        let _directory_guard = self.directory_lock.lock();
         self.may_have_any.store(true, Relaxed);
-        PartitionUploads { uploads: self, group, directory, _changing }
+        PartitionUploads { uploads: self, group, directory, _directory_guard }
     }
 
     /// Returns whether there may be upload directories for `sweep` to remove. Does not block.
@@ -117,7 +117,7 @@ impl Uploads {
     /// Removes the upload directories that are no longer needed, because the restore has ended or another node has
     /// restored the partition.
     pub fn sweep(&self, catalogue: &Catalogue, me: NodeId) -> io::Result<()> {
-        let _changing = self.changing.lock();
+        let _directory_guard = self.directory_lock.lock();
         let mut is_any_kept = false;
         for name in directories(&self.root)? {
             let numbers =
@@ -161,19 +161,19 @@ impl PartitionUploads<'_> {
             return Err(UploadError::Invalid("that is not the name of a cold file"));
         }
         if self.is_sealed()? {
-            return Err(UploadError::Again("the partition has all its files".into()));
+            return Err(UploadError::ResendRequired("the partition has all its files".into()));
         }
         disk.create_dir_all(&self.directory)?;
         let claim = self.uploads.space.claim_above(bytes.len() as u64, self.uploads.free_bytes_min);
         let _claim = claim.map_err(|error| match error {
-            LogError::DiskFull { free_bytes, .. } => UploadError::NoRoom(free_bytes),
+            LogError::DiskFull { free_bytes, .. } => UploadError::DiskFull(free_bytes),
             other => UploadError::Io(io::Error::other(other)),
         })?;
         let file = if disk.exists(&path)? { disk.open(&path)? } else { disk.create_new(&path)? };
         if position_bytes == 0 {
             file.set_len(0)?;
         } else if file.len()? != position_bytes {
-            return Err(UploadError::Again("an earlier part is missing".into()));
+            return Err(UploadError::ResendRequired("an earlier part is missing".into()));
         }
         Ok(file.write_at(&[bytes], position_bytes)?)
     }
@@ -183,7 +183,7 @@ impl PartitionUploads<'_> {
         let disk = self.disk();
         let path = self.path(name, PART);
         let checked = ColdReader::open(disk, &path, None).and_then(|it| it.verify().map(|()| it));
-        let reader = checked.map_err(|error| UploadError::Again(error.to_string()))?;
+        let reader = checked.map_err(|error| UploadError::ResendRequired(error.to_string()))?;
         if reader.file().name() != name {
             return Err(UploadError::Invalid("the name is that of another file"));
         }
@@ -324,9 +324,9 @@ mod tests {
     use super::*;
     use crate::log::disk::RealDisk;
 
-    fn uploads(settings: &Settings) -> Uploads {
+    fn uploads(settings: &Settings) -> RestoreUploads {
         let space = SpaceAccount::new(Arc::new(RealDisk), &settings.data_dir, 0);
-        Uploads::new(Arc::new(RealDisk), Arc::new(space), settings)
+        RestoreUploads::new(Arc::new(RealDisk), Arc::new(space), settings)
     }
 
     #[test]

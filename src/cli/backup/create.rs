@@ -4,7 +4,7 @@ use super::report::{BackupCreateReport, BackupDeleteReport, BackupSummary, age_m
 use super::{BackupLocationArgs, delete, failure, parse_interval, with_progress};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
-use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
+use duramen::backup::kafka::{self, KafkaSecurityConfig, KafkaSource, TopicSelection};
 use duramen::backup::{self, BackupError, BackupSource, Manifest, ProgressReporter};
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
@@ -18,8 +18,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// The maximum time for which a request to Kafka is retried. Kafka detects a dead broker within seconds.
-const KAFKA_PATIENCE: Duration = Duration::from_secs(60);
-const KAFKA: &str = "Apache Kafka as the source";
+const KAFKA_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const KAFKA_HEADING: &str = "Apache Kafka as the source";
 
 #[derive(Debug, Args)]
 pub(super) struct CreateArgs {
@@ -45,25 +45,25 @@ pub(super) struct CreateArgs {
 struct KafkaArgs {
     /// Back up the Kafka cluster with these brokers: committed records with their original offsets, settings, and the
     /// committed offsets of groups.
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', conflicts_with = "addr", help_heading = KAFKA)]
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', conflicts_with = "addr", help_heading = KAFKA_HEADING)]
     from_kafka: Vec<String>,
     /// Properties file with TLS and SASL settings, in the format used by Kafka's tools.
-    #[arg(long, value_name = "FILE", value_parser = path::path(), requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "FILE", value_parser = path::path(), requires = "from_kafka", help_heading = KAFKA_HEADING)]
     command_config: Option<PathBuf>,
     /// Back up only this topic, or with `NAME*` all topics with that prefix; repeatable.
-    #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA_HEADING)]
     topic: Vec<String>,
     /// Exclude this topic, or with `NAME*` all topics with that prefix; repeatable.
-    #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA_HEADING)]
     exclude_topic: Vec<String>,
     /// Fail if an end offset or a group's committed offset changes during the backup, or if a transaction is open.
-    #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA)]
+    #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA_HEADING)]
     is_final: bool,
     /// The log.batch_bytes_max setting of the nodes that the backup will be restored to [default: 16MiB].
-    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA_HEADING)]
     batch_bytes_max: Option<usize>,
     /// The log.record_bytes_max setting of the nodes that the backup will be restored to [default: 8MiB].
-    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA_HEADING)]
     record_bytes_max: Option<usize>,
 }
 
@@ -94,7 +94,7 @@ impl CreateArgs {
                 is_full: *is_full,
             }));
         }
-        let read = kafka.command_config.as_deref().map(Security::read).transpose();
+        let read = kafka.command_config.as_deref().map(KafkaSecurityConfig::read).transpose();
         let (security, unused) =
             read.map_err(|error| failure::backup_failure(error.into()))?.unwrap_or_default();
         if !unused.is_empty() {
@@ -116,7 +116,7 @@ impl CreateArgs {
                 record_bytes_max: kafka.record_bytes_max.unwrap_or(defaults.record_bytes_max),
                 decompressed_bytes_max: defaults.decompressed_bytes_max.max(batch_bytes_max),
             },
-            patience: KAFKA_PATIENCE,
+            retry_timeout: KAFKA_RETRY_TIMEOUT,
         }))
     }
 }
@@ -152,7 +152,7 @@ impl BackupRunner<'_> {
     /// Makes a backup at every interval. Returns only if a permanent error occurs before any backup has succeeded.
     async fn every(&mut self, interval: Duration) -> Failure {
         loop {
-            let began = Instant::now();
+            let started_at = Instant::now();
             match (self.run_once().await, self.taken_ms) {
                 (Ok(()), _) => {}
                 (Err(failure), Some(taken_ms)) => {
@@ -171,12 +171,12 @@ impl BackupRunner<'_> {
                 }
                 (Err(failure), None) => return failure,
             }
-            sleep_until(began + interval).await;
+            sleep_until(started_at + interval).await;
         }
     }
 
     async fn run_once(&mut self) -> Result<(), Failure> {
-        let meter = ProgressReporter::default();
+        let progress = ProgressReporter::default();
         let store = &self.store;
         if self.taken_ms.is_some()
             && backup::names(store).await.map_err(failure::not_created)?.is_empty()
@@ -196,16 +196,18 @@ impl BackupRunner<'_> {
             source.addresses = self.args.cluster.nodes().await?.0;
         }
         let created = match &self.origin {
-            BackupSourceKind::Cluster(source) => {
-                with_progress(&meter, "choosing end offsets", backup::create(store, source, &meter))
-                    .await
-                    .map(|it| (it, None))
-            }
+            BackupSourceKind::Cluster(source) => with_progress(
+                &progress,
+                "choosing end offsets",
+                backup::create(store, source, &progress),
+            )
+            .await
+            .map(|it| (it, None)),
             BackupSourceKind::Kafka(source) => {
                 let created = with_progress(
-                    &meter,
+                    &progress,
                     "reading positions",
-                    kafka::create(store, source, &meter),
+                    kafka::create(store, source, &progress),
                 )
                 .await;
                 created.map(|(manifest, not_copied)| (manifest, Some(not_copied)))

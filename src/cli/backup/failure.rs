@@ -133,8 +133,8 @@ pub(super) fn not_pruned(name: &str, error: BackupError) -> Failure {
 }
 
 /// Fails with the first problem that was found in any of the backups.
-pub(super) fn check_all_intact(verdicts: &[BackupCheckResult]) -> Result<(), Failure> {
-    let first = verdicts.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
+pub(super) fn check_all_intact(results: &[BackupCheckResult]) -> Result<(), Failure> {
+    let first = results.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
     first.map_or(Ok(()), |(name, fault)| {
         let failure =
             Failure::new(FailureClass::Io, format!("the backup {name} cannot be restored"));

@@ -7,7 +7,7 @@ pub(super) mod report;
 use super::store_flags::{StoreFlags, note};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use duramen::backup::{self, BackupError, LEASE, ProgressReporter, VerifyDepth};
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::{Failure, block_on};
 use duramen_model::TopicName;
@@ -128,7 +128,7 @@ pub(super) async fn with_progress<T>(
     first: &str,
     work: impl Future<Output = T>,
 ) -> T {
-    let progress = Progress::begin(Some(0));
+    let progress = ProgressLine::begin(Some(0));
     let mut work = Box::pin(work);
     let mut tick = 0_u64;
     loop {
@@ -219,7 +219,7 @@ async fn verify(
         let faults = match backup::open(&store, Some(&name)).await {
             Ok(manifest) => {
                 let total = manifest.bytes();
-                let progress = Progress::begin(Some(0));
+                let progress = ProgressLine::begin(Some(0));
                 let mut show = |done| progress.show(done, total, name.clone());
                 let checked = backup::check(&store, &manifest, depth, &mut show).await;
                 progress.end();

@@ -10,7 +10,7 @@ use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::support::table::{align, time_ms};
 use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
-use duramen_frontends::net::drain::Drain;
+use duramen_frontends::net::drain::DrainWatch;
 use duramen_frontends::net::listener::listen;
 use duramen_http_client::{OriginClient, OriginError};
 use duramen_model::{SystemClock, with_causes};
@@ -32,7 +32,7 @@ use std::time::Duration;
 /// The default listen address of an edge cache.
 const LISTEN_DEFAULT: &str = "127.0.0.1:8088";
 /// The timeout for fetching the list of entries from a running edge cache.
-const LIST_MAX: Duration = Duration::from_secs(10);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `duramen edge`.
 #[derive(Debug, Args)]
@@ -126,7 +126,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let follower = PurgeFollower::begin(purges, logger.clone()).await;
     tokio::spawn(follower.follow(Arc::clone(&edge)));
     info!(logger, "ready"; "listen" => %address, "origin" => %address_of_origin);
-    let (switch, drain) = Drain::channel();
+    let (switch, drain) = DrainWatch::channel();
     let mut serving = pin!(edge.serve(socket, drain));
     loop {
         tokio::select! {
@@ -164,12 +164,12 @@ async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let edge = OriginClient::new(uri, None).map_err(|error| failed(error.to_string()))?;
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get(LIST_PATH).body(body).expect("it is a path");
-    let answer = edge.send_request(request, LIST_MAX).await;
+    let response = edge.send_request(request, LIST_TIMEOUT).await;
     // Show the underlying cause. The message of `OriginError` speaks of an origin server, but this request goes to the
     // edge cache.
     let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
-    let answer = answer.map_err(|error| failed(cause(error)))?;
-    let body = answer.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();
+    let response = response.map_err(|error| failed(cause(error)))?;
+    let body = response.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();
     serde_json::from_slice(&body).map_err(|_| failed("another program is listening there".into()))
 }
 

@@ -21,12 +21,12 @@ use tonic::Code;
 /// The retention of the purge topic. Older purges are not needed, because no response is cached for more than a day.
 const RETENTION: (&str, &str) = ("retention_age", "7d");
 /// The timeout for a newly created purge topic to get a leader.
-const LEADER_MAX: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that an edge cache waits at startup to connect to a node. After that, it starts serving even though it
 /// cannot receive purges yet.
-const FIRST_MAX: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which the nodes may be unreachable before a warning is logged.
-const AWAY_MAX: Duration = Duration::from_secs(2);
+const OUTAGE_WARNING_DELAY: Duration = Duration::from_secs(2);
 /// The pause before a retry.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
@@ -79,7 +79,7 @@ impl PurgeTopic {
                 replication_factor: 0,
                 settings: Some(TopicSettings { values: [(key.into(), value.into())].into() }),
             };
-            match cluster.admin().await?.create_led_topic(request, LEADER_MAX).await {
+            match cluster.admin().await?.create_led_topic(request, LEADER_TIMEOUT).await {
                 Err(error) if error.code() != Some(Code::AlreadyExists) => return Err(error.into()),
                 _ => {}
             }
@@ -97,7 +97,7 @@ impl PurgeTopic {
             consistency: Consistency::Committed,
         };
         let target = Target::topic(self.purge_topic.as_str());
-        Ok(self.connect().await?.fetch(&target, options, AWAY_MAX).await?)
+        Ok(self.connect().await?.fetch(&target, options, OUTAGE_WARNING_DELAY).await?)
     }
 }
 
@@ -120,18 +120,18 @@ pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
 pub struct PurgeFollower {
     topic: PurgeTopic,
     logger: Logger,
-    open: Option<ClusterChunks>,
+    stream: Option<ClusterChunks>,
     /// The offset at which to resume after an outage, or `None` if it is unknown.
     next: Option<Offset>,
     /// Whether the purge topic is currently unreachable, and a warning about that has been logged.
-    is_away: bool,
+    is_disconnected: bool,
 }
 
 impl PurgeFollower {
     /// Starts reading at the end of the topic. If no node is reachable, [`PurgeFollower::follow`] retries.
     pub async fn begin(topic: PurgeTopic, logger: Logger) -> Self {
-        let mut new = Self { topic, logger, open: None, next: None, is_away: false };
-        let opened = tokio::time::timeout(FIRST_MAX, new.topic.open(None)).await;
+        let mut new = Self { topic, logger, stream: None, next: None, is_disconnected: false };
+        let opened = tokio::time::timeout(STARTUP_TIMEOUT, new.topic.open(None)).await;
         match opened
             .unwrap_or_else(|_| Err(Failure::new(FailureClass::Unavailable, "no node responds")))
         {
@@ -144,7 +144,7 @@ impl PurgeFollower {
     /// Applies the purges in the topic to `edge`, reconnecting after failures. Never returns.
     pub async fn follow(mut self, edge: Arc<EdgeCache>) {
         loop {
-            let failure = match &mut self.open {
+            let failure = match &mut self.stream {
                 Some(open) => match open.next().await {
                     Ok(Some(chunk)) => {
                         self.next = Some(chunk.next);
@@ -172,7 +172,7 @@ impl PurgeFollower {
                 // Reading cannot resume at `next`, because that record or the whole topic was deleted.
                 self.next = None;
             }
-            self.open = None;
+            self.stream = None;
             self.on_disconnected(&failure);
             tokio::time::sleep(RETRY_AFTER).await;
         }
@@ -196,14 +196,14 @@ impl PurgeFollower {
 
     fn on_connected(&mut self, open: ClusterChunks) {
         self.next = open.first();
-        self.open = Some(open);
-        if std::mem::take(&mut self.is_away) {
+        self.stream = Some(open);
+        if std::mem::take(&mut self.is_disconnected) {
             info!(self.logger, "purges arrive again");
         }
     }
 
     fn on_disconnected(&mut self, failure: &Failure) {
-        if !std::mem::replace(&mut self.is_away, true) {
+        if !std::mem::replace(&mut self.is_disconnected, true) {
             warn!(self.logger, "purges do not arrive, but the edge keeps serving";
                 "error" => &failure.error, "cause" => &failure.cause, "advice" => &failure.advice);
         }

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum time for which failures are retried without any progress.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure> {
     if args.new_name.is_some() && args.topic.len() > 1 {
@@ -53,16 +53,16 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         addresses,
         options,
         topics,
-        ends_retention: args.no_retention,
-        has_positions: !args.no_positions,
-        has_schemas: !args.no_schemas,
-        patience: PATIENCE,
+        disables_retention: args.no_retention,
+        restores_offsets: !args.no_positions,
+        restores_schemas: !args.no_schemas,
+        retry_timeout: RETRY_TIMEOUT,
     };
-    let meter = ProgressReporter::default();
+    let progress = ProgressReporter::default();
     let restored = with_progress(
-        &meter,
+        &progress,
         "reading committed offsets and schemas",
-        restore_into_cluster(store, &manifest, &target, &meter),
+        restore_into_cluster(store, &manifest, &target, &progress),
     )
     .await;
     let restored = restored.map_err(backup_failure).map_err(|failure| match failure.class {

@@ -17,7 +17,7 @@ use duramen::backup::restore::{
     end_retention, restore,
 };
 use duramen::backup::{self, Manifest, other_clusters};
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::escape::one_line;
@@ -31,11 +31,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The maximum number of other backups to search when the chosen backup lacks a requested topic.
-const SEARCHED_MAX: usize = 1000;
+const SEARCHED_BACKUPS_MAX: usize = 1000;
 /// The maximum number of backups that the error for a missing topic suggests.
-const NAMED_MAX: usize = 3;
-const INTO_CLUSTER: &str = "Into the running cluster";
-const A_STANDBY: &str = "A standby";
+const LISTED_BACKUPS_MAX: usize = 3;
+const INTO_CLUSTER_HEADING: &str = "Into the running cluster";
+const STANDBY_HEADING: &str = "A standby";
 
 /// The arguments of `duramen restore`.
 #[derive(Debug, clap::Args)]
@@ -65,34 +65,34 @@ pub struct RestoreArgs {
     json: bool,
     /// Restore the topics into the running cluster at --addr. They become visible to clients once they are complete and
     /// replicated.
-    #[arg(long, requires = "topics", help_heading = INTO_CLUSTER)]
+    #[arg(long, requires = "topics", help_heading = INTO_CLUSTER_HEADING)]
     into_cluster: bool,
     /// Restore the topic under this name.
-    #[arg(long = "as", value_name = "NEW", value_parser = TopicName::new, conflicts_with = "all_topics", help_heading = INTO_CLUSTER)]
+    #[arg(long = "as", value_name = "NEW", value_parser = TopicName::new, conflicts_with = "all_topics", help_heading = INTO_CLUSTER_HEADING)]
     new_name: Option<TopicName>,
     /// Restore all topics in the backup, except internal topics, `log` and `_audit`.
-    #[arg(long, help_heading = INTO_CLUSTER)]
+    #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     all_topics: bool,
     /// Do not restore the groups' committed offsets (positions), for example for a copy that the groups will not read.
-    #[arg(long, help_heading = INTO_CLUSTER)]
+    #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_positions: bool,
     /// Leave the schema registry unchanged, and restore the records even if their schema ids refer to different schemas
     /// in it.
-    #[arg(long, help_heading = INTO_CLUSTER)]
+    #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_schemas: bool,
     /// Run as a standby: keep the directory up to date with the newest backup of one cluster. --backup selects that
     /// cluster.
-    #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = A_STANDBY)]
+    #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = STANDBY_HEADING)]
     follow: bool,
     /// Interval between checks for a newer backup [default: 2s].
-    #[arg(long, value_name = "TIME", value_parser = super::backup::parse_interval, requires = "follow", help_heading = A_STANDBY)]
+    #[arg(long, value_name = "TIME", value_parser = super::backup::parse_interval, requires = "follow", help_heading = STANDBY_HEADING)]
     every: Option<Duration>,
     /// Serve /metrics, including the standby's lag, at this address.
-    #[arg(long, value_name = "IP:PORT", requires = "follow", help_heading = A_STANDBY)]
+    #[arg(long, value_name = "IP:PORT", requires = "follow", help_heading = STANDBY_HEADING)]
     metrics_addr: Option<SocketAddr>,
     /// Stop following backups, so that a node can start on the directory. The URL is optional; if it is given, the
     /// newest backup is fetched first.
-    #[arg(long, conflicts_with_all = ["into_cluster", "follow", "backup"], help_heading = A_STANDBY)]
+    #[arg(long, conflicts_with_all = ["into_cluster", "follow", "backup"], help_heading = STANDBY_HEADING)]
     finish: bool,
     #[command(flatten)]
     cluster: ClusterAddress,
@@ -159,7 +159,7 @@ impl RestoreArgs {
         }
         let name = manifest.name.clone();
         let taken = Timestamp(manifest.taken_ms).rfc3339();
-        let progress = Progress::begin(Some(manifest.bytes()));
+        let progress = ProgressLine::begin(Some(manifest.bytes()));
         let restored =
             build(manifest, &|done, total| progress.show(done, total, "restoring".into()));
         progress.end();
@@ -178,10 +178,10 @@ impl RestoreArgs {
 async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
     let names = backup::names(store).await.unwrap_or_default();
     let mut found = Vec::new();
-    for name in names.iter().rev().take(SEARCHED_MAX) {
+    for name in names.iter().rev().take(SEARCHED_BACKUPS_MAX) {
         let own = backup::open(store, Some(name)).await.ok().and_then(|it| it.of_topic(topic));
         found.extend(own.map(|own| format!("--backup {name} ({} records)", own.records())));
-        if found.len() == NAMED_MAX {
+        if found.len() == LISTED_BACKUPS_MAX {
             break;
         }
     }
@@ -266,7 +266,7 @@ fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
     stdout::write_json(&format!("{value}\n"))
 }
 
-fn lowered_text(positions: &[LoweredPosition]) -> String {
+fn lowered_text(lowered_offsets: &[LoweredPosition]) -> String {
     let line = |LoweredPosition { group, topic, partition, from, to }: &LoweredPosition| {
         let group = one_line(group);
         format!(
@@ -274,7 +274,7 @@ fn lowered_text(positions: &[LoweredPosition]) -> String {
              {to}\n"
         )
     };
-    positions.iter().map(line).collect()
+    lowered_offsets.iter().map(line).collect()
 }
 
 fn outcome_text(restored: &Restored, directory: &Path) -> String {
@@ -301,7 +301,7 @@ fn outcome_text(restored: &Restored, directory: &Path) -> String {
 }
 
 fn restore_failure(error: RestoreError) -> Failure {
-    const ELSEWHERE: &str =
+    const OTHER_DIRECTORY_ADVICE: &str =
         "choose an empty or a new directory with --data-dir; nothing was changed";
     let text = with_causes(&error);
     let (class, advice) = match error {
@@ -320,7 +320,7 @@ fn restore_failure(error: RestoreError) -> Failure {
             (FailureClass::BadInput, "name the --data-dir of `duramen restore --follow`".into())
         }
         RestoreError::NotEmpty { .. } | RestoreError::InsideSurvivor { .. } => {
-            (FailureClass::CannotCreate, ELSEWHERE.into())
+            (FailureClass::CannotCreate, OTHER_DIRECTORY_ADVICE.into())
         }
         RestoreError::InUse { .. } => (FailureClass::CannotCreate, "stop it first".into()),
         RestoreError::NoRoom { .. } | RestoreError::Write(_) => {

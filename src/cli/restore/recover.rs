@@ -4,7 +4,7 @@ use super::{lowered_text, note_access, outcome_text, print_json, restore_failure
 use crate::cli::store_flags::StoreFlags;
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::Consent;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout, table};
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::escape::one_line;
@@ -47,15 +47,15 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let survivor =
             Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
         let found = &survivor.findings;
-        let can_ask = std::io::stdin().is_terminal();
+        let can_prompt = std::io::stdin().is_terminal();
         if !args.json {
             stdout::write_text(&findings_text(found))?;
-        } else if !args.yes && can_ask {
+        } else if !args.yes && can_prompt {
             eprint!("{}", duramen_model::escape::lines(&findings_text(found)));
         } else if !args.yes {
             print_json(&json!({"found": found, "restored": null}))?;
         }
-        if !args.yes && !can_ask {
+        if !args.yes && !can_prompt {
             let error = "nothing was done: standard input is not a terminal, so confirmation is \
                  not possible";
             return Err(Failure::new(FailureClass::BadInput, error).advice("add --yes to continue"));
@@ -63,7 +63,7 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         if !args.yes {
             let _ = Consent::ask("A new cluster is built from these records.", "yes")?;
         }
-        let progress = Progress::begin(Some(0));
+        let progress = ProgressLine::begin(Some(0));
         let show = |done, total| progress.show(done, total, "recovering".into());
         let restored = survivor.recover(&args.data_dir, &show);
         progress.end();
@@ -79,9 +79,9 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
 
 fn findings_text(found: &Findings) -> String {
     let mut rows = vec![["PARTITION", "START", "END", "MAY BE MISSING"].map(String::from).to_vec()];
-    rows.extend(found.partitions.iter().map(|one| {
-        let name = format!("{}/{}", one.topic, one.partition);
-        vec![name, one.start.to_string(), one.end.to_string(), loss_text(one)]
+    rows.extend(found.partitions.iter().map(|partition| {
+        let name = format!("{}/{}", partition.topic, partition.partition);
+        vec![name, partition.start.to_string(), partition.end.to_string(), loss_text(partition)]
     }));
     format!(
         "node {} of cluster {} has:\n{}\n{}Its last records are kept, even if they were never \
@@ -95,15 +95,15 @@ fn findings_text(found: &Findings) -> String {
     )
 }
 
-fn loss_text(one: &FoundPartition) -> String {
-    let what = one.service.as_deref();
-    let others = one.other_nodes.join(", ");
+fn loss_text(partition: &FoundPartition) -> String {
+    let what = partition.service.as_deref();
+    let others = partition.other_nodes.join(", ");
     let what = match what {
         Some("groups") => "positions",
         Some("queue") => "messages",
         _ => "records",
     };
-    let mut text = match one {
+    let mut text = match partition {
         FoundPartition { is_here: false, tiered_end: Some(1..), .. } => {
             format!("all {what} that are not in the store: no replica here")
         }
@@ -117,11 +117,12 @@ fn loss_text(one: &FoundPartition) -> String {
     if !others.is_empty() {
         text += &format!(" (replicas on {others})");
     }
-    if let Some(end) = one.tiered_end.filter(|end| *end < one.start) {
-        text += &format!("; offsets {end} to {} are NOT in this store", one.start - 1);
+    if let Some(end) = partition.tiered_end.filter(|end| *end < partition.start) {
+        text += &format!("; offsets {end} to {} are NOT in this store", partition.start - 1);
     }
-    if one.open_transactions > 0 {
-        text += &format!("; transactions without an outcome, dropped: {}", one.open_transactions);
+    if partition.open_transactions > 0 {
+        text +=
+            &format!("; transactions without an outcome, dropped: {}", partition.open_transactions);
     }
     text
 }

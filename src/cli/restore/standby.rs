@@ -22,23 +22,23 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum pause between a standby's attempts to catch up. The pause doubles with each consecutive failure.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The interval at which `--follow` checks whether a `--finish` command is waiting for it to exit.
-const END_LOOK: Duration = Duration::from_millis(50);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The values of the standby's metrics.
 #[derive(Default)]
 struct StandbyMetrics {
     /// The time and the size of the backup in the directory.
-    held: Cell<Option<(i64, u64)>>,
+    local_backup: Cell<Option<(i64, u64)>>,
     failures: Cell<u64>,
 }
 
 impl StandbyMetrics {
     fn set_backup(&self, backup: Option<&Manifest>) {
-        self.held.set(backup.map(|it| (it.taken_ms, it.bytes())));
+        self.local_backup.set(backup.map(|it| (it.taken_ms, it.bytes())));
     }
 
     fn text(&self) -> String {
@@ -46,16 +46,16 @@ impl StandbyMetrics {
             let name = format!("duramen_standby_{name}");
             format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
         };
-        let held = self.held.get();
-        let age =
-            held.map_or("+Inf".into(), |(taken_ms, _)| (age_ms(taken_ms) as f64 / 1e3).to_string());
+        let local_backup = self.local_backup.get();
+        let age = local_backup
+            .map_or("+Inf".into(), |(taken_ms, _)| (age_ms(taken_ms) as f64 / 1e3).to_string());
         [
             metric("behind_seconds", "gauge", "The age of the backup that the standby holds.", age),
             metric(
                 "bytes",
                 "gauge",
                 "The size of that backup.",
-                held.map_or(0, |it| it.1).to_string(),
+                local_backup.map_or(0, |it| it.1).to_string(),
             ),
             metric(
                 "failures_total",
@@ -79,14 +79,17 @@ pub(super) async fn follow(
     figures.set_backup(follower.local_manifest());
     let mut socket = None;
     if let Some(address) = args.metrics_addr {
-        let taken = |error: std::io::Error| {
+        let listen_failure = |error: std::io::Error| {
             Failure::new(FailureClass::Unavailable, format!("cannot listen on {address}"))
                 .cause(error.to_string())
         };
-        let bound = duramen_frontends::net::listener::listen(address).map_err(taken)?;
-        bound.set_nonblocking(true).map_err(taken)?;
-        let listener = socket.insert(TcpListener::from_std(bound).map_err(taken)?);
-        note(&format!("metrics are at http://{}/metrics", listener.local_addr().map_err(taken)?));
+        let bound = duramen_frontends::net::listener::listen(address).map_err(listen_failure)?;
+        bound.set_nonblocking(true).map_err(listen_failure)?;
+        let listener = socket.insert(TcpListener::from_std(bound).map_err(listen_failure)?);
+        note(&format!(
+            "metrics are at http://{}/metrics",
+            listener.local_addr().map_err(listen_failure)?
+        ));
     }
     let metrics = async {
         if let Some(socket) = socket {
@@ -94,15 +97,15 @@ pub(super) async fn follow(
         }
         std::future::pending::<Failure>().await
     };
-    let asked_to_end = async {
+    let exit_requested = async {
         while !standby.is_asked_to_end() {
-            sleep(END_LOOK).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
         note("`duramen restore --finish` is taking over the directory, so this command exits");
     };
     tokio::select! {
         _ = wait_for_stop_signal() => Ok(()),
-        () = asked_to_end => Ok(()),
+        () = exit_requested => Ok(()),
         failure = metrics => Err(failure),
         failed = Box::pin(keep_current(args, store, &standby, &mut follower, &figures)) => failed,
     }
@@ -128,15 +131,15 @@ async fn keep_current(
         }
         (Some(_), None) => {}
     }
-    follower.local_manifest().map_or(Ok(()), |held| print(args, held))?;
-    let interval = args.every.unwrap_or(LOOK_INTERVAL);
-    let mut backoff = Backoff::doubling(interval.saturating_mul(2), PAUSE_MAX);
+    follower.local_manifest().map_or(Ok(()), |local_backup| print(args, local_backup))?;
+    let interval = args.every.unwrap_or(POLL_INTERVAL);
+    let mut backoff = Backoff::doubling(interval.saturating_mul(2), BACKOFF_MAX);
     loop {
         let outcome = catch_up(store, standby, follower).await;
         figures.set_backup(follower.local_manifest());
         match follower.verify_next(store).await {
-            Ok(mended) => {
-                mended.iter().for_each(|fault| note(&format!("{fault}; it is fetched again")))
+            Ok(repaired) => {
+                repaired.iter().for_each(|fault| note(&format!("{fault}; it is fetched again")))
             }
             Err(error) => {
                 figures.failures.update(|count| count + 1);
@@ -156,7 +159,7 @@ async fn keep_current(
             backoff.next_pause().max(interval)
         };
         match (outcome, follower.local_manifest()) {
-            (Ok(true), Some(held)) => print(args, held)?,
+            (Ok(true), Some(local_backup)) => print(args, local_backup)?,
             (Ok(_), _) => {}
             (Err(BackupError::NoBackup { place }), None) => {
                 note(&format!("waiting for the first backup in {place}"))
@@ -166,9 +169,9 @@ async fn keep_current(
             {
                 return Err(backup_failure(error.into()));
             }
-            (Err(error), held) => {
+            (Err(error), local_backup) => {
                 figures.failures.update(|count| count + 1);
-                let state = held.map_or("has no complete backup yet".into(), |it| {
+                let state = local_backup.map_or("has no complete backup yet".into(), |it| {
                     format!("stays {}", format_lag(age_ms(it.taken_ms)))
                 });
                 eprintln!(
@@ -200,20 +203,24 @@ async fn catch_up(
     standby: &Standby,
     follower: &mut BackupFollower,
 ) -> Result<bool, BackupError> {
-    let meter = ProgressReporter::default();
-    with_progress(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter))
-        .await
+    let progress = ProgressReporter::default();
+    with_progress(
+        &progress,
+        "looking",
+        follower.catch_up(store, &|| standby.free_bytes(), &progress),
+    )
+    .await
 }
 
-fn print(args: &RestoreArgs, held: &Manifest) -> Result<(), Failure> {
-    let name = &held.name;
-    let taken = Timestamp(held.taken_ms).rfc3339();
-    let age_ms = age_ms(held.taken_ms);
+fn print(args: &RestoreArgs, local_backup: &Manifest) -> Result<(), Failure> {
+    let name = &local_backup.name;
+    let taken = Timestamp(local_backup.taken_ms).rfc3339();
+    let age_ms = age_ms(local_backup.taken_ms);
     if args.json {
         return print_json(&json!({"backup": name, "taken": taken, "behind_ms": age_ms}));
     }
-    let records = held.records();
-    let size = format_size(held.bytes());
+    let records = local_backup.records();
+    let size = format_size(local_backup.bytes());
     stdout::write_text(&format!(
         "the standby holds {name}: {records} records, {size}; {}\n",
         format_lag(age_ms)

@@ -84,23 +84,23 @@ impl ColdFileReport {
     }
 
     pub fn text(&self, name: &str) -> String {
-        let (verdict, reason) = self.status();
+        let (status, reason) = self.status();
         let reason = if reason.is_empty() { reason } else { format!(" ({reason})") };
-        let Some(file) = &self.file else { return format!("{name} {verdict}{reason}") };
+        let Some(file) = &self.file else { return format!("{name} {status}{reason}") };
         let ColdFile { base, end, records, bytes, .. } = file;
         let kind = file.record_bytes().map_or("records".into(), |n| format!("rows of {n} bytes"));
-        format!("{name} {verdict}{reason}: offsets {base}..{end}, {records} {kind}, {bytes} bytes")
+        format!("{name} {status}{reason}: offsets {base}..{end}, {records} {kind}, {bytes} bytes")
     }
 
     /// Formats the report as JSON. It has all the fields of the report for a segment's store file, so that scripts can
     /// handle both kinds of file alike.
     pub fn json(&self) -> String {
-        let (verdict, reason) = self.status();
+        let (status, reason) = self.status();
         let file = self.file.as_ref();
         json!({
             "file": self.path.display().to_string(),
             "kind": "cold",
-            "verdict": verdict,
+            "verdict": status,
             "reason": reason,
             "base_offset": file.map(|file| file.base.0),
             "next_offset": file.map(|file| file.end.0),

@@ -14,7 +14,7 @@ use duramen::log::inspect::{self, DumpedFrame};
 use duramen_commands::support::path::path;
 use duramen_commands::support::stdout::{self, check_write};
 use duramen_commands::{Failure, FailureClass};
-use duramen_data_commands::consume::format::Format;
+use duramen_data_commands::consume::format::RecordOutputFormat;
 use duramen_model::{Offset, Record};
 use serde_json::json;
 use std::error::Error;
@@ -170,7 +170,7 @@ fn push_records_text(
             record.timestamp
         )
         .expect("writing to a Vec cannot fail");
-        Format::Text.write(text, offset, record, for_terminal);
+        RecordOutputFormat::Text.write(text, offset, record, for_terminal);
     })
 }
 
@@ -202,7 +202,7 @@ fn push_records_json(
     let mut list = Vec::new();
     each_record(batches, place, |offset, record| {
         let mut line = Vec::new();
-        Format::Json.write(&mut line, offset, record, false);
+        RecordOutputFormat::Json.write(&mut line, offset, record, false);
         list.push(
             serde_json::from_slice::<serde_json::Value>(&line)
                 .expect("what was just written is JSON"),

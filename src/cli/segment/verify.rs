@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The directory entries that identify a data directory. Even a damaged data directory has at least one of them.
-const OF_DATA_DIR: [&str; 3] = [CONTROLLER, PARTITIONS, "replicas.json"];
+const DATA_DIR_ENTRIES: [&str; 3] = [CONTROLLER, PARTITIONS, "replicas.json"];
 const ADVICE_DAMAGED: &str =
     "copy the directory before anything else; `duramen segment dump` prints the undamaged part";
 const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that version";
@@ -23,7 +23,7 @@ const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that versio
 pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     // Raise the limit on open files, because verifying a log opens all its segments at once.
     raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
-    if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
+    if DATA_DIR_ENTRIES.iter().any(|name| path.join(name).exists()) {
         return verify_all_logs(path, as_json).and(super::journal::verify(path, as_json));
     }
     let reports = if cold::is_file(path) {
@@ -172,14 +172,14 @@ fn tail_status(report: &StoreReport) -> (&'static str, String) {
 }
 
 fn report_text(report: &StoreReport, name: &str) -> String {
-    let (verdict, reason) = tail_status(report);
+    let (status, reason) = tail_status(report);
     let index = if report.index_is_right { "" } else { ", index to be rebuilt" };
-    let place = match verdict {
+    let place = match status {
         "whole" => String::new(),
         _ => format!(" after byte {}: {reason}", report.end_bytes),
     };
     format!(
-        "{name} {verdict}{place}: offsets {}..{}, {} records in {} batches in {} frames, {} of {} \
+        "{name} {status}{place}: offsets {}..{}, {} records in {} batches in {} frames, {} of {} \
          bytes{index}",
         report.base,
         report.next,
@@ -192,10 +192,10 @@ fn report_text(report: &StoreReport, name: &str) -> String {
 }
 
 fn report_json(report: &StoreReport) -> String {
-    let (verdict, reason) = tail_status(report);
+    let (status, reason) = tail_status(report);
     json!({
         "file": report.path.display().to_string(),
-        "verdict": verdict,
+        "verdict": status,
         "reason": reason,
         "base_offset": report.base.0,
         "next_offset": report.next.0,

@@ -133,7 +133,7 @@ mod tests {
     ];
 
     /// Returns a configuration file with proglog's setting names, each set to its own path below `dir`.
-    fn books_file(dir: &str) -> Option<(PathBuf, String)> {
+    fn proglog_config_file(dir: &str) -> Option<(PathBuf, String)> {
         let lines = PROGLOG_FLAGS.map(|name| format!("{name}: {dir}/{name}\n"));
         Some(("config.yaml".into(), lines.concat()))
     }
@@ -144,9 +144,10 @@ mod tests {
         let flags = flags(&line.each_ref().map(String::as_str)).unwrap();
         let of_flags =
             SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap();
-        let of_file = SettingSources { file: books_file("/etc"), ..SettingSources::default() }
-            .merge_and_validate()
-            .unwrap();
+        let of_file =
+            SettingSources { file: proglog_config_file("/etc"), ..SettingSources::default() }
+                .merge_and_validate()
+                .unwrap();
         assert_eq!(of_flags.settings, of_file.settings);
         assert!(of_flags.settings.tls.is_on());
     }
@@ -158,7 +159,7 @@ mod tests {
             .map(|key| (format!("DURAMEN_TLS_{key}"), "/environment".to_owned()));
         let flags = given;
         let environment = environment.into();
-        let file = books_file("/file");
+        let file = proglog_config_file("/file");
         let sources = SettingSources { flags, environment, file, ..SettingSources::default() };
         let loaded = sources.merge_and_validate().unwrap();
         let tls = &loaded.settings.tls;

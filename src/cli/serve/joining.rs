@@ -8,12 +8,12 @@ use std::time::Duration;
 
 /// The time for which a node tries to join before it checks whether the `--join` addresses are gossip ports at all. The
 /// delay doubles after each check.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Completes with a failure if none of the `--join` addresses is a gossip port, so that the node could never join.
 pub async fn no_node_to_join(node: &Node, gossip: GossipSettings) -> Failure {
     let GossipSettings { join, multicast, .. } = gossip;
-    let mut pause = PATIENCE;
+    let mut pause = FIRST_CHECK_DELAY;
     while !join.is_empty() && multicast.is_none() && node.data_dir().cluster().is_none() {
         tokio::time::sleep(pause).await;
         pause *= 2;

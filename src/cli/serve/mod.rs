@@ -16,13 +16,13 @@ use duramen_model::SystemClock;
 use duramen_ops::logger;
 use duramen_ops::settings::fields::addresses;
 use duramen_ops::settings::{Loaded, SettingSources, Settings};
-use reload::Reloader;
+use reload::ConfigReloader;
 use running::serve;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
-use temporary::{Startup, StdinWatcher, TemporaryArgs};
+use temporary::{StdinWatcher, TemporaryArgs, TemporaryNodeStartup};
 
 /// Arguments of `duramen serve`. Most are also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
@@ -150,7 +150,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
 /// Runs a single node in this process, as a mirror if `mirror` is given. This function blocks.
 pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), Failure> {
     let mut sources = SettingSources::gather(args.flags()?, args.config.as_deref())?;
-    let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
+    let startup = args.temporary.is_on.then(|| TemporaryNodeStartup::of(&args.temporary));
     // The temporary directory is removed at the end of this function, after the node's threads have exited.
     let ((_directory, ignored), input) = if args.temporary.is_on {
         (temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?)
@@ -167,7 +167,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     handle.control().install_for_libraries(logger.clone());
     log_startup(&logger, &loaded);
     raise_open_files(&logger);
-    let reloader = Reloader::new(sources.flags, args.config, loaded);
+    let reloader = ConfigReloader::new(sources.flags, args.config, loaded);
     let served = serve(reloader, mirror, startup, input, &logger, &handle);
     let outcome = actix_rt::System::new().block_on(served);
     if let Err(failure) = &outcome {

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 
 /// Reloads the configuration from the same sources as at startup.
 #[derive(Debug)]
-pub struct Reloader {
+pub struct ConfigReloader {
     flags: Vec<SettingFlag>,
     config: Option<PathBuf>,
     running: Loaded,
 }
 
-impl Reloader {
+impl ConfigReloader {
     /// Creates a reloader from the configuration's sources and the configuration in use.
     pub fn new(flags: Vec<SettingFlag>, config: Option<PathBuf>, running: Loaded) -> Self {
         Self { flags, config, running }
@@ -47,14 +47,14 @@ impl Reloader {
         let applies =
             |key: &&str| fields::find(key).is_some_and(|field| field.applies == Applies::OnSighup);
         let changed = self.running.changed_keys(&newer.settings);
-        let (taken, waiting): (Vec<_>, Vec<_>) = changed.into_iter().partition(applies);
+        let (applied, needing_restart): (Vec<_>, Vec<_>) = changed.into_iter().partition(applies);
         for field in fields::FIELDS.iter().filter(|field| applies(&field.key)) {
             self.running.take_over(field, &newer);
         }
         handle.set_spec(newer.settings.logger.spec);
-        info!(logger, "the configuration was read again"; "taken_over" => taken.join(" "));
-        if !waiting.is_empty() {
-            warn!(logger, "some settings changed that need a restart"; "keys" => waiting.join(" "));
+        info!(logger, "the configuration was read again"; "taken_over" => applied.join(" "));
+        if !needing_restart.is_empty() {
+            warn!(logger, "some settings changed that need a restart"; "keys" => needing_restart.join(" "));
         }
     }
 
@@ -78,7 +78,7 @@ mod tests {
         let file = directory.path().join("node.toml");
         std::fs::write(&file, "").unwrap();
         let read = || SettingSources::gather(Vec::new(), Some(&file)).unwrap().merge_and_validate();
-        let mut reloader = Reloader::new(Vec::new(), Some(file.clone()), read().unwrap());
+        let mut reloader = ConfigReloader::new(Vec::new(), Some(file.clone()), read().unwrap());
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
         let spec = reloader.settings().logger.spec.clone();
         let (logger, handle) = logger::start_on(std::io::sink(), LogFormat::Text, spec, clock);

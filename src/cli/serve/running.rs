@@ -1,14 +1,14 @@
 //! Runs a node: starts it, announces that it is ready, handles signals, and stops it.
 
-use super::reload::Reloader;
-use super::temporary::{Startup, StdinWatcher};
+use super::reload::ConfigReloader;
+use super::temporary::{StdinWatcher, TemporaryNodeStartup};
 use super::{greeting, joining};
 use crate::cli::allocator;
 use duramen::node::{MirrorPlan, Node, Surroundings};
 use duramen_api::partition::PartitionState;
 use duramen_commands::{Failure, FailureClass};
 use duramen_ops::logger::LoggerHandle;
-use duramen_ops::notify::Notifier;
+use duramen_ops::notify::ServiceManagerNotifier;
 use duramen_ops::settings::{Settings, show_duration};
 use duramen_ops::signals::{SignalAction, Signals, StopSignal};
 use slog::{Logger, crit, info, warn};
@@ -20,9 +20,9 @@ const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs a node from startup to shutdown, inside an actix system. `startup` is given only for `--temporary`.
 pub(super) async fn serve(
-    reloader: Reloader,
+    reloader: ConfigReloader,
     mirror: Option<MirrorPlan>,
-    startup: Option<Startup>,
+    startup: Option<TemporaryNodeStartup>,
     mut input: StdinWatcher,
     logger: &Logger,
     handle: &LoggerHandle,
@@ -33,7 +33,7 @@ pub(super) async fn serve(
         Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let settings = reloader.settings().clone();
     let grace = settings.shutdown.grace;
-    let notifier = Notifier::new(logger.clone());
+    let notifier = ServiceManagerNotifier::new(logger.clone());
     let log_control = Some(handle.control());
     let surroundings = Surroundings { log_control, mirror, ..Surroundings::of(logger.clone()) };
     let node = Node::start_with(&settings, surroundings).map_err(super::failure::not_started)?;
@@ -74,8 +74,8 @@ async fn second_stop(signals: &mut Signals) -> StopSignal {
 struct RunningNode<'n> {
     node: &'n Node,
     settings: Settings,
-    reloader: Reloader,
-    notifier: Notifier,
+    reloader: ConfigReloader,
+    notifier: ServiceManagerNotifier,
     logger: &'n Logger,
     handle: &'n LoggerHandle,
 }
@@ -85,7 +85,7 @@ impl RunningNode<'_> {
     async fn handle_signals(
         &mut self,
         signals: &mut Signals,
-        startup: Option<Startup>,
+        startup: Option<TemporaryNodeStartup>,
     ) -> Result<(), Failure> {
         let node = self.node;
         let notifier = self.notifier.clone();
@@ -103,8 +103,8 @@ impl RunningNode<'_> {
             Ok(())
         });
         let mut failed = pin!(node.failed());
-        let mut watched = pin!(notifier.feed_watchdog(async || !node.tree().status().is_empty()));
-        let mut given_back = pin!(allocator::give_back());
+        let mut watchdog = pin!(notifier.feed_watchdog(async || !node.tree().status().is_empty()));
+        let mut memory_trimmer = pin!(allocator::give_back());
         let mut no_node_to_join =
             pin!(joining::no_node_to_join(node, self.settings.gossip.clone()));
         let mut is_announced = false;
@@ -131,8 +131,8 @@ impl RunningNode<'_> {
                     outcome?;
                     is_announced = true;
                 }
-                () = &mut watched, if is_watched => is_watched = false,
-                never = &mut given_back => match never {},
+                () = &mut watchdog, if is_watched => is_watched = false,
+                never = &mut memory_trimmer => match never {},
             }
         }
     }
@@ -163,7 +163,7 @@ impl RunningNode<'_> {
 }
 
 /// Reports the progress of recovery, then announces that the node is ready.
-async fn announce(node: &Node, notifier: &Notifier, logger: &Logger) {
+async fn announce(node: &Node, notifier: &ServiceManagerNotifier, logger: &Logger) {
     let mut ready = pin!(node.ready());
     let mut recovering = tokio::time::interval(RECOVERY_NOTICE_INTERVAL);
     let state = loop {

@@ -1,6 +1,6 @@
 //! The actor that raises alerts.
 //!
-//! At every interval, it samples all replicas and passes the active alerts to each [`Reaction`]. Less often, it also
+//! At every interval, it samples all replicas and passes the active alerts to each [`AlertReaction`]. Less often, it also
 //! collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only state that
 //! partitions publish, so it keeps working while a shard thread or a disk hangs.
 
@@ -21,7 +21,7 @@ use duramen_observe::alerts::{
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
-use reactions::{HandOverLeadership, Reaction, ThrottleFloods};
+use reactions::{AlertReaction, HandOverLeadership, ThrottleFloods};
 use slog::{Logger, info, warn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,12 +29,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of alert evaluations per scan for health problems. A scan is expensive, because it visits every actor.
-const ROUNDS_PER_LOOK: u32 = 5;
+const EVALUATIONS_PER_SYMPTOM_CHECK: u32 = 5;
 /// The maximum time between scans for health problems, regardless of `alerts.interval`.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const SYMPTOM_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
-pub(crate) struct Alerter {
+pub(crate) struct AlertEvaluator {
     pub settings: AlertSettings,
     pub metrics: Arc<NodeMetrics>,
     pub explainer: Arc<NodeExplainer>,
@@ -44,13 +44,13 @@ pub(crate) struct Alerter {
     pub logger: Logger,
 }
 
-impl Alerter {
+impl AlertEvaluator {
     pub fn spawn(self, root: &Supervisor) {
         task::spawn(root, "alerts", move || self.clone().run());
     }
 
     /// Returns all automatic reactions to alerts. Add new reactions to this list.
-    fn reactions(&self) -> Vec<Box<dyn Reaction>> {
+    fn reactions(&self) -> Vec<Box<dyn AlertReaction>> {
         let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
         vec![
@@ -60,7 +60,7 @@ impl Alerter {
                 Arc::clone(&self.metrics.checker),
             )),
             Box::new(ThrottleFloods {
-                is_on: throttle_floods,
+                is_enabled: throttle_floods,
                 quotas,
                 clock: Arc::clone(&self.clock),
             }),
@@ -79,7 +79,10 @@ impl Alerter {
     }
 
     async fn until_next_check(&self) {
-        tokio::time::sleep(LOOK_INTERVAL_MAX.min(self.settings.interval * ROUNDS_PER_LOOK)).await;
+        tokio::time::sleep(
+            SYMPTOM_CHECK_INTERVAL_MAX.min(self.settings.interval * EVALUATIONS_PER_SYMPTOM_CHECK),
+        )
+        .await;
     }
 
     async fn measure_space(&self) {
@@ -162,7 +165,7 @@ impl Alerter {
         let mut found = Vec::new();
         let now = self.clock.monotonic();
         for (topic, number, local) in self.metrics.partitions.all() {
-            let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
+            let (Some(partition), me) = (local.started(), local.plan.replica_id) else { continue };
             let mut sample = sample(partition, me, now);
             sample.followers.retain(|(node, _)| !stops.explains_lag(*node));
             // Start learning a partition's baseline only at its first use, so that an empty partition takes no memory

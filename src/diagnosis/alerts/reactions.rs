@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// An automatic action that a node takes for as long as an alert is active.
-pub(super) trait Reaction {
+pub(super) trait AlertReaction {
     /// Starts or stops this reaction to match the active alerts, and describes the result in [`Alert::reaction`].
     ///
     /// The alerter calls this method at every evaluation, even without alerts, so a failed step is retried and no
@@ -29,24 +29,28 @@ pub(super) trait Reaction {
 /// health state, which needs no disk write.
 pub(super) struct HandOverLeadership {
     /// Whether to label the node while its disk is slow. If `false`, a label left from before a restart is removed.
-    is_on: bool,
+    is_enabled: bool,
     control: Arc<dyn ControlApi>,
     checker: Arc<IntegrityChecker>,
-    changing: JoinSet<()>,
+    label_updates: JoinSet<()>,
 }
 
 impl HandOverLeadership {
-    pub fn new(is_on: bool, control: Arc<dyn ControlApi>, checker: Arc<IntegrityChecker>) -> Self {
-        Self { is_on, control, checker, changing: JoinSet::new() }
+    pub fn new(
+        is_enabled: bool,
+        control: Arc<dyn ControlApi>,
+        checker: Arc<IntegrityChecker>,
+    ) -> Self {
+        Self { is_enabled, control, checker, label_updates: JoinSet::new() }
     }
 }
 
-impl Reaction for HandOverLeadership {
+impl AlertReaction for HandOverLeadership {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let catalogue = self.control.catalogue();
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
         let Some(me) = me.filter(|me| me.state != NodeState::Removed) else { return };
-        let may_react = self.is_on && catalogue.nodes.len() > 1;
+        let may_react = self.is_enabled && catalogue.nodes.len() > 1;
         let alert = if may_react { active.get_mut(&Cause::SlowDisk) } else { None };
         let mut labels = me.labels.clone();
         labels.remove(SLOW_DISK_LABEL);
@@ -61,8 +65,8 @@ impl Reaction for HandOverLeadership {
         if labels.contains_key(DAMAGED_LABEL) {
             self.checker.hand_over(&catalogue);
         }
-        let _ = self.changing.try_join_next();
-        if labels != me.labels && self.changing.is_empty() && self.control.is_current() {
+        let _ = self.label_updates.try_join_next();
+        if labels != me.labels && self.label_updates.is_empty() && self.control.is_current() {
             let me = me.clone();
             let command = Command::Register(NodeReport {
                 uuid: me.uuid,
@@ -74,7 +78,7 @@ impl Reaction for HandOverLeadership {
                 protocol_max: me.protocol_max,
                 labels,
             });
-            self.changing.spawn(self.control.change(command).map(drop));
+            self.label_updates.spawn(self.control.change(command).map(drop));
         }
     }
 }
@@ -83,25 +87,25 @@ impl Reaction for HandOverLeadership {
 /// throttles that client to the alert's threshold.
 pub(super) struct ThrottleFloods {
     /// Whether to throttle. If not, the alert only names the client.
-    pub is_on: bool,
+    pub is_enabled: bool,
     pub quotas: Quotas,
     pub clock: Arc<dyn Clock>,
 }
 
-impl Reaction for ThrottleFloods {
+impl AlertReaction for ThrottleFloods {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
         let floods = self.quotas.floods();
         let mut lasting = Vec::new();
         for (cause, alert) in active {
             let Cause::Flood(partition) = cause else { continue };
-            let flood = floods.of(partition, &self.clock);
+            let flood = floods.find_or_create(partition, &self.clock);
             // Blame the busiest client only while the spike lasts. Afterwards, that would be an innocent client.
             if alert.client.is_none()
                 && alert.worst.departure.is_current
                 && let Some((client, bytes_per_second)) = flood.busiest()
             {
                 alert.client = Some(client.to_string());
-                if self.is_on {
+                if self.is_enabled {
                     let departure = alert.worst.departure;
                     let limit =
                         (bytes_per_second * departure.threshold / departure.value).ceil() as u32;

@@ -11,7 +11,7 @@ use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use crate::replicas::partition::SharedReplicaContext;
 use crate::tree::task::{self, TaskStep};
-use duramen_api::conditions::{Handicap, NodeCondition, NodeConditions};
+use duramen_api::conditions::{NodeCondition, NodeConditions, NodeImpairment};
 use duramen_api::control::ControlApi;
 use duramen_api::partition::PartitionState;
 use duramen_model::{GroupId, NodeId};
@@ -26,13 +26,13 @@ use tokio::time::MissedTickBehavior;
 
 /// The interval between measurements of the node's condition. Detecting a stalled disk takes at most
 /// `cluster.disk_stall_after` plus this interval.
-const ROUND: Duration = Duration::from_millis(250);
+const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of measurements per scan of all replicas. Scans are less frequent because a node may have thousands of
 /// replicas.
 const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
 
 #[derive(Clone)]
-pub(crate) struct ConditionMonitor {
+pub(crate) struct NodeConditionMonitor {
     pub context: SharedReplicaContext,
     pub pending_writes: Arc<PendingWrites>,
     pub metrics: Arc<NodeMetrics>,
@@ -44,7 +44,7 @@ pub(crate) struct ConditionMonitor {
 
 /// Resets the node's reported condition when the monitor task exits, because nothing would update the report
 /// afterwards.
-struct ConditionResetGuard<'a>(&'a ConditionMonitor);
+struct ConditionResetGuard<'a>(&'a NodeConditionMonitor);
 
 impl Drop for ConditionResetGuard<'_> {
     fn drop(&mut self) {
@@ -52,7 +52,7 @@ impl Drop for ConditionResetGuard<'_> {
     }
 }
 
-impl ConditionMonitor {
+impl NodeConditionMonitor {
     pub fn spawn(self, root: &Supervisor) {
         let tree = root.handle();
         let frontends = root.path().child("frontends");
@@ -75,14 +75,17 @@ impl ConditionMonitor {
         let mut condition = NodeCondition::default();
         let mut announced = BTreeMap::new();
         let mut now = Duration::ZERO;
-        let mut rounds = tokio::time::interval_at(tokio::time::Instant::now() + ROUND, ROUND);
+        let mut rounds = tokio::time::interval_at(
+            tokio::time::Instant::now() + MEASURE_INTERVAL,
+            MEASURE_INTERVAL,
+        );
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0u64.. {
             rounds.tick().await;
-            now += ROUND;
+            now += MEASURE_INTERVAL;
             let handicap_before = condition.handicap();
             let pending_rounds = u32::try_from(self.pending_writes.next_round());
-            let disk = detector.observe(ROUND * pending_rounds.unwrap_or(u32::MAX), now);
+            let disk = detector.observe(MEASURE_INTERVAL * pending_rounds.unwrap_or(u32::MAX), now);
             condition.is_disk_stalled = disk.is_stalled;
             condition.is_disk_delayed = disk.is_delayed;
             condition.is_disk_slow = self.context.settings.alerts.hand_over_leadership
@@ -93,8 +96,8 @@ impl ConditionMonitor {
             }
             // Only problems worse than a slow disk make the node wait before it may lead again. The slow-disk alert
             // has its own delay, because it clears only after the disk has been fast for a while.
-            let is_sick = condition.handicap() >= Handicap::KafkaPort;
-            condition.is_on_probation = probation.observe(is_sick, now);
+            let is_unhealthy = condition.handicap() >= NodeImpairment::KafkaPort;
+            condition.is_on_probation = probation.observe(is_unhealthy, now);
             self.conditions().set_own(self.control.node(), condition.clone());
             if condition.handicap() != handicap_before {
                 self.log_change(condition.handicap(), probation.length());
@@ -145,16 +148,16 @@ impl ConditionMonitor {
         *announced = current;
     }
 
-    fn log_change(&self, handicap: Handicap, probation: Duration) {
+    fn log_change(&self, handicap: NodeImpairment, probation: Duration) {
         let reason = match handicap {
-            Handicap::None => return info!(self.logger, "this node may lead again"),
-            Handicap::Probation => {
+            NodeImpairment::None => return info!(self.logger, "this node may lead again"),
+            NodeImpairment::Probation => {
                 return info!(self.logger, "this node has recovered, and regains leadership later";
                     "after_seconds" => probation.as_secs());
             }
-            Handicap::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
-            Handicap::KafkaPort => "its Kafka port is out of service",
-            Handicap::StalledDisk => {
+            NodeImpairment::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
+            NodeImpairment::KafkaPort => "its Kafka port is out of service",
+            NodeImpairment::StalledDisk => {
                 "a write or sync has been pending for cluster.disk_stall_after"
             }
         };

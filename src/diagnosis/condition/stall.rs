@@ -51,36 +51,37 @@ impl StallDetector {
 /// Tracks the time for which a node must be healthy before it regains leadership.
 #[derive(Debug)]
 pub(super) struct LeadershipProbation {
-    first: Duration,
+    initial_length: Duration,
     /// The last time at which the node was unhealthy.
-    sick_at: Option<Duration>,
-    is_sick: bool,
+    last_unhealthy_at: Option<Duration>,
+    is_unhealthy: bool,
     relapses: u32,
 }
 
 impl LeadershipProbation {
     pub fn new(stall_after: Duration) -> Self {
         let first = FIRST_PROBATION_MAX.min(stall_after * PROBATION_FACTOR);
-        Self { first, sick_at: None, is_sick: false, relapses: 0 }
+        Self { initial_length: first, last_unhealthy_at: None, is_unhealthy: false, relapses: 0 }
     }
 
     /// Returns how long the node must stay healthy, after its current or next recovery, before it regains leadership.
     pub fn length(&self) -> Duration {
-        self.first * 2u32.pow(self.relapses)
+        self.initial_length * 2u32.pow(self.relapses)
     }
 
     /// Records one measurement of the node's health, and returns whether the node has recovered but may not lead yet.
-    pub fn observe(&mut self, is_sick: bool, now: Duration) -> bool {
-        let well_for = self.sick_at.map(|at| now.saturating_sub(at));
-        if is_sick && !self.is_sick {
-            let is_relapse = well_for.is_some_and(|time| time < self.first * FORGET_FACTOR);
+    pub fn observe(&mut self, is_unhealthy: bool, now: Duration) -> bool {
+        let well_for = self.last_unhealthy_at.map(|at| now.saturating_sub(at));
+        if is_unhealthy && !self.is_unhealthy {
+            let is_relapse =
+                well_for.is_some_and(|time| time < self.initial_length * FORGET_FACTOR);
             self.relapses = if is_relapse { DOUBLINGS_MAX.min(self.relapses + 1) } else { 0 };
         }
-        self.is_sick = is_sick;
-        if is_sick {
-            self.sick_at = Some(now);
+        self.is_unhealthy = is_unhealthy;
+        if is_unhealthy {
+            self.last_unhealthy_at = Some(now);
         }
-        !is_sick && well_for.is_some_and(|time| time < self.length())
+        !is_unhealthy && well_for.is_some_and(|time| time < self.length())
     }
 }
 
@@ -91,16 +92,17 @@ mod tests {
     const STALL_AFTER: Duration = Duration::from_secs(5);
 
     /// Simulates a node for `seconds`, and returns the times at which it became unhealthy while it was allowed to lead.
-    fn outages(seconds: u64, is_sick: impl Fn(u64) -> bool) -> Vec<u64> {
+    fn outages(seconds: u64, is_unhealthy: impl Fn(u64) -> bool) -> Vec<u64> {
         let mut probation = LeadershipProbation::new(STALL_AFTER);
         let mut may_lead = true;
         let mut outages = Vec::new();
         for second in 0..seconds {
-            if is_sick(second) && may_lead {
+            if is_unhealthy(second) && may_lead {
                 outages.push(second);
             }
-            let is_on_probation = probation.observe(is_sick(second), Duration::from_secs(second));
-            may_lead = !is_sick(second) && !is_on_probation;
+            let is_on_probation =
+                probation.observe(is_unhealthy(second), Duration::from_secs(second));
+            may_lead = !is_unhealthy(second) && !is_on_probation;
         }
         outages
     }

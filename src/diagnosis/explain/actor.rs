@@ -8,20 +8,20 @@ use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
 /// The minimum run time at which a message handler is reported as hung.
-const LONG_HANDLER: Duration = Duration::from_secs(1);
+const HUNG_HANDLER_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
-    let place = facts.tree.find(&path.into());
-    if let Some(place) = place.filter(|place| place.kind == Kind::Supervisor) {
-        return supervisor(place, facts);
+    let member = facts.tree.find(&path.into());
+    if let Some(member) = member.filter(|member| member.kind == Kind::Supervisor) {
+        return supervisor(member, facts);
     }
-    if let Some(found) = place.and_then(|place| explain_state(place, facts)) {
+    if let Some(found) = member.and_then(|member| explain_state(member, facts)) {
         return found;
     }
     if let Some(found) = joining(facts).filter(|found| found.subject == path) {
         return found;
     }
-    if place.is_some()
+    if member.is_some()
         && let Some(found) = long_handler(path, facts)
     {
         return found;
@@ -59,19 +59,19 @@ pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
     }
 }
 
-fn supervisor(place: &TreeStatus, facts: &NodeObservations) -> Explanation {
-    let path = place.path.as_str();
+fn supervisor(member: &TreeStatus, facts: &NodeObservations) -> Explanation {
+    let path = member.path.as_str();
     if let Some(known) = facts.partitions.iter().find(|known| known.path() == path) {
         return partition(known, facts);
     }
     let mut below: Vec<Explanation> = Vec::new();
-    visit_tree(place, &mut |inner| below.extend(explain_state(inner, facts)));
+    visit_tree(member, &mut |inner| below.extend(explain_state(inner, facts)));
     below.sort_by_key(|explanation| explanation.reason);
-    match explain_state(place, facts) {
+    match explain_state(member, facts) {
         Some(found) => Explanation { also: below, ..found },
         None if below.is_empty() => Explanation {
-            sentence: format!("it runs, and so do all {} below it", place.len() - 1),
-            since: place.uptime,
+            sentence: format!("it runs, and so do all {} below it", member.len() - 1),
+            since: member.uptime,
             next: "nothing, until one of them exits".into(),
             ..blank_explanation(path, Reason::Serving)
         },
@@ -83,11 +83,11 @@ fn supervisor(place: &TreeStatus, facts: &NodeObservations) -> Explanation {
 }
 
 /// Explains why an actor or supervisor is not running. Returns `None` if it is running.
-pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
-    let path = place.path.as_str();
-    let last = place.last_exit.as_ref().filter(|exit| exit.is_crash());
+pub(super) fn explain_state(member: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
+    let path = member.path.as_str();
+    let last = member.last_exit.as_ref().filter(|exit| exit.is_crash());
     let because = last.map(|exit| format!(": {exit}")).unwrap_or_default();
-    Some(match &place.state {
+    Some(match &member.state {
         State::Running => return None,
         State::Quarantined { reason, since } => Explanation {
             sentence: format!("it is quarantined: {reason}"),
@@ -95,7 +95,7 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
                 .ok()
                 .map(Duration::from_millis),
             next: "nothing, until it is released; committed records can be read meanwhile".into(),
-            advice: if has_crashed(place) {
+            advice: if has_crashed(member) {
                 format!("duramen crash show latest; fix the cause; duramen actor release {path}")
             } else {
                 format!("duramen actor release {path}, once it may serve again")
@@ -103,7 +103,7 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
             ..blank_explanation(path, Reason::Quarantined)
         },
         State::Restarting { until } => {
-            let crashed = has_crashed(place);
+            let crashed = has_crashed(member);
             Explanation {
                 sentence: if crashed {
                     format!("it crashed and is waiting to restart{because}")
@@ -138,15 +138,15 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
 }
 
 /// Returns whether a crash, rather than an operator, caused the current state.
-fn has_crashed(place: &TreeStatus) -> bool {
-    let crashed = |one: &TreeStatus| one.last_exit.as_ref().is_some_and(ExitReason::is_crash);
-    crashed(place) || place.children.iter().any(crashed)
+fn has_crashed(member: &TreeStatus) -> bool {
+    let crashed = |child: &TreeStatus| child.last_exit.as_ref().is_some_and(ExitReason::is_crash);
+    crashed(member) || member.children.iter().any(crashed)
 }
 
 pub(super) fn long_handler(path: &str, facts: &NodeObservations) -> Option<Explanation> {
     let (message, id, since_ns) = facts.reading(path)?.handling?;
     let since = facts.now.saturating_sub(Duration::from_nanos(since_ns));
-    (since >= LONG_HANDLER).then(|| Explanation {
+    (since >= HUNG_HANDLER_THRESHOLD).then(|| Explanation {
         sentence: format!(
             "it is still handling one {message} (message {}) and does not respond",
             id.0
@@ -161,9 +161,9 @@ pub(super) fn long_handler(path: &str, facts: &NodeObservations) -> Option<Expla
     })
 }
 
-pub(super) fn visit_tree<'t>(place: &'t TreeStatus, visit: &mut dyn FnMut(&'t TreeStatus)) {
-    visit(place);
-    for child in &place.children {
+pub(super) fn visit_tree<'t>(member: &'t TreeStatus, visit: &mut dyn FnMut(&'t TreeStatus)) {
+    visit(member);
+    for child in &member.children {
         visit_tree(child, visit);
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
             ..blank_explanation(&path(""), Reason::Leaving)
         });
     }
-    if let Some(reason) = &cluster.policy {
+    if let Some(reason) = &cluster.policy_problem {
         found.push(Explanation {
             sentence: format!("it does not know the access policy, and rejects requests: {reason}"),
             next: "it continues as soon as it has the policy".into(),
@@ -47,7 +47,7 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
             ..blank_explanation(&path("/access"), Reason::PolicyUnknown)
         });
     }
-    found.extend(cluster.hidden_kafka.as_ref().map(|address| Explanation {
+    found.extend(cluster.loopback_kafka_addr.as_ref().map(|address| Explanation {
         sentence: format!(
             "Kafka clients on other machines cannot reach this node: it serves them at {address}"
         ),
@@ -70,13 +70,13 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
     found.extend(facts.ports.iter().filter_map(|port| explain_full_port(port, facts)));
     found.extend(
         cluster
-            .results
+            .result_failures
             .iter()
             .take(RESULTS_NAMED_MAX)
             .map(|one| explain_result_failure(one, facts)),
     );
     found.extend(crate::transactions::explain::explain_undelivered_markers(facts));
-    let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
+    let leaderless = cluster.remote_partitions.iter().filter(|there| there.leader.is_none());
     found.extend(leaderless.map(|there| explain_remote_partition(there, facts)));
     found
 }
@@ -93,7 +93,7 @@ pub(super) fn removed(facts: &NodeObservations) -> Explanation {
 }
 
 fn explain_result_failure(
-    ResultAppendFailure { partition, error, lasts }: &ResultAppendFailure,
+    ResultAppendFailure { partition, error, failing_for: lasts }: &ResultAppendFailure,
     facts: &NodeObservations,
 ) -> Explanation {
     Explanation {
@@ -162,8 +162,8 @@ pub(super) fn explain_remote_partition(
 
 /// Explains a node that has not joined a cluster yet.
 pub(super) fn joining(facts: &NodeObservations) -> Option<Explanation> {
-    let Joining { asks, since, answer } = facts.joining.as_ref()?;
-    let (asked, advice) = match &asks[..] {
+    let Joining { asks, since, answer: response } = facts.joining.as_ref()?;
+    let (attempts, advice) = match &asks[..] {
         [] => (
             "it knows no node that it could contact".to_owned(),
             "give --join the gossip addresses of members, and check that they can be reached from \
@@ -176,7 +176,7 @@ pub(super) fn joining(facts: &NodeObservations) -> Option<Explanation> {
         ),
     };
     Some(Explanation {
-        sentence: format!("it waits to join a cluster: {asked}; the last response: {answer}"),
+        sentence: format!("it waits to join a cluster: {attempts}; the last response: {response}"),
         since: Some(facts.now.saturating_sub(*since)),
         next: "it retries within a second, and when gossip reports a change".into(),
         advice,

@@ -5,9 +5,9 @@ use super::{Explanation, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
 
 /// Explains what compaction is doing or waiting for. The result is marked as a problem only if an operator must act.
-pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
-    let status = known.compaction.as_ref()?;
-    let topic = known.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);
+pub(super) fn compaction(partition_facts: &PartitionFacts) -> Option<Explanation> {
+    let status = partition_facts.compaction.as_ref()?;
+    let topic = partition_facts.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);
     let compact = format!("`duramen topic compact {topic}` starts a compaction run now");
     let (reason, next, advice) = match status.state {
         State::DiskFull => (
@@ -18,7 +18,10 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         State::Damaged => (
             Reason::ServiceFailing,
             "damaged records are not served",
-            format!("`duramen partition check {}` shows which replica is damaged", known.name()),
+            format!(
+                "`duramen partition check {}` shows which replica is damaged",
+                partition_facts.name()
+            ),
         ),
         State::Failed => (Reason::ServiceFailing, "it is tried again", compact),
         State::OpenSegment | State::DirtyRatio => {
@@ -36,6 +39,6 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         sentence,
         next: next.into(),
         advice,
-        ..blank_explanation(known.path(), reason)
+        ..blank_explanation(partition_facts.path(), reason)
     })
 }

@@ -20,7 +20,7 @@ pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explana
             "damaged records are not served; an intact replica leads, if there is one",
         )
     };
-    let sentence = damage.sentence.clone();
+    let sentence = damage.description.clone();
     let advice = damage.advice.clone();
     Explanation { sentence, next: next.into(), advice, ..blank_explanation(path, reason) }
 }

@@ -22,7 +22,7 @@ pub struct NodeObservations {
     pub wall: Timestamp,
     pub tree: TreeStatus,
     /// The current activity of each actor and worker, by path.
-    pub readings: BTreeMap<String, Reading>,
+    pub actor_activity: BTreeMap<String, Reading>,
     /// The state of each local replica, including that of the controller's Raft group.
     pub partitions: Vec<PartitionFacts>,
     /// The node's ongoing attempt to join a cluster, if any.
@@ -35,7 +35,7 @@ pub struct NodeObservations {
     pub journal: JournalStatus,
     /// The slowest flush of the last minute, if any was slow.
     pub slowest_flush: Option<crate::actors::log::SlowFlush>,
-    pub outlook: super::EarlyWarningInputs,
+    pub early_warning_inputs: super::EarlyWarningInputs,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<InvalidRequests>,
     /// The time without progress after which an actor is replaced.
@@ -55,29 +55,29 @@ pub struct ClusterObservations {
     /// A description of what delays this node's departure, if it is leaving the cluster.
     pub leaving: Option<String>,
     /// The reason that this node cannot check permissions, or `None` if it can.
-    pub policy: Option<String>,
+    pub policy_problem: Option<String>,
     /// Whether permission checks are unavailable only because the node has yet to learn or confirm the access policy.
     /// It is `false` if the policy is invalid.
     pub waits_for_policy: bool,
     /// This node's Kafka address, set only if other machines can reach the gRPC port but the Kafka address is loopback.
-    pub hidden_kafka: Option<String>,
+    pub loopback_kafka_addr: Option<String>,
     /// The Kafka listeners that only some members have, each with the names of the members that lack it.
     pub missing_listeners: BTreeMap<String, Vec<String>>,
     /// The clients that quotas are throttling.
-    pub slowed: Vec<super::ThrottledClientInfo>,
+    pub throttled_clients: Vec<super::ThrottledClientInfo>,
     /// The nodes that are running more than once under the same identity.
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
-    pub elsewhere: Vec<RemotePartitionInfo>,
+    pub remote_partitions: Vec<RemotePartitionInfo>,
     /// The partitions to which the work queue on this node keeps failing to append job results.
-    pub results: Vec<ResultAppendFailure>,
+    pub result_failures: Vec<ResultAppendFailure>,
     /// The transactions that this node coordinates and whose commit or abort markers repeatedly fail to be written.
-    pub markers: Vec<StuckTransactionMarker>,
+    pub stuck_markers: Vec<StuckTransactionMarker>,
     pub transactions: TransactionNames,
     /// The replicas on this node that are damaged.
     pub damage: Vec<DamagedReplicaInfo>,
     /// The replicas that exceed their size limit, by partition name.
-    pub excess: BTreeMap<String, crate::actors::log::SizeLimitExcess>,
+    pub oversized_replicas: BTreeMap<String, crate::actors::log::SizeLimitExcess>,
     /// The out-of-service partitions that prevent a journal file from being erased.
     pub journal_holders: Vec<String>,
 }
@@ -95,7 +95,7 @@ pub struct StuckTransactionMarker {
     /// The last error from sending the transaction marker.
     pub error: String,
     /// How long the attempts to write the transaction marker have been failing.
-    pub lasts: Duration,
+    pub failing_for: Duration,
 }
 
 /// A replica whose files are damaged.
@@ -104,7 +104,7 @@ pub struct DamagedReplicaInfo {
     /// The partition's name, for example `orders/3`.
     pub partition: String,
     /// A description of the damaged files and offsets.
-    pub sentence: String,
+    pub description: String,
     /// The command that the operator should run.
     pub advice: String,
     /// Whether the replica failed to start.
@@ -119,7 +119,7 @@ pub struct ResultAppendFailure {
     /// The last error from appending a result.
     pub error: String,
     /// The time for which the appends have been failing.
-    pub lasts: Duration,
+    pub failing_for: Duration,
 }
 
 /// A partition that this node has no replica of.
@@ -247,6 +247,6 @@ impl ClusterObservations {
 impl NodeObservations {
     /// Returns the current activity of the actor or worker at `path`.
     pub fn reading(&self, path: &str) -> Option<&Reading> {
-        self.readings.get(path)
+        self.actor_activity.get(path)
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time after which an election counts as blocked. An election usually takes a second or two.
-const ELECTION_USUAL: Duration = Duration::from_secs(5);
+const ELECTION_BLOCKED_AFTER: Duration = Duration::from_secs(5);
 
 /// The reason that a Raft group currently cannot commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,8 @@ pub fn group_problem(
     }
     let has_majority =
         has_majority(&group.voters) && (group.outgoing.is_empty() || has_majority(&group.outgoing));
-    let is_reached = |node: &NodeId| group.voters.get(node).is_none_or(|there| *there);
+    let is_reached =
+        |node: &NodeId| group.voters.get(node).is_none_or(|is_reachable| *is_reachable);
     let is_led = match role {
         ReplicaRole::Leader => has_majority,
         _ => leader.as_ref().is_some_and(is_reached),
@@ -53,7 +54,7 @@ pub fn group_problem(
     let all = plural(group.voters.len(), "replica");
     if !has_majority {
         let members = || group.voters.iter().chain(&group.outgoing);
-        let mut missing: Vec<_> = members().filter(|(_, there)| !**there).collect();
+        let mut missing: Vec<_> = members().filter(|(_, is_reachable)| !**is_reachable).collect();
         missing.sort_unstable();
         missing.dedup();
         let names: Vec<_> = missing.iter().map(|(node, _)| name_of(**node)).collect();
@@ -74,7 +75,7 @@ pub fn group_problem(
     }
     let lost = leader.map(|leader| format!(" ({} is lost)", name_of(leader))).unwrap_or_default();
     Some(match since {
-        Some(since) if since >= ELECTION_USUAL => RaftGroupProblem {
+        Some(since) if since >= ELECTION_BLOCKED_AFTER => RaftGroupProblem {
             reason: Reason::NoLeader,
             sentence: format!(
                 "it has no leader{lost}, although a majority of its {all} can be reached from here"
@@ -96,70 +97,78 @@ pub fn group_problem(
 }
 
 fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {
-    let there = voters.values().filter(|there| **there).count();
-    there > voters.len() / 2
+    let is_reachable = voters.values().filter(|is_reachable| **is_reachable).count();
+    is_reachable > voters.len() / 2
 }
 
 /// Reports a slow follower, if requests that are already on the leader's disk are waiting to be replicated.
 pub(super) fn slow_replica(
-    known: &PartitionFacts,
+    partition_facts: &PartitionFacts,
     facts: &NodeObservations,
 ) -> Option<Explanation> {
-    let (wait, since) = known.flush;
+    let (wait, since) = partition_facts.flush;
     let waited = facts.now.saturating_sub(since);
-    let is_held_up = known.status.role == ReplicaRole::Leader
-        && known.in_flight > 0
-        && known.group.voters.len() > 1
+    let is_held_up = partition_facts.status.role == ReplicaRole::Leader
+        && partition_facts.in_flight > 0
+        && partition_facts.group.voters.len() > 1
         && wait == Wait::Work
         && waited >= SLOW_FLUSH;
-    let behind = known.status.replicas.iter().filter(|one| !one.is_learner && one.lag > 0);
-    let behind: Vec<_> = behind.map(|one| describe_replica_lag(one, known, facts)).collect();
+    let behind = partition_facts
+        .status
+        .replicas
+        .iter()
+        .filter(|replica| !replica.is_learner && replica.lag > 0);
+    let behind: Vec<_> =
+        behind.map(|replica| describe_replica_lag(replica, partition_facts, facts)).collect();
     (is_held_up && !behind.is_empty()).then(|| Explanation {
         sentence: format!(
             "{} for a majority of its {}: {}",
-            format_waiting_count("request", known.in_flight),
-            plural(known.group.voters.len(), "replica"),
+            format_waiting_count("request", partition_facts.in_flight),
+            plural(partition_facts.group.voters.len(), "replica"),
             behind.join(", ")
         ),
         since: Some(waited),
         next: "they are acknowledged when a majority has stored them".into(),
         advice: "check those nodes and the network to them: duramen explain node --addr ADDRESS"
             .into(),
-        ..blank_explanation(known.path(), Reason::SlowReplica)
+        ..blank_explanation(partition_facts.path(), Reason::SlowReplica)
     })
 }
 
 /// Explains the replicas that currently do not contribute to the majority: learners and unreachable voters.
-pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
+pub(super) fn spare_replicas(
+    partition_facts: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Vec<Explanation> {
     let mut found = Vec::new();
-    if known.status.role == ReplicaRole::Learner {
+    if partition_facts.status.role == ReplicaRole::Learner {
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has caught up".into(),
-            ..blank_explanation(known.path(), Reason::CatchingUp)
+            ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
         });
     }
-    if known.status.role != ReplicaRole::Leader {
+    if partition_facts.status.role != ReplicaRole::Leader {
         return found;
     }
-    for new in known.status.replicas.iter().filter(|one| one.is_learner) {
+    for new in partition_facts.status.replicas.iter().filter(|replica| replica.is_learner) {
         found.push(Explanation {
             sentence: format!(
                 "a new replica is catching up: {}",
-                describe_replica_lag(new, known, facts)
+                describe_replica_lag(new, partition_facts, facts)
             ),
             next: "it votes when it has caught up; no other replica is moved until then".into(),
-            ..blank_explanation(known.path(), Reason::CatchingUp)
+            ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
         });
     }
-    let lost = known.group.voters.iter().filter(|(_, there)| !**there);
+    let lost = partition_facts.group.voters.iter().filter(|(_, is_reachable)| !**is_reachable);
     let lost: Vec<_> = lost.map(|(node, _)| facts.cluster.name_of(*node)).collect();
     if !lost.is_empty() {
         found.push(Explanation {
             sentence: format!(
                 "{} of its {} cannot be reached, and the others continue: {}",
                 lost.len(),
-                plural(known.group.voters.len(), "replica"),
+                plural(partition_facts.group.voters.len(), "replica"),
                 lost.join(", ")
             ),
             next: "the replica catches up when it is back".into(),
@@ -167,22 +176,24 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -
                 "start it again; if it is lost for good, `duramen node remove NODE` removes it and \
                      gives up its data"
                     .into(),
-            ..blank_explanation(known.path(), Reason::ReplicaMissing)
+            ..blank_explanation(partition_facts.path(), Reason::ReplicaMissing)
         });
     }
     found
 }
 
 fn describe_replica_lag(
-    one: &ReplicaProgress,
-    known: &PartitionFacts,
+    replica: &ReplicaProgress,
+    partition_facts: &PartitionFacts,
     facts: &NodeObservations,
 ) -> String {
-    let node = one.replica.node();
+    let node = replica.replica.node();
     let name = facts.cluster.name_of(node);
-    if one.is_active && known.group.voters.get(&node).is_none_or(|there| *there) {
-        let entries = if one.lag == 1 { "entry" } else { "entries" };
-        format!("{name} lacks {} {entries}", one.lag)
+    if replica.is_active
+        && partition_facts.group.voters.get(&node).is_none_or(|is_reachable| *is_reachable)
+    {
+        let entries = if replica.lag == 1 { "entry" } else { "entries" };
+        format!("{name} lacks {} {entries}", replica.lag)
     } else {
         format!("{name} does not respond")
     }

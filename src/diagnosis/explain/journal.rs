@@ -1,7 +1,7 @@
 //! Explains the state of the journal: why logs sync their own segments instead of using it, why an old journal file is
 //! kept, or what the journal is doing.
 
-use super::rules::ALSO_MAX;
+use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, plural};
 use super::{Explanation, NodeObservations, Reason};
 use crate::log::journal::JournalTrouble;
@@ -13,8 +13,8 @@ pub(super) fn path(facts: &NodeObservations) -> String {
 
 /// Explains why the journal is not in use, if something prevents its use.
 pub(super) fn journal_problem(facts: &NodeObservations) -> Option<Explanation> {
-    let trouble = facts.journal.trouble.as_ref()?;
-    let (reason, next, advice) = match trouble {
+    let problem = facts.journal.trouble.as_ref()?;
+    let (reason, next, advice) = match problem {
         JournalTrouble::Failed(_) => (
             Reason::SlowFlush,
             "it is used again after the next start",
@@ -37,7 +37,7 @@ pub(super) fn journal_problem(facts: &NodeObservations) -> Option<Explanation> {
         ),
     };
     Some(Explanation {
-        sentence: format!("{trouble}; each log syncs by itself, which is slower and loses nothing"),
+        sentence: format!("{problem}; each log syncs by itself, which is slower and loses nothing"),
         next: next.into(),
         advice: advice.into(),
         ..blank_explanation(&path(facts), reason)
@@ -81,6 +81,6 @@ pub(super) fn explain_retained_file(
 pub(super) fn explain_retained_files(
     facts: &NodeObservations,
 ) -> impl Iterator<Item = Explanation> {
-    let holders = facts.cluster.journal_holders.iter().take(ALSO_MAX);
+    let holders = facts.cluster.journal_holders.iter().take(LISTED_PER_KIND_MAX);
     holders.filter_map(|holder| explain_retained_file(holder, facts))
 }

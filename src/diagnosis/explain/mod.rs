@@ -30,7 +30,7 @@ pub use facts::{
     StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};
-pub use outlook::{CERTIFICATE_NOTICE, EarlyWarningInputs};
+pub use outlook::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
 pub use quotas::ThrottledClientInfo;
 pub use rules::explain;

@@ -14,13 +14,13 @@ use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// A certificate that expires within this time is reported.
-pub const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
+pub const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 /// A certificate's expiry counts as urgent only in the last tenth of its validity period. This avoids false alarms for
 /// short-lived certificates, which are renewed automatically, possibly shortly before they expire.
 const LAST_SHARE_OF_VALIDITY: u32 = 10;
 /// The time for which the free-space measurement must show a full disk before this is reported, because a measurement
 /// may be stale. Partitions that cannot write report a full disk immediately.
-const FULL_MIN: Duration = Duration::from_secs(20);
+const FULL_REPORT_DELAY: Duration = Duration::from_secs(20);
 
 /// The disk, certificate and backup state from which early warnings are derived.
 #[derive(Debug, Clone, Default)]
@@ -54,11 +54,11 @@ fn between(earlier: Timestamp, later: Timestamp) -> Duration {
 }
 
 fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
-    let outlook = &facts.outlook;
+    let inputs = &facts.early_warning_inputs;
     let path = facts.tree.path.as_str();
-    let free = format_size(outlook.free_bytes);
+    let free = format_size(inputs.free_bytes);
     let advice = FULL_DISK_ADVICE.into();
-    if let Some(since) = outlook.full_for {
+    if let Some(since) = inputs.full_for {
         let full = Explanation {
             sentence: format!(
                 "the disk is full: {free} are free, including log.reserve_free_bytes"
@@ -69,9 +69,9 @@ fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
             ..blank_explanation(path, Reason::DiskFull)
         };
         let is_reported = facts.partitions.iter().any(|known| known.is_full);
-        return (since >= FULL_MIN && !is_reported).then_some((&DISK_FULL, full));
+        return (since >= FULL_REPORT_DELAY && !is_reported).then_some((&DISK_FULL, full));
     }
-    let left = outlook.full_in.filter(|left| *left < DAY)?;
+    let left = inputs.full_in.filter(|left| *left < DAY)?;
     let filling = Explanation {
         sentence: format!(
             "the disk will be full in {} at the present rate: {free} are free",
@@ -85,7 +85,7 @@ fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
 }
 
 fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
-    let Range { start, end } = facts.outlook.certificate.clone()?;
+    let Range { start, end } = facts.early_warning_inputs.certificate.clone()?;
     let left = between(facts.wall, end);
     let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
     let when = if left.is_zero() {
@@ -93,30 +93,30 @@ fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)>
     } else {
         format!("expires in {}", format_duration(left))
     };
-    let finding = Explanation {
+    let explanation = Explanation {
         sentence: format!("the certificate of this node {when}, at {}", end.rfc3339()),
         next: "from then on, clients and other nodes do not connect".into(),
         advice: "replace it: duramen tls node NAME".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
     let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
-    (left < CERTIFICATE_NOTICE).then_some((kind, finding))
+    (left < CERTIFICATE_WARNING_PERIOD).then_some((kind, explanation))
 }
 
 fn tls_files(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
-    let problem = facts.outlook.tls_problem.as_ref()?;
-    let finding = Explanation {
+    let problem = facts.early_warning_inputs.tls_problem.as_ref()?;
+    let explanation = Explanation {
         sentence: format!("this node has not applied its changed TLS files: {problem}"),
         next: "the previous ones stay in force, but a restart uses the files as they are".into(),
         advice: "correct the files; `duramen serve --dry-run` checks them".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
-    Some((&CERTIFICATE_REJECTED, finding))
+    Some((&CERTIFICATE_REJECTED, explanation))
 }
 
 fn backup(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
-    let age = facts.outlook.backup_age?;
-    let finding = Explanation {
+    let age = facts.early_warning_inputs.backup_age?;
+    let explanation = Explanation {
         sentence: format!(
             "the last backup that this node took part in is {} old",
             format_duration(age)
@@ -128,5 +128,5 @@ fn backup(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
             .into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
-    (age > facts.outlook.backup_age_max).then_some((&BACKUPS_STOPPED, finding))
+    (age > facts.early_warning_inputs.backup_age_max).then_some((&BACKUPS_STOPPED, explanation))
 }

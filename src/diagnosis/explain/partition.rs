@@ -2,7 +2,7 @@
 
 use super::actor::{explain_state, long_handler};
 use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas};
-use super::rules::ALSO_MAX;
+use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, format_duration, format_waiting_count, plural};
 use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_api::partition::PartitionState;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The duration from which a flush counts as slow.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
 /// The duration from which a single slow disk operation is reported. Shorter outliers also occur on healthy disks.
-const SLOW_EVEN_ONCE: Duration = Duration::from_secs(1);
+const SINGLE_SLOW_JOB_THRESHOLD: Duration = Duration::from_secs(1);
 /// The log jobs whose duration depends on the disk, with their human-readable names.
 const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
@@ -25,70 +25,76 @@ pub(super) const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve
 const FILES_ADVICE: &str = "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
                             connections, or delete topics";
 
-pub(super) fn partition(known: &PartitionFacts, facts: &NodeObservations) -> Explanation {
-    partition_at(known, facts.tree.find(&known.path().into()), facts)
+pub(super) fn partition(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Explanation {
+    partition_at(partition_facts, facts.tree.find(&partition_facts.path().into()), facts)
 }
 
-/// Explains the state of a partition. `place` is the status of the partition's supervisor, if it has one.
+/// Explains the state of a partition. `supervisor_status` is the status of the partition's supervisor, if it has one.
 pub(super) fn partition_at(
-    known: &PartitionFacts,
-    place: Option<&TreeStatus>,
+    partition_facts: &PartitionFacts,
+    supervisor_status: Option<&TreeStatus>,
     facts: &NodeObservations,
 ) -> Explanation {
-    let path = known.path();
+    let path = partition_facts.path();
     // List causes before their effects. For example, a crash can block a flush, which in turn causes an overload.
-    let down = place
-        .and_then(|place| explain_state(place, facts).or_else(|| explain_children(place, facts)));
+    let down = supervisor_status.and_then(|supervisor_status| {
+        explain_state(supervisor_status, facts)
+            .or_else(|| explain_children(supervisor_status, facts))
+    });
     let group = group_problem(
-        known.status.role,
-        known.status.leader.map(|leader| leader.node()),
-        &known.group,
+        partition_facts.status.role,
+        partition_facts.status.leader.map(|leader| leader.node()),
+        &partition_facts.group,
         &|node| facts.cluster.name_of(node),
         facts.now,
     );
-    let group = group.map(|trouble| explain_group_problem(known, trouble, facts));
-    let trouble = [
+    let group = group.map(|problems| explain_group_problem(partition_facts, problems, facts));
+    let problems = [
         // While this replica is down, report its own state instead of the Raft group's problem.
         if down.is_none() { group } else { None },
-        place.and_then(|place| handlers(place, facts)),
-        disk(known, facts),
-        slow_replica(known, facts),
-        plugins(known),
-        service(known),
-        overload(known, facts),
+        supervisor_status.and_then(|supervisor_status| handlers(supervisor_status, facts)),
+        disk(partition_facts, facts),
+        slow_replica(partition_facts, facts),
+        plugins(partition_facts),
+        service(partition_facts),
+        overload(partition_facts, facts),
     ];
-    let mut found =
-        super::damage::with_damage(down, super::damage::find_damage(known.name(), facts), path);
-    found.extend(trouble.into_iter().flatten());
+    let mut found = super::damage::with_damage(
+        down,
+        super::damage::find_damage(partition_facts.name(), facts),
+        path,
+    );
+    found.extend(problems.into_iter().flatten());
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
-        found.extend(explain_recent_slowness(known, facts));
+        found.extend(explain_recent_slowness(partition_facts, facts));
     }
-    found.extend(readers_stuck(known, facts));
+    found.extend(readers_stuck(partition_facts, facts));
     if found.iter().all(|other| other.reason != Reason::NoMajority) {
-        found.extend(spare_replicas(known, facts));
+        found.extend(spare_replicas(partition_facts, facts));
     }
-    let mut transaction = crate::transactions::explain::explain_open_transaction(known, facts);
+    let mut transaction =
+        crate::transactions::explain::explain_open_transaction(partition_facts, facts);
     found.extend(transaction.take_if(|finding| !finding.reason.is_well()));
-    found.extend(super::retention::explain_future_timestamp(known));
-    found.extend(super::journal::explain_retained_file(known.name(), facts));
-    let too_large = super::retention::too_large(known, facts);
-    let mut tiering = crate::tiering::explain::explain_quarantined(known, facts)
-        .or_else(|| crate::tiering::explain::explain_tiering(known));
+    found.extend(super::retention::explain_future_timestamp(partition_facts));
+    found.extend(super::journal::explain_retained_file(partition_facts.name(), facts));
+    let too_large = super::retention::too_large(partition_facts, facts);
+    let mut tiering = crate::tiering::explain::explain_quarantined(partition_facts, facts)
+        .or_else(|| crate::tiering::explain::explain_tiering(partition_facts));
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
-    let mut index = super::table::explain_missing_index(known);
+    let mut index = super::table::explain_missing_index(partition_facts);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));
-    let mut compaction = super::compaction::compaction(known);
-    let has_trouble = !found.is_empty();
-    found.extend(compaction.take_if(|one| has_trouble || !one.reason.is_well()));
+    let mut compaction = super::compaction::compaction(partition_facts);
+    let has_problem = !found.is_empty();
+    found.extend(compaction.take_if(|one| has_problem || !one.reason.is_well()));
     if found.is_empty() {
-        let mut working = explain_healthy(known, facts);
+        let mut working = explain_healthy(partition_facts, facts);
         for Explanation { sentence, advice, .. } in compaction.into_iter().chain(too_large) {
             working.sentence += &format!("; {sentence}");
             if !advice.is_empty() {
                 working.advice = advice;
             }
         }
-        if let Some(lag) = known.status.lag() {
+        if let Some(lag) = partition_facts.status.lag() {
             let lacks = plural(lag as usize, "record");
             working.sentence += &format!("; it is a copy, and lacks {lacks} of its source");
         }
@@ -103,41 +109,53 @@ pub(super) fn partition_at(
 }
 
 fn explain_group_problem(
-    known: &PartitionFacts,
-    trouble: RaftGroupProblem,
+    partition_facts: &PartitionFacts,
+    problems: RaftGroupProblem,
     facts: &NodeObservations,
 ) -> Explanation {
-    let RaftGroupProblem { reason, sentence, since, next, advice } = trouble;
-    let next = if known.is_controller() {
+    let RaftGroupProblem { reason, sentence, since, next, advice } = problems;
+    let next = if partition_facts.is_controller() {
         format!("{next}; until then topics, nodes and access cannot be changed")
-    } else if facts.cluster.policy.is_some() {
+    } else if facts.cluster.policy_problem.is_some() {
         format!("{next}; meanwhile access control rejects all clients but those in access.admins")
     } else {
         format!("{next}; committed records can be read meanwhile")
     };
-    Explanation { sentence, since, next, advice, ..blank_explanation(known.path(), reason) }
+    Explanation {
+        sentence,
+        since,
+        next,
+        advice,
+        ..blank_explanation(partition_facts.path(), reason)
+    }
 }
 
 /// Returns the most serious explanation among the partition's actors that are not running, if there are any.
-fn explain_children(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
-    let worst = place.children.iter().filter_map(|child| explain_state(child, facts));
+fn explain_children(
+    supervisor_status: &TreeStatus,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
+    let worst = supervisor_status.children.iter().filter_map(|child| explain_state(child, facts));
     worst.min_by_key(|explanation| explanation.reason)
 }
 
-fn handlers(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
-    place.children.iter().find_map(|child| long_handler(child.path.as_str(), facts))
+fn handlers(supervisor_status: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
+    supervisor_status.children.iter().find_map(|child| long_handler(child.path.as_str(), facts))
 }
 
-pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
-    let path = known.path();
-    let (wait, since) = known.flush;
+pub(super) fn disk(
+    partition_facts: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
+    let path = partition_facts.path();
+    let (wait, since) = partition_facts.flush;
     let waited = facts.now.saturating_sub(since);
-    let waiting = format_waiting_count("request", known.in_flight);
-    if known.is_full {
-        return Some(full_disk(known, waited));
+    let waiting = format_waiting_count("request", partition_facts.in_flight);
+    if partition_facts.is_full {
+        return Some(full_disk(partition_facts, waited));
     }
     let unopened = |next: &str, advice: &str, reason| Explanation {
-        sentence: format!("its log is not open yet: {}", known.status.reason),
+        sentence: format!("its log is not open yet: {}", partition_facts.status.reason),
         since: Some(waited),
         next: next.into(),
         advice: advice.into(),
@@ -154,22 +172,27 @@ pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<E
             ..blank_explanation(path, Reason::Fenced)
         }),
         Wait::Recovery => Some(Explanation {
-            sentence: format!("it reads its files after a start: {}", known.status.reason),
+            sentence: format!(
+                "it reads its files after a start: {}",
+                partition_facts.status.reason
+            ),
             since: Some(waited),
             next: "it serves when all of it is read".into(),
             ..blank_explanation(path, Reason::Recovering)
         }),
-        Wait::Space { .. } if known.status.state == PartitionState::Recovering => Some(unopened(
-            "it checks for free space four times a second",
-            FULL_DISK_ADVICE,
-            Reason::DiskFull,
-        )),
+        Wait::Space { .. } if partition_facts.status.state == PartitionState::Recovering => {
+            Some(unopened(
+                "it checks for free space four times a second",
+                FULL_DISK_ADVICE,
+                Reason::DiskFull,
+            ))
+        }
         Wait::Files => Some(unopened(
             "it checks four times a second whether fewer files are open",
             FILES_ADVICE,
             Reason::Recovering,
         )),
-        Wait::Tend | Wait::Prepare if known.in_flight == 0 => None,
+        Wait::Tend | Wait::Prepare if partition_facts.in_flight == 0 => None,
         Wait::Write | Wait::Sync | Wait::Tend | Wait::Prepare if waited >= SLOW_FLUSH => {
             let what = match wait {
                 Wait::Sync => "a flush",
@@ -186,7 +209,7 @@ pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<E
                 next: "they are acknowledged when the disk responds, and not before".into(),
                 advice: format!(
                     "check the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
-                    known.name()
+                    partition_facts.name()
                 ),
                 ..blank_explanation(path, Reason::SlowFlush)
             })
@@ -195,33 +218,36 @@ pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<E
     }
 }
 
-fn full_disk(known: &PartitionFacts, waited: Duration) -> Explanation {
-    let needs = match known.flush.0 {
+fn full_disk(partition_facts: &PartitionFacts, waited: Duration) -> Explanation {
+    let needs = match partition_facts.flush.0 {
         Wait::Space { free_bytes } => {
             Some(format!(" Writes begin again at {free_bytes} free bytes."))
         }
         _ => None,
     };
     Explanation {
-        sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
+        sentence: format!(
+            "the disk is full, so writes are refused: {}",
+            partition_facts.status.reason
+        ),
         since: needs.is_some().then_some(waited),
         next: format!("it checks for free space four times a second.{}", needs.unwrap_or_default()),
         advice: FULL_DISK_ADVICE.into(),
-        ..blank_explanation(known.path(), Reason::DiskFull)
+        ..blank_explanation(partition_facts.path(), Reason::DiskFull)
     }
 }
 
-fn plugins(known: &PartitionFacts) -> Option<Explanation> {
+fn plugins(partition_facts: &PartitionFacts) -> Option<Explanation> {
     Some(Explanation {
-        sentence: known.plugins.clone()?,
+        sentence: partition_facts.plugins.clone()?,
         next: "the plugin is called again for the next request".into(),
         advice: "duramen plugin list; the node's log has the plugin's output".into(),
-        ..blank_explanation(known.path(), Reason::PluginUnavailable)
+        ..blank_explanation(partition_facts.path(), Reason::PluginUnavailable)
     })
 }
 
-pub(super) fn service(known: &PartitionFacts) -> Option<Explanation> {
-    let series = known.service_failures.as_ref()?;
+pub(super) fn service(partition_facts: &PartitionFacts) -> Option<Explanation> {
+    let series = partition_facts.service_failures.as_ref()?;
     let count = series.count;
     let reason = &series.reason;
     Some(Explanation {
@@ -231,14 +257,14 @@ pub(super) fn service(known: &PartitionFacts) -> Option<Explanation> {
         since: Some(series.since),
         next: "it reads its log again, and tries again at the next request".into(),
         advice: "remove the cause; until then, its clients are asked to try again".into(),
-        ..blank_explanation(known.path(), Reason::ServiceFailing)
+        ..blank_explanation(partition_facts.path(), Reason::ServiceFailing)
     })
 }
 
-fn overload(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
-    let streak = known.overload.filter(|streak| streak.is_recent(facts.now))?;
-    let PartitionFacts { in_flight, in_flight_max, .. } = known;
-    let PartitionFacts { in_flight_bytes, in_flight_bytes_max, .. } = known;
+fn overload(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+    let streak = partition_facts.overload.filter(|streak| streak.is_recent(facts.now))?;
+    let PartitionFacts { in_flight, in_flight_max, .. } = partition_facts;
+    let PartitionFacts { in_flight_bytes, in_flight_bytes_max, .. } = partition_facts;
     let (bound, key) = match streak.what {
         Load::Messages => (
             format!("{in_flight} of the {in_flight_max} allowed requests are in flight"),
@@ -259,27 +285,28 @@ fn overload(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanat
              to try again"
             .into(),
         advice: format!("send from fewer clients or in larger batches; or raise {key}"),
-        ..blank_explanation(known.path(), Reason::Overloaded)
+        ..blank_explanation(partition_facts.path(), Reason::Overloaded)
     })
 }
 
 /// Returns the partition's slowest recent disk job and its duration.
 pub(super) fn longest_job(
-    known: &PartitionFacts,
+    partition_facts: &PartitionFacts,
     facts: &NodeObservations,
 ) -> Option<(&'static str, Duration)> {
-    let (message, took_ns) = facts.reading(&format!("{}/log/flush", known.path()))?.slowest?;
+    let (message, took_ns) =
+        facts.reading(&format!("{}/log/flush", partition_facts.path()))?.slowest?;
     let (_, job) = DISK_JOBS.into_iter().find(|(name, _)| *name == message)?;
     Some((job, Duration::from_nanos(took_ns)))
 }
 
 fn explain_recent_slowness(
-    known: &PartitionFacts,
+    partition_facts: &PartitionFacts,
     facts: &NodeObservations,
 ) -> Option<Explanation> {
-    let (job, took) = longest_job(known, facts)?;
+    let (job, took) = longest_job(partition_facts, facts)?;
     let is_repeated = facts.slowest_flush.is_some_and(|flush| flush.is_repeated);
-    let slow_from = if is_repeated { SLOW_FLUSH } else { SLOW_EVEN_ONCE };
+    let slow_from = if is_repeated { SLOW_FLUSH } else { SINGLE_SLOW_JOB_THRESHOLD };
     (took >= slow_from).then(|| Explanation {
         sentence: format!(
             "the disk is slow: {job} in the last minute took {}",
@@ -288,17 +315,17 @@ fn explain_recent_slowness(
         next: "each flush that takes long holds up the requests behind it".into(),
         advice: format!(
             "check the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
-            known.name()
+            partition_facts.name()
         ),
-        ..blank_explanation(known.path(), Reason::SlowFlush)
+        ..blank_explanation(partition_facts.path(), Reason::SlowFlush)
     })
 }
 
-fn readers_stuck(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
-    let stuck = known.readers.iter().filter(|reader| reader.wait == ReaderWait::Client);
+fn readers_stuck(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
+    let stuck = partition_facts.readers.iter().filter(|reader| reader.wait == ReaderWait::Client);
     let stuck = stuck.map(|reader| (reader, facts.now.saturating_sub(reader.since)));
-    let stuck = stuck.filter(|(_, waited)| *waited >= CLIENT_STUCK).take(ALSO_MAX);
-    let end = known.status.high_watermark.0;
+    let stuck = stuck.filter(|(_, waited)| *waited >= CLIENT_STUCK).take(LISTED_PER_KIND_MAX);
+    let end = partition_facts.status.high_watermark.0;
     stuck
         .map(|(reader, waited)| {
             let peer = reader.peer.map_or("in this process".to_owned(), |peer| peer.to_string());
@@ -317,25 +344,25 @@ fn readers_stuck(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explan
                 advice: format!(
                     "check the client at {peer}: it holds the stream and does not read"
                 ),
-                ..blank_explanation(known.path(), Reason::ConsumerStuck)
+                ..blank_explanation(partition_facts.path(), Reason::ConsumerStuck)
             }
         })
         .collect()
 }
 
 /// Explains what a healthy partition is doing.
-fn explain_healthy(known: &PartitionFacts, facts: &NodeObservations) -> Explanation {
-    let path = known.path();
+fn explain_healthy(partition_facts: &PartitionFacts, facts: &NodeObservations) -> Explanation {
+    let path = partition_facts.path();
     let since = |at: Duration| Some(facts.now.saturating_sub(at));
-    let requests = format_waiting_count("request", known.in_flight);
-    match (known.flush, known.entry) {
+    let requests = format_waiting_count("request", partition_facts.in_flight);
+    match (partition_facts.flush, partition_facts.entry) {
         ((Wait::Write | Wait::Sync, at), _) => Explanation {
             sentence: format!("a flush is in progress; {requests} for it or the next"),
             since: since(at),
             next: "they are acknowledged when the disk has stored them".into(),
             ..blank_explanation(path, Reason::Flushing)
         },
-        (_, (Wait::Gather, at)) if known.in_flight > 0 => Explanation {
+        (_, (Wait::Gather, at)) if partition_facts.in_flight > 0 => Explanation {
             sentence: format!("{requests} a moment for others to share their flush"),
             since: since(at),
             next: "a flush begins within a millisecond".into(),
@@ -350,7 +377,7 @@ fn explain_healthy(known: &PartitionFacts, facts: &NodeObservations) -> Explanat
             next: "it takes the next entry when that is done".into(),
             ..blank_explanation(path, Reason::Housekeeping)
         },
-        ((_, at), _) if known.in_flight == 0 => Explanation {
+        ((_, at), _) if partition_facts.in_flight == 0 => Explanation {
             sentence: "it serves, and waits for requests".into(),
             since: since(at),
             next: "nothing, until a request arrives".into(),

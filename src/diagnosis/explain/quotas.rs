@@ -1,7 +1,7 @@
 //! Lists the clients that quotas are throttling. Throttling is not a problem of the node, so these clients are listed
 //! in addition to any other explanation.
 
-use super::rules::ALSO_MAX;
+use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::blank_explanation;
 use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub struct ThrottledClientInfo {
     /// The client's quota, with its unit and where it is set.
     pub quota: String,
     /// The time for which the client has been throttled.
-    pub lasts: Duration,
+    pub throttled_for: Duration,
 }
 
 /// Adds the throttled clients to the node's explanation.
@@ -22,19 +22,21 @@ pub(super) fn with_throttled_clients(
     mut node: Explanation,
     facts: &NodeObservations,
 ) -> Explanation {
-    let slowed = &facts.cluster.slowed;
-    node.also.extend(slowed.iter().take(ALSO_MAX).map(|one| explain_throttling(one, facts)));
-    if slowed.len() > ALSO_MAX
+    let throttled = &facts.cluster.throttled_clients;
+    node.also.extend(
+        throttled.iter().take(LISTED_PER_KIND_MAX).map(|one| explain_throttling(one, facts)),
+    );
+    if throttled.len() > LISTED_PER_KIND_MAX
         && let Some(last) = node.also.last_mut()
     {
-        let more = slowed.len() - ALSO_MAX;
+        let more = throttled.len() - LISTED_PER_KIND_MAX;
         last.sentence += &format!("; the metric duramen_quota_throttled_total names {more} more");
     }
     node
 }
 
 fn explain_throttling(
-    ThrottledClientInfo { client, quota, lasts }: &ThrottledClientInfo,
+    ThrottledClientInfo { client, quota, throttled_for: lasts }: &ThrottledClientInfo,
     facts: &NodeObservations,
 ) -> Explanation {
     Explanation {

@@ -4,8 +4,8 @@ use super::wording::{blank_explanation, format_size};
 use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 
 /// Reports a record with a future timestamp, which keeps its segment and all later ones from expiring.
-pub(super) fn explain_future_timestamp(known: &PartitionFacts) -> Option<Explanation> {
-    let (offsets, timestamp) = known.future_timestamp.clone()?;
+pub(super) fn explain_future_timestamp(partition_facts: &PartitionFacts) -> Option<Explanation> {
+    let (offsets, timestamp) = partition_facts.future_timestamp.clone()?;
     let first = offsets.start;
     let end = offsets.end;
     Some(Explanation {
@@ -19,14 +19,17 @@ pub(super) fn explain_future_timestamp(known: &PartitionFacts) -> Option<Explana
             "delete the records before offset {end} (kafka-delete-records), or set retention_bytes; \
              the topic setting message.timestamp.after.max.ms rejects such records"
         ),
-        ..blank_explanation(known.path(), Reason::BadClient)
+        ..blank_explanation(partition_facts.path(), Reason::BadClient)
     })
 }
 
 /// Explains when a replica that exceeds its size limit will free space, and how to free it sooner.
-pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
-    let excess = facts.cluster.excess.get(known.name())?;
-    let topic = known.name().split('/').next().unwrap_or_default();
+pub(super) fn too_large(
+    partition_facts: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
+    let excess = facts.cluster.oversized_replicas.get(partition_facts.name())?;
+    let topic = partition_facts.name().split('/').next().unwrap_or_default();
     let setting = if excess.is_local_limit { "local_retention_bytes" } else { "retention_bytes" };
     let open = format_size(excess.open_bytes);
     let closes_at = format_size(excess.open_bytes_max);
@@ -58,7 +61,7 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
         } else {
             format!("the open segment has {open}, and is deleted after the next append")
         }
-    } else if known.tiering.is_some() {
+    } else if partition_facts.tiering.is_some() {
         "space is freed as soon as the oldest segments are in the store".into()
     } else {
         "the oldest segments are deleted within a minute, unless a backup, a transaction, \
@@ -72,6 +75,6 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
         sentence,
         next,
         advice,
-        ..blank_explanation(known.path(), Reason::Housekeeping)
+        ..blank_explanation(partition_facts.path(), Reason::Housekeeping)
     })
 }

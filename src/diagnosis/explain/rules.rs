@@ -13,23 +13,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The time for which a client's invalid request is reported.
-const COMPLAINT_RECENT: Duration = Duration::from_secs(60);
+const INVALID_REQUEST_REPORT_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of explanations of one kind that are listed.
-pub(crate) const ALSO_MAX: usize = 5;
+pub(crate) const LISTED_PER_KIND_MAX: usize = 5;
 
 /// Explains the node, a partition or an actor. Returns `None` if the subject does not exist.
 pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanation> {
     let mut whole = explain_subject(subject, facts)?;
     with_background(&mut whole, facts);
-    whole.also.iter_mut().for_each(|finding| with_background(finding, facts));
+    whole.also.iter_mut().for_each(|explanation| with_background(explanation, facts));
     Some(whole)
 }
 
 /// Extends the explanation of a slow disk with the background work that was using the disk at the time.
-fn with_background(finding: &mut Explanation, facts: &NodeObservations) {
-    let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
+fn with_background(explanation: &mut Explanation, facts: &NodeObservations) {
+    let is_slow =
+        explanation.reason == Reason::SlowFlush && explanation.subject != journal::path(facts);
     if is_slow && let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush {
-        finding.sentence += &format!(
+        explanation.sentence += &format!(
             "; background work during the node's slowest flush of the last minute ({}): {}",
             format_duration(took),
             behind.map_or("none", Work::words)
@@ -52,7 +53,8 @@ fn explain_subject(subject: &Subject, facts: &NodeObservations) -> Option<Explan
                 Some(damage)
             };
             here.map(|known| partition(known, facts)).or_else(unstarted).or_else(|| {
-                let there = facts.cluster.elsewhere.iter().find(|known| known.name == *name)?;
+                let there =
+                    facts.cluster.remote_partitions.iter().find(|known| known.name == *name)?;
                 Some(explain_remote_partition(there, facts))
             })
         }
@@ -66,7 +68,7 @@ fn explain_subject(subject: &Subject, facts: &NodeObservations) -> Option<Explan
 
 fn is_known(partition: &str, facts: &NodeObservations) -> bool {
     facts.partitions.iter().any(|known| known.name() == partition)
-        || facts.cluster.elsewhere.iter().any(|known| known.name == partition)
+        || facts.cluster.remote_partitions.iter().any(|known| known.name == partition)
 }
 
 /// Returns the explanations of all the node's components, in no particular order.
@@ -108,7 +110,7 @@ pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> 
             .invalid_requests
             .iter()
             .filter_map(|known| explain_invalid_requests(known, facts))
-            .take(ALSO_MAX),
+            .take(LISTED_PER_KIND_MAX),
     );
     found
 }
@@ -172,20 +174,20 @@ fn keep_worst_slow_disk(found: &mut Vec<Explanation>, facts: &NodeObservations) 
 /// Keeps only a few explanations of each replication problem, which can affect a thousand partitions after the loss of
 /// a node.
 fn limit_replication_problems(found: &mut Vec<Explanation>) {
-    const MANY: [Reason; 5] = [
+    const REPLICATION_REASONS: [Reason; 5] = [
         Reason::NoMajority,
         Reason::NoLeader,
         Reason::Electing,
         Reason::CatchingUp,
         Reason::ReplicaMissing,
     ];
-    for reason in MANY {
+    for reason in REPLICATION_REASONS {
         let mut seen = 0;
         found.retain(|one| {
             seen += usize::from(one.reason == reason);
-            one.reason != reason || seen <= ALSO_MAX
+            one.reason != reason || seen <= LISTED_PER_KIND_MAX
         });
-        let more = seen.saturating_sub(ALSO_MAX);
+        let more = seen.saturating_sub(LISTED_PER_KIND_MAX);
         if more > 0
             && let Some(first) = found.iter_mut().find(|one| one.reason == reason)
         {
@@ -199,7 +201,7 @@ fn explain_invalid_requests(
     facts: &NodeObservations,
 ) -> Option<Explanation> {
     let InvalidRequests { peer, requests, since, last, reason } = known;
-    (facts.now.saturating_sub(*last) < COMPLAINT_RECENT).then(|| Explanation {
+    (facts.now.saturating_sub(*last) < INVALID_REQUEST_REPORT_PERIOD).then(|| Explanation {
         sentence: format!(
             "the client {peer} sent {} that the node rejected as invalid; the last: {reason}",
             plural(*requests as usize, "request")

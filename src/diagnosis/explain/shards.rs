@@ -5,12 +5,12 @@ use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
 /// The time after which an unresponsive shard thread is reported. Until then, the thread may just be busy.
-const LONG_SILENCE: Duration = Duration::from_secs(1);
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns an explanation for each shard thread that has been unresponsive for too long.
 pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> {
     let silent = facts.shards.each.iter().enumerate().filter_map(|(number, shard)| {
-        let since = shard.silent_for.filter(|since| *since >= LONG_SILENCE)?;
+        let since = shard.silent_for.filter(|since| *since >= UNRESPONSIVE_AFTER)?;
         let path = format!("{}/shards/shard-{number}", facts.tree.path);
         Some(Explanation {
             sentence: format!(

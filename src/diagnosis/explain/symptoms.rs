@@ -14,7 +14,7 @@ pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
     let mut found = outlook::early_warnings(facts);
-    found.extend(stalled_disk(facts).map(|finding| (&kinds::STALLED, finding)));
+    found.extend(stalled_disk(facts).map(|explanation| (&kinds::STALLED, explanation)));
     let all = diagnose_components(facts);
     let is_leaderless = |one: &&Explanation| {
         matches!(one.reason, Reason::NoMajority | Reason::NoLeader | Reason::Electing)
@@ -23,25 +23,27 @@ pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
         all.iter().filter(is_leaderless).map(|one| one.subject.clone()).collect();
     let lacks_controller =
         facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
-    for finding in all {
-        let known = partitions.get(finding.subject.as_str()).copied();
+    for explanation in all {
+        let known = partitions.get(explanation.subject.as_str()).copied();
         // Suppress alerts for problems that only result from a leaderless Raft group. The missing leader raises its own
         // alert, which links to the right runbook.
-        let is_consequence = match finding.reason {
+        let is_consequence = match explanation.reason {
             Reason::PolicyUnknown => facts.cluster.waits_for_policy && lacks_controller,
             Reason::ServiceFailing => {
-                leaderless.contains(&finding.subject)
-                    && known.and_then(partition::service).is_some_and(|it| it == finding)
+                leaderless.contains(&explanation.subject)
+                    && known.and_then(partition::service).is_some_and(|it| it == explanation)
             }
             _ => false,
         };
         if is_consequence {
             continue;
         }
-        found.extend(alert_kind_of(&finding, known, facts).map(|kind| (kind, finding)));
+        found.extend(alert_kind_of(&explanation, known, facts).map(|kind| (kind, explanation)));
     }
     // The replicas of a removed node serve no clients, so their problems raise no alerts.
-    found.retain(|(_, finding)| !facts.cluster.is_removed || finding.reason == Reason::Removed);
+    found.retain(|(_, explanation)| {
+        !facts.cluster.is_removed || explanation.reason == Reason::Removed
+    });
     let symptom = |(kind, Explanation { subject, sentence, advice, .. })| {
         let known = partitions.get(subject.as_str()).map(|known| known.name());
         let (part, sentence) = match known.or_else(|| partition_in(&subject)) {
@@ -65,15 +67,16 @@ fn partition_in(path: &str) -> Option<&str> {
 /// Returns the kind of alert that an explanation raises. Returns `None` for a healthy state, and for damaged files,
 /// whose alert is raised separately.
 fn alert_kind_of(
-    finding: &Explanation,
+    explanation: &Explanation,
     known: Option<&PartitionFacts>,
     facts: &NodeObservations,
 ) -> Option<&'static Kind> {
     let is_from = |rule: &dyn Fn(&PartitionFacts) -> Option<Explanation>| {
-        known.and_then(rule).is_some_and(|found| found.sentence == finding.sentence)
+        known.and_then(rule).is_some_and(|found| found.sentence == explanation.sentence)
     };
-    let is_damage = || facts.cluster.damage.iter().any(|one| one.sentence == finding.sentence);
-    Some(match finding.reason {
+    let is_damage =
+        || facts.cluster.damage.iter().any(|one| one.description == explanation.sentence);
+    Some(match explanation.reason {
         Reason::DuplicateNode => &kinds::DUPLICATE_NODE,
         Reason::NoMajority => &kinds::NO_MAJORITY,
         Reason::NoLeader | Reason::Electing => &kinds::NO_LEADER,
@@ -84,7 +87,11 @@ fn alert_kind_of(
         | Reason::PluginUnavailable
         | Reason::PolicyUnknown => &kinds::OUT_OF_SERVICE,
         Reason::Hung | Reason::SlowFlush | Reason::SlowReplica | Reason::Fenced => {
-            if finding.since >= Some(STALL_MIN) { &kinds::STALLED } else { &kinds::SLOW_REQUESTS }
+            if explanation.since >= Some(STALL_MIN) {
+                &kinds::STALLED
+            } else {
+                &kinds::SLOW_REQUESTS
+            }
         }
         Reason::ServiceFailing if is_damage() => return None,
         Reason::ServiceFailing if is_from(&partition::service) => &kinds::OUT_OF_SERVICE,

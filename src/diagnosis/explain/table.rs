@@ -4,18 +4,19 @@ use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
 use crate::partition::table::IndexState;
 
-const MEANWHILE: &str = "appends continue; reads by key search the records, and conditional \
+const BEHAVIOUR_WITHOUT_INDEX: &str = "appends continue; reads by key search the records, and conditional \
      writes are rejected while this replica leads";
 
 /// Returns an explanation if the key index of a table topic's replica is not ready. The result is marked as a problem
 /// only if an operator must act.
-pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanation> {
-    let status = known.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
+pub(super) fn explain_missing_index(partition_facts: &PartitionFacts) -> Option<Explanation> {
+    let status =
+        partition_facts.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
     let (reason, (sentence, advice)) = match status.state.trouble() {
         Some(trouble) => (Reason::ServiceFailing, trouble),
         None => {
             let at = status.end;
-            let end = known.status.high_watermark;
+            let end = partition_facts.status.high_watermark;
             (
                 Reason::Housekeeping,
                 (
@@ -27,8 +28,8 @@ pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanatio
     };
     Some(Explanation {
         sentence,
-        next: MEANWHILE.into(),
+        next: BEHAVIOUR_WITHOUT_INDEX.into(),
         advice,
-        ..blank_explanation(known.path(), reason)
+        ..blank_explanation(partition_facts.path(), reason)
     })
 }

@@ -121,7 +121,7 @@ impl HealthCheck {
 
     fn local_problems(&self) -> NodeHealthProblems {
         let view = &self.groups.view;
-        let mut sickness = NodeHealthProblems {
+        let mut problems = NodeHealthProblems {
             is_disk_full: self.space.is_full(),
             is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
             // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
@@ -130,40 +130,40 @@ impl HealthCheck {
             ..NodeHealthProblems::default()
         };
         for (_, _, local) in self.partitions.all() {
-            sickness.is_disk_full |= local.started().is_some_and(|started| {
+            problems.is_disk_full |= local.started().is_some_and(|started| {
                 matches!(&*started.handle.published().phase(), Phase::Full { .. })
             });
             match local.state().0 {
-                PartitionState::Quarantined => sickness.quarantined.push(local.plan.name()),
+                PartitionState::Quarantined => problems.quarantined.push(local.plan.name()),
                 PartitionState::Serving => {}
                 // Skip a topic that is being restored, because clients cannot use it yet.
                 _ if local.is_hidden() => {}
-                _ => sickness.not_running.push(local.plan.name()),
+                _ => problems.not_running.push(local.plan.name()),
             }
         }
         match self.groups.controller.get().map(|controller| controller.state().0) {
             None | Some(PartitionState::Serving) => {}
             Some(PartitionState::Quarantined) => {
-                sickness.quarantined.push(CONTROLLER_REPLICA.into());
+                problems.quarantined.push(CONTROLLER_REPLICA.into());
             }
-            Some(_) => sickness.not_running.push(CONTROLLER_REPLICA.into()),
+            Some(_) => problems.not_running.push(CONTROLLER_REPLICA.into()),
         }
-        let is_controller_reported = sickness.quarantined.iter().any(|it| it == CONTROLLER_REPLICA);
-        for part in &self.tree.status().children {
-            match part.path.name() {
+        let is_controller_reported = problems.quarantined.iter().any(|it| it == CONTROLLER_REPLICA);
+        for component in &self.tree.status().children {
+            match component.path.name() {
                 "frontends" => {
                     let down =
-                        part.children.iter().filter(|it| !matches!(it.state, State::Running));
-                    sickness.ports_out_of_service = down.map(|it| it.path.name().into()).collect();
+                        component.children.iter().filter(|it| !matches!(it.state, State::Running));
+                    problems.ports_out_of_service = down.map(|it| it.path.name().into()).collect();
                 }
                 "controller" if is_controller_reported => {}
                 name if NEEDED_ACTORS.contains(&name) => {
-                    find_quarantined(part, &mut sickness.actors_out_of_service);
+                    find_quarantined(component, &mut problems.actors_out_of_service);
                 }
                 _ => {}
             }
         }
-        sickness
+        problems
     }
 
     /// Returns the problems that another member last reported about itself.
@@ -202,13 +202,13 @@ impl HealthApi for HealthCheck {
     }
 }
 
-/// Adds the paths of the topmost quarantined components in the subtree `part` to `found`.
-fn find_quarantined(part: &TreeStatus, found: &mut Vec<String>) {
-    if matches!(part.state, State::Quarantined { .. }) {
-        found.push(part.path.to_string());
+/// Adds the paths of the topmost quarantined components in the subtree `component` to `found`.
+fn find_quarantined(component: &TreeStatus, found: &mut Vec<String>) {
+    if matches!(component.state, State::Quarantined { .. }) {
+        found.push(component.path.to_string());
         return;
     }
-    for child in &part.children {
+    for child in &component.children {
         find_quarantined(child, found);
     }
 }

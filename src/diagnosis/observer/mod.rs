@@ -44,7 +44,7 @@ pub struct NodeObserver {
     pub plugins: Arc<Plugins>,
     /// The path of the front end that receives operators' commands. Operators may not quarantine it, because they could
     /// not reach the node afterwards to undo that.
-    pub entrance: ActorPath,
+    pub operator_frontend: ActorPath,
     /// The logger for operator actions.
     pub logger: Logger,
 }
@@ -96,7 +96,7 @@ fn tap_filter_warnings(filter: &TapFilter, hub: &Hub) -> Vec<String> {
     let unknown = filter.messages.iter().filter(|name| !known.contains(&name.as_str()));
     unknown
         .map(|name| {
-            let nearest = nearest(name, known.iter().copied(), resolve::LIKENESS_MIN);
+            let nearest = nearest(name, known.iter().copied(), resolve::SIMILARITY_MIN);
             let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
             format!("no message {name} was handled there so far{hint}")
         })
@@ -113,7 +113,9 @@ impl ObserveApi for NodeObserver {
             resolve::check_pattern(pattern, &paths)?;
             places.retain(|place| pattern.covers(&place.path));
         }
-        places.iter_mut().for_each(|place| place.content = self.explainer.content(&place.path));
+        places
+            .iter_mut()
+            .for_each(|place| place.content = self.explainer.describe_resources(&place.path));
         Ok(TreeReport {
             time: self.clock.wall(),
             places,
@@ -183,7 +185,7 @@ impl ObserveApi for NodeObserver {
         let tree = self.tree.clone();
         let logger = self.logger.clone();
         let places = self.component_reports();
-        let entrance = self.entrance.clone();
+        let entrance = self.operator_frontend.clone();
         Box::pin(async move {
             let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
             check_len(&place)?;

@@ -5,7 +5,7 @@ use duramen_observe::Pattern;
 use duramen_ops::suggest::nearest;
 
 /// The minimum similarity at which a known name is suggested for a mistyped one.
-pub const LIKENESS_MIN: f64 = 0.75;
+pub const SIMILARITY_MIN: f64 = 0.75;
 
 /// Resolves a full path or an unambiguous path suffix.
 pub fn resolve_path(paths: &[String], text: &str) -> Result<String, ObserveError> {
@@ -46,7 +46,7 @@ fn unknown_path_error(paths: &[String], text: &str) -> ObserveError {
         let starts = path.match_indices('/').map(|(at, _)| at + 1);
         std::iter::once(0).chain(starts).map(|start| &path[start..])
     });
-    let nearest = nearest(text, tails, LIKENESS_MIN).map(|tail| {
+    let nearest = nearest(text, tails, SIMILARITY_MIN).map(|tail| {
         let whole = paths.iter().find(|path| path.ends_with(tail));
         whole.map_or_else(|| tail.to_owned(), Clone::clone)
     });

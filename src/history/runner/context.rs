@@ -3,7 +3,7 @@
 
 use crate::actors::compactor::Compactor;
 use bytes::Bytes;
-use duramen_api::names::Names;
+use duramen_api::names::NodeNameLookup;
 use duramen_model::{GroupId, NodeId};
 use futures_util::future::BoxFuture;
 use std::fmt;
@@ -12,12 +12,12 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
 
 /// The cluster operations that cold files depend on.
-pub(crate) trait ColdPeers: Send + Sync {
+pub(crate) trait ColdFileClusterAccess: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
 
     /// Returns whether this node is cut off from enough peers that they could change the catalogue without it.
-    fn is_cut_off(&self) -> bool;
+    fn is_isolated(&self) -> bool;
 
     /// Reads bytes of a cold file from the group's replica on another node. Returns no bytes at the end of the file.
     fn read(
@@ -34,21 +34,21 @@ pub(crate) trait ColdPeers: Send + Sync {
 pub(crate) struct HistoryContext {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
-    pub holds: BackupHoldCounter,
-    pub names: Names,
+    pub backup_holds: BackupHoldCounter,
+    pub names: NodeNameLookup,
     /// Access to the rest of the cluster. The reference is weak to avoid a cycle, because the cluster's components own
     /// the replicas, which own this context.
-    peers: OnceLock<Weak<dyn ColdPeers>>,
-    is_allowed: AtomicBool,
+    peers: OnceLock<Weak<dyn ColdFileClusterAccess>>,
+    are_cold_files_allowed: AtomicBool,
     /// Whether the topics' settings have yet to be confirmed as current, after the node started or was disconnected.
     awaits_settings: AtomicBool,
     settings_awaited: Notify,
     /// Notified when a replica asks which of its tombstones may expire.
-    pub expiry_asked: Notify,
+    pub expiry_limit_requested: Notify,
 }
 
 impl HistoryContext {
-    pub fn new(names: Names, compactor: Compactor) -> Self {
+    pub fn new(names: NodeNameLookup, compactor: Compactor) -> Self {
         Self {
             compactor: Some(compactor),
             names,
@@ -57,13 +57,13 @@ impl HistoryContext {
         }
     }
 
-    pub fn connect(&self, peers: Weak<dyn ColdPeers>) {
+    pub fn connect(&self, peers: Weak<dyn ColdFileClusterAccess>) {
         self.peers.get_or_init(|| peers);
     }
 
     /// Allows cold files from now on. Called once the cluster's protocol and the data directory's format support them.
     pub fn allow_cold_files(&self) {
-        self.is_allowed.store(true, Ordering::Release);
+        self.are_cold_files_allowed.store(true, Ordering::Release);
     }
 
     /// Waits until the replicas need to have their settings confirmed against a current catalogue.
@@ -83,7 +83,7 @@ impl HistoryContext {
     /// After the node has been disconnected, this returns `false` until [`HistoryContext::note_current_settings`] is
     /// called. Reconnecting is not enough, because the catalogue catches up only later.
     pub(super) fn has_current_settings(&self) -> bool {
-        if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_cut_off()) {
+        if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_isolated()) {
             self.awaits_settings.store(true, Ordering::Release);
             self.settings_awaited.notify_one();
         }
@@ -91,15 +91,15 @@ impl HistoryContext {
     }
 
     /// Returns access to the other nodes, or `None` while this node is not yet allowed to write cold files.
-    pub(super) fn peers(&self) -> Option<Arc<dyn ColdPeers>> {
+    pub(super) fn peers(&self) -> Option<Arc<dyn ColdFileClusterAccess>> {
         let peers = self.peers.get()?;
-        if self.is_allowed.load(Ordering::Acquire) { peers.upgrade() } else { None }
+        if self.are_cold_files_allowed.load(Ordering::Acquire) { peers.upgrade() } else { None }
     }
 }
 
 impl fmt::Debug for HistoryContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HistoryContext({:?}, {:?})", self.compactor, self.holds)
+        write!(f, "HistoryContext({:?}, {:?})", self.compactor, self.backup_holds)
     }
 }
 
@@ -109,12 +109,12 @@ pub(crate) struct BackupHoldCounter(Arc<AtomicUsize>);
 
 /// A guard that stops retention and compaction on the whole node until it is dropped.
 #[derive(Debug)]
-pub(crate) struct RecordsHold(BackupHoldCounter);
+pub(crate) struct BackupHoldGuard(BackupHoldCounter);
 
 impl BackupHoldCounter {
-    pub fn acquire(&self) -> RecordsHold {
+    pub fn acquire(&self) -> BackupHoldGuard {
         self.0.fetch_add(1, Ordering::SeqCst);
-        RecordsHold(self.clone())
+        BackupHoldGuard(self.clone())
     }
 
     pub fn count(&self) -> usize {
@@ -126,7 +126,7 @@ impl BackupHoldCounter {
     }
 }
 
-impl Drop for RecordsHold {
+impl Drop for BackupHoldGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::SeqCst);
     }

@@ -1,11 +1,11 @@
 //! Copies the cold files that a leader's snapshot names. An interrupted copy resumes where it stopped.
 
-use super::{ColdPeers, HistorySession};
+use super::{ColdFileClusterAccess, HistorySession};
 use crate::actors::log::Work;
 use crate::history::{ColdCopySource, CopyOutcome, Event};
 use crate::log::LogError;
 use crate::log::cold::ColdFile;
-use crate::log::compact::Progress;
+use crate::log::compact::CompactionRunProgress;
 use slog::info;
 use std::fmt;
 use std::future::poll_fn;
@@ -17,7 +17,7 @@ use std::task::Poll;
 pub(crate) struct ColdCopyTask {
     pub(super) session: Arc<HistorySession>,
     pub(crate) cancel: Arc<AtomicBool>,
-    pub(super) peers: Arc<dyn ColdPeers>,
+    pub(super) peers: Arc<dyn ColdFileClusterAccess>,
     pub(super) source: Arc<ColdCopySource>,
 }
 
@@ -30,9 +30,9 @@ impl fmt::Debug for ColdCopyTask {
 /// The reason why copying cold files from another node stopped early.
 enum ColdCopyInterruption {
     /// The files are no longer wanted, or the log actor has stopped.
-    Unwanted,
+    Cancelled,
     /// The other node failed to send a part of a file, for the given reason.
-    Unsent(String),
+    FetchFailed(String),
     Failed(LogError),
 }
 
@@ -55,8 +55,8 @@ impl ColdCopyTask {
         let _running = self.session.worker.plan.begin_background_work(Work::Copy);
         let outcome = match self.copy_missing().await {
             Ok(()) => CopyOutcome::Copied(Arc::clone(&self.source)),
-            Err(ColdCopyInterruption::Unwanted) => CopyOutcome::Cancelled,
-            Err(ColdCopyInterruption::Unsent(why)) => CopyOutcome::Unsent(why),
+            Err(ColdCopyInterruption::Cancelled) => CopyOutcome::Cancelled,
+            Err(ColdCopyInterruption::FetchFailed(why)) => CopyOutcome::Unsent(why),
             Err(ColdCopyInterruption::Failed(error)) => {
                 let name = self.session.node().names.of(self.source.node);
                 let what = format!("the copy of cold files from {name}");
@@ -82,7 +82,7 @@ impl ColdCopyTask {
         let missing_bytes: u64 = missing.iter().map(|file| file.bytes).sum();
         let mut done_bytes = total_bytes.saturating_sub(missing_bytes);
         for file in missing {
-            self.copy_file(file, Progress { done_bytes, total_bytes }).await?;
+            self.copy_file(file, CompactionRunProgress { done_bytes, total_bytes }).await?;
             done_bytes += file.bytes;
         }
         info!(self.session.worker.plan.logger, "copied the leader's cold files";
@@ -95,7 +95,7 @@ impl ColdCopyTask {
     async fn copy_file(
         &self,
         file: ColdFile,
-        before: Progress,
+        before: CompactionRunProgress,
     ) -> Result<(), ColdCopyInterruption> {
         let read =
             |position| self.peers.read(self.source.node, self.source.group, file.name(), position);
@@ -103,10 +103,10 @@ impl ColdCopyTask {
         while !incoming.is_complete() {
             let position_bytes = incoming.position_bytes();
             let done_bytes = before.done_bytes + position_bytes;
-            self.session.published().set_progress(Progress { done_bytes, ..before });
-            let part = read(position_bytes).await.map_err(ColdCopyInterruption::Unsent)?;
+            self.session.published().set_progress(CompactionRunProgress { done_bytes, ..before });
+            let part = read(position_bytes).await.map_err(ColdCopyInterruption::FetchFailed)?;
             if part.is_empty() {
-                return Err(ColdCopyInterruption::Unsent(format!(
+                return Err(ColdCopyInterruption::FetchFailed(format!(
                     "its file {} ends early",
                     file.name()
                 )));
@@ -132,12 +132,12 @@ impl ColdCopyTask {
         work: impl FnOnce(&HistorySession) -> Result<T, LogError> + Send + 'static,
     ) -> Result<T, ColdCopyInterruption> {
         if self.cancel.load(Ordering::SeqCst) {
-            return Err(ColdCopyInterruption::Unwanted);
+            return Err(ColdCopyInterruption::Cancelled);
         }
         let session = Arc::clone(&self.session);
         let done = tokio::task::spawn_blocking(move || {
-            // If `work` panics, the log actor stops and the result stays `Unwanted`.
-            let mut done = Err(ColdCopyInterruption::Unwanted);
+            // If `work` panics, the log actor stops and the result stays `Cancelled`.
+            let mut done = Err(ColdCopyInterruption::Cancelled);
             session.worker.run(|| {
                 if let Some(_inside) = session.enter() {
                     done = work(&session).map_err(ColdCopyInterruption::Failed);
@@ -147,6 +147,6 @@ impl ColdCopyTask {
             done
         });
         // An error means that the runtime is shutting down.
-        done.await.unwrap_or(Err(ColdCopyInterruption::Unwanted))
+        done.await.unwrap_or(Err(ColdCopyInterruption::Cancelled))
     }
 }

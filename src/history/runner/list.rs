@@ -1,6 +1,6 @@
 //! Changes a replica's list of cold files. Every change runs as a job of the log, and holds the log's write fence.
 
-use super::WrittenFile;
+use super::PendingColdListChange;
 use crate::actors::log::open_log::OpenLog;
 use crate::actors::log::worker::LogWorkerFailure;
 use crate::history::{Event, RemovalConstraints};
@@ -13,7 +13,10 @@ use std::sync::Arc;
 
 impl OpenLog {
     /// Adds the file that a compaction run has written to the list of cold files, unless a backup has begun.
-    pub(crate) fn switch_cold(&self, written: &WrittenFile) -> Result<(), LogWorkerFailure> {
+    pub(crate) fn switch_cold(
+        &self,
+        written: &PendingColdListChange,
+    ) -> Result<(), LogWorkerFailure> {
         let _fenced = self.fence.enter()?;
         self.set_wait_reason(Wait::Tend);
         let change = written.change.lock().take_if(|_| !self.cold.is_held());
@@ -22,7 +25,7 @@ impl OpenLog {
             Err(error) if error.disposition() != Disposition::TellCaller => Err(error.into()),
             outcome => {
                 // The send may fail, because the compaction run stops waiting when the log actor stops.
-                let _ = written.answer.send(outcome);
+                let _ = written.reply.send(outcome);
                 Ok(())
             }
         }
@@ -39,14 +42,14 @@ impl OpenLog {
             return Ok(None);
         }
         self.remove_cold(self.cold.store.view().remove_before(deleted))?;
-        if removal.is_passing || !removal.applies_limits {
+        if removal.is_compacting || !removal.applies_limits {
             return Ok(None);
         }
         let age_max = self.config.options.retention_age_max;
         let bytes_max = self.config.options.retention_bytes_max;
         let now = self.plan.clock.wall();
         let view = self.cold.store.view();
-        let Some(granted) = removal.granted else {
+        let Some(granted) = removal.uploaded_before else {
             let local = Local { log: self.log.view(), cold: Arc::clone(&view) };
             let change = view.retain(age_max, bytes_max, local.bytes_after_cold(), now);
             return self.remove_cold(change).map(|()| None);

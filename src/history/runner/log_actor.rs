@@ -2,17 +2,17 @@
 //! new state, and executes the resulting commands.
 
 use super::pass::CompactionRunTask;
-use super::{ColdCopyTask, HistorySession, WrittenFile, calls};
+use super::{ColdCopyTask, HistorySession, PendingColdListChange, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::StoreAccess;
 use crate::history::{
-    ColdCopySource, Command, CompactionRunOutcome, CopyOutcome, Event, FollowerTracker,
+    ColdCopySource, CompactionRunOutcome, CopyOutcome, Event, FollowerTracker, HistoryCommand,
     HistoryInputs, HistoryStateMachine, HousekeepingPlan, LocalRecords,
 };
 use crate::log::cold::ColdList;
-use crate::log::compact::Progress;
+use crate::log::compact::CompactionRunProgress;
 use crate::partition::published::{Phase, Published};
 use crate::tiering::{StoreRequest, TierState, TieringLogEvent};
 use actix::prelude::*;
@@ -73,9 +73,9 @@ pub(crate) struct HistoryRunner {
     /// The flag that cancels the current compaction run or copy of cold files. The two never run at the same time.
     cancel: Option<Arc<AtomicBool>>,
     /// The concurrency permits that this replica holds during its current series of object store requests.
-    room: Vec<OwnedSemaphorePermit>,
+    store_permits: Vec<OwnedSemaphorePermit>,
     /// The timer for [`Event::Look`], and the time that it was set to.
-    look: Option<(SpawnHandle, Duration)>,
+    check_timer: Option<(SpawnHandle, Duration)>,
 }
 
 impl HistoryRunner {
@@ -85,7 +85,14 @@ impl HistoryRunner {
             plan.published.set_tier(tier);
         }
         let state = plan.published.history().take_over(&me, config);
-        Self { state, me, session: None, cancel: None, room: Vec::new(), look: None }
+        Self {
+            state,
+            me,
+            session: None,
+            cancel: None,
+            store_permits: Vec::new(),
+            check_timer: None,
+        }
     }
 
     pub fn is_open(&self) -> bool {
@@ -95,7 +102,7 @@ impl HistoryRunner {
 
 impl LogActor {
     pub(crate) fn step(&mut self, event: Event, context: &mut Context<Self>) {
-        let commands = self.decide(|history, facts| history.step(event, facts));
+        let commands = self.decide(|history, inputs| history.step(event, inputs));
         self.execute_commands(commands, context);
     }
 
@@ -114,7 +121,7 @@ impl LogActor {
         context: &mut Context<Self>,
     ) -> HousekeepingPlan {
         let (plan, commands) =
-            self.decide(|history, facts| history.plan_housekeeping(followers, facts));
+            self.decide(|history, inputs| history.plan_housekeeping(followers, inputs));
         self.execute_commands(commands, context);
         plan
     }
@@ -127,8 +134,8 @@ impl LogActor {
         }
         // Check for tiering work soon. The append may close a segment or be a new leader's first entry, and either can
         // make an upload due.
-        if self.history.look.is_some() {
-            self.schedule_check(TierState::LOOK_SOON, context);
+        if self.history.check_timer.is_some() {
+            self.schedule_check(TierState::ACTIVE_CHECK_INTERVAL, context);
         }
         resets && self.history.state.is_copying()
     }
@@ -137,7 +144,7 @@ impl LogActor {
         self.history.state.has_waiting_request(self.plan.published.history().requests())
     }
 
-    pub(crate) fn cold_file_written(&mut self, written: WrittenFile) {
+    pub(crate) fn cold_file_written(&mut self, written: PendingColdListChange) {
         // If the run was cancelled, `written` is dropped, which tells the run that its cold file was not accepted.
         if self.history.state.may_list() {
             self.send(LogJob::SwitchCold(written));
@@ -155,26 +162,26 @@ impl LogActor {
         let node = &plan.shared.history;
         let local = published.local();
         let no_files = ColdList::default();
-        let settled = published.settled();
-        let facts = HistoryInputs {
+        let bounds = published.settled();
+        let inputs = HistoryInputs {
             now: plan.clock.monotonic(),
             wall: plan.clock.wall(),
             instant: tokio::time::Instant::now().into_std(),
-            is_held: node.holds.is_held(),
+            is_held_by_backup: node.backup_holds.is_held(),
             names: &node.names,
             is_current: node.peers().is_some_and(|peers| peers.is_current()),
             has_current_settings: node.has_current_settings(),
-            requests: published.history().requests(),
-            wants_purge: published.wants_purge(&settled),
+            compaction_requests: published.history().requests(),
+            wants_purge: published.wants_purge(&bounds),
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
             local: local.as_ref().map(|local| local as &dyn LocalRecords),
-            stable: settled.stable,
+            stable: bounds.stable,
             compactable: published.compactable(),
-            deleted: published.deleted_before(),
-            led: active_leader_term(published),
+            deleted_before: published.deleted_before(),
+            leader_term: active_leader_term(published),
         };
         let HistoryRunner { state, me, .. } = &mut self.history;
-        let decided = decide(Arc::make_mut(state), &facts);
+        let decided = decide(Arc::make_mut(state), &inputs);
         published.history().publish(me, state);
         if let Some((tier, start)) = published.tier().zip(state.tier().and_then(TierState::start)) {
             tier.set_start(start);
@@ -182,22 +189,26 @@ impl LogActor {
         decided
     }
 
-    fn execute_commands(&mut self, commands: Vec<Command>, context: &mut Context<Self>) {
+    fn execute_commands(&mut self, commands: Vec<HistoryCommand>, context: &mut Context<Self>) {
         for command in commands {
             match command {
-                Command::Housekeep => self.run_retention(),
-                Command::AskReplicas => self.plan.shared.history.expiry_asked.notify_one(),
-                Command::Pass { until, kept_from } => {
-                    self.queue_compaction(until, kept_from, context)
+                HistoryCommand::RunHousekeeping => self.run_retention(),
+                HistoryCommand::RequestExpiryLimit => {
+                    self.plan.shared.history.expiry_limit_requested.notify_one()
                 }
-                Command::Copy(source) => self.queue_copy(source, context),
-                Command::Cancel => self.cancel(),
-                Command::LookIn(time) => self.schedule_check(time, context),
-                Command::AwaitTurn { may_upload } => self.await_store_permit(may_upload, context),
-                Command::Store(request) => self.call_store(request, context),
-                Command::EndTurn => self.history.room.clear(),
-                Command::WakeReaders => self.plan.published.readers().changed(),
-                Command::Note(note) => self.log_note(note),
+                HistoryCommand::Compact { until, keep_tombstones_from } => {
+                    self.queue_compaction(until, keep_tombstones_from, context)
+                }
+                HistoryCommand::Copy(source) => self.queue_copy(source, context),
+                HistoryCommand::Cancel => self.cancel(),
+                HistoryCommand::ScheduleCheck(time) => self.schedule_check(time, context),
+                HistoryCommand::AcquireStorePermit { may_upload } => {
+                    self.await_store_permit(may_upload, context)
+                }
+                HistoryCommand::Store(request) => self.call_store(request, context),
+                HistoryCommand::ReleaseStorePermit => self.history.store_permits.clear(),
+                HistoryCommand::WakeReaders => self.plan.published.readers().changed(),
+                HistoryCommand::Log(note) => self.log_note(note),
             }
         }
     }
@@ -205,12 +216,17 @@ impl LogActor {
     /// Resets the published progress before a compaction run or a copy of cold files starts. Returns the session and a
     /// new cancel flag for that work, or `None` if the log is not open.
     fn begin_work(&mut self) -> Option<(Arc<HistorySession>, Arc<AtomicBool>)> {
-        self.plan.published.history().set_progress(Progress::default());
+        self.plan.published.history().set_progress(CompactionRunProgress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
         Some((self.history.session.clone()?, cancel))
     }
 
-    fn queue_compaction(&mut self, until: Offset, kept_from: Offset, context: &mut Context<Self>) {
+    fn queue_compaction(
+        &mut self,
+        until: Offset,
+        keep_tombstones_from: Offset,
+        context: &mut Context<Self>,
+    ) {
         let Some(compactor) = self.compactor().cloned() else {
             return self.end_compaction(context);
         };
@@ -222,11 +238,19 @@ impl LogActor {
         let aborted = self.plan.published.settled().aborted;
         // Keep the tombstones that the topic's key index has not read yet. The index may have been started after this
         // compaction run was planned.
-        let kept_from = kept_from.min(self.plan.published.compactable());
+        let keep_tombstones_from = keep_tombstones_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
         let partition = self.partition_name().to_owned();
-        let task =
-            CompactionRunTask { partition, session, cancel, log, rules, until, kept_from, aborted };
+        let task = CompactionRunTask {
+            partition,
+            session,
+            cancel,
+            log,
+            rules,
+            until,
+            keep_tombstones_from,
+            aborted,
+        };
         self.report_when_done(calls::run_compaction(compactor, task), Event::PassEnded, context);
     }
 
@@ -288,14 +312,14 @@ impl LogActor {
     }
 
     fn schedule_check(&mut self, time: Duration, context: &mut Context<Self>) {
-        if self.history.look.is_some_and(|(_, set_to)| set_to <= time) {
+        if self.history.check_timer.is_some_and(|(_, set_to)| set_to <= time) {
             return;
         }
         let timer = context.run_later(time, |actor, context| {
-            actor.history.look = None;
+            actor.history.check_timer = None;
             actor.step(Event::Look, context);
         });
-        if let Some((later, _)) = self.history.look.replace((timer, time)) {
+        if let Some((later, _)) = self.history.check_timer.replace((timer, time)) {
             context.cancel_future(later);
         }
     }
@@ -309,7 +333,7 @@ impl LogActor {
             return;
         };
         context.spawn(room.into_actor(self).map(move |room, actor, context| {
-            actor.history.room.extend(room);
+            actor.history.store_permits.extend(room);
             actor.step(Event::StoreTurn { may_upload }, context);
         }));
     }
@@ -324,25 +348,27 @@ impl LogActor {
         let logger = &self.plan.logger;
         let partition = self.plan.published.tier().map_or("", |tier| &tier.name);
         match note {
-            TieringLogEvent::Failing(why) => {
+            TieringLogEvent::Failing(reason) => {
                 warn!(logger, "tiering fails; no local record is removed meanwhile";
-                "partition" => partition, "error" => why)
+                "partition" => partition, "error" => reason)
             }
             TieringLogEvent::Working => {
                 info!(logger, "tiering works again"; "partition" => partition)
             }
-            TieringLogEvent::Damaged(why) => {
+            TieringLogEvent::Damaged(reason) => {
                 error!(logger, "the store lacks records, or has wrong ones";
-                "partition" => partition, "error" => why)
+                "partition" => partition, "error" => reason)
             }
-            TieringLogEvent::LoadFailed(why) => {
-                warn!(logger, "old records cannot be fetched"; "error" => why)
+            TieringLogEvent::LoadFailed(reason) => {
+                warn!(logger, "old records cannot be fetched"; "error" => reason)
             }
-            TieringLogEvent::ObjectDamaged(why) => {
-                error!(logger, "an object in the store is damaged"; "error" => why);
+            TieringLogEvent::ObjectDamaged(reason) => {
+                error!(logger, "an object in the store is damaged"; "error" => reason);
             }
-            TieringLogEvent::Starts(start) => info!(logger, "the store's start offset advanced";
-                "partition" => partition, "log_start" => start.0),
+            TieringLogEvent::StartAdvanced(start) => {
+                info!(logger, "the store's start offset advanced";
+                "partition" => partition, "log_start" => start.0)
+            }
         }
     }
 }

@@ -23,7 +23,7 @@ impl OpenLog {
             match self.log.close_segment() {
                 Ok(()) => done.closed_at = Some(end),
                 Err(error) if error.is_disk_full() => {
-                    done.trouble = Some(self.cold.report_failure("compaction", &error));
+                    done.failure = Some(self.cold.report_failure("compaction", &error));
                     return Ok(());
                 }
                 Err(error) => return Err(error),
@@ -33,26 +33,26 @@ impl OpenLog {
         // because their transactions still count until then.
         let is_released = self.cold.store.view().end() <= self.log.view().start();
         let published = &self.plan.published;
-        let is_needed = self.config.policy.has_passes
+        let is_needed = self.config.policy.is_compaction_enabled
             || is_released && published.wants_purge(&published.settled());
         let measure = if is_needed { plan.measure } else { None };
         match measure.map(|measure| self.measure(measure)) {
             None => {}
-            Some(Ok(measured)) => done.measured = Some(Box::new(measured)),
+            Some(Ok(measured)) => done.measurement = Some(Box::new(measured)),
             Some(Err(error)) if self.log.is_poisoned() => return Err(error),
-            Some(Err(error)) => done.trouble = Some(self.cold.report_failure("compaction", &error)),
+            Some(Err(error)) => done.failure = Some(self.cold.report_failure("compaction", &error)),
         }
         Ok(())
     }
 
     fn measure(
         &mut self,
-        BacklogMeasurementPlan { kept_from, follower }: BacklogMeasurementPlan,
+        BacklogMeasurementPlan { keep_tombstones_from, follower }: BacklogMeasurementPlan,
     ) -> Result<BacklogMeasurement, LogError> {
         let config = &self.config;
-        let settled = self.plan.published.settled();
-        let stable = settled.stable;
-        let committed = settled.high_watermark;
+        let bounds = self.plan.published.settled();
+        let stable = bounds.stable;
+        let committed = bounds.high_watermark;
         let log = self.log.view();
         let cold = self.cold.store.view();
         let now = self.plan.clock.wall();
@@ -65,14 +65,14 @@ impl OpenLog {
         let due = cold.list().oldest_due(config.rules.tombstone_retention, now);
         let measure = || {
             let backlog = Backlog::measure(&log, &cold, &config.rules, bound, now)?;
-            let may_expire = due.is_some_and(|due| due <= kept_from);
+            let may_expire = due.is_some_and(|due| due <= keep_tombstones_from);
             let tombstones_since = if may_expire { backlog.tombstones_since } else { None };
             Ok::<_, LogError>(Backlog { tombstones_since, ..backlog })
         };
         let mut backlog = measure()?;
         let verdict = backlog.verdict(&config.rules, now);
         let is_open = matches!(verdict, Verdict::Wait(Wait::OpenSegment { .. }));
-        if verdict == Verdict::CloseSegment || is_open && !config.policy.has_passes {
+        if verdict == Verdict::CloseSegment || is_open && !config.policy.is_compaction_enabled {
             self.log.close_segment()?;
             backlog = measure()?;
         }

@@ -18,10 +18,12 @@ pub(crate) mod pass;
 mod published;
 mod session;
 
-pub(crate) use context::{BackupHoldCounter, ColdPeers, HistoryContext, RecordsHold};
+pub(crate) use context::{
+    BackupHoldCounter, BackupHoldGuard, ColdFileClusterAccess, HistoryContext,
+};
 pub(crate) use copy::ColdCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::HistoryRunner;
-pub(crate) use pass::WrittenFile;
+pub(crate) use pass::PendingColdListChange;
 pub(crate) use published::PublishedHistory;
 pub(crate) use session::HistorySession;

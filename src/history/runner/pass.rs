@@ -5,7 +5,7 @@ use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
 use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
 use crate::log::cold::Change;
-use crate::log::compact::{Pass, Rules, Step};
+use crate::log::compact::{CompactionRun, CompactionStepOutcome, Rules};
 use crate::log::producers::Aborted;
 use crate::log::{LogError, LogView};
 use duramen_model::Offset;
@@ -20,17 +20,17 @@ use std::{fmt, io};
 
 /// The interval at which a compaction run checks that the log actor is still running, while it waits for the log to
 /// accept a new cold file. Without this check, the run would wait for ever if the log's thread hung.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A compaction run's request to change the list of cold files. The run waits until it gets a response or the request
 /// is dropped.
 #[derive(Debug)]
-pub(crate) struct WrittenFile {
+pub(crate) struct PendingColdListChange {
     /// The change to apply. It is shared so that the compaction run can take it back if it is not applied. Dropping a
     /// change deletes its file, which is allowed only while holding the log's write fence.
     pub(super) change: Arc<Mutex<Option<Change>>>,
     /// The channel that tells the compaction run whether the change was applied.
-    pub(super) answer: SyncSender<Result<bool, LogError>>,
+    pub(super) reply: SyncSender<Result<bool, LogError>>,
 }
 
 /// A compaction run that waits for the compactor.
@@ -45,7 +45,7 @@ pub(crate) struct CompactionRunTask {
     /// The offset up to which the run reads the log. No transaction before it is open.
     pub until: Offset,
     /// The offset from which all tombstones are kept.
-    pub kept_from: Offset,
+    pub keep_tombstones_from: Offset,
     pub aborted: Aborted,
 }
 
@@ -83,13 +83,13 @@ impl CompactionRunTask {
     fn run_inside(&self) -> CompactionRunOutcome {
         let plan = &self.session.worker.plan;
         let before = self.extent();
-        let begun = plan.clock.monotonic();
+        let started_at = plan.clock.monotonic();
         let _running = plan.begin_background_work(Work::Compaction);
         let outcome = if self.is_wanted() { self.run_steps() } else { Ok(false) };
         let has_changed = self.extent() != before;
         match if self.is_wanted() { outcome } else { Ok(false) } {
             Ok(true) => {
-                let took = plan.clock.monotonic().saturating_sub(begun);
+                let took = plan.clock.monotonic().saturating_sub(started_at);
                 let (end, _, bytes) = self.extent();
                 info!(plan.logger, "compaction finished"; "cold_end" => end.0, "cold_bytes" => bytes,
                     "elapsed_ms" => took.as_millis() as u64);
@@ -122,8 +122,8 @@ impl CompactionRunTask {
         let log = Arc::clone(&self.log);
         let store = Arc::clone(&session.store);
         let aborted = self.aborted.within(log.start()..self.until);
-        let pass = Pass::new(log, store, self.rules.clone(), self.until);
-        let mut pass = pass.keeping_tombstones_from(self.kept_from);
+        let pass = CompactionRun::new(log, store, self.rules.clone(), self.until);
+        let mut pass = pass.keeping_tombstones_from(self.keep_tombstones_from);
         let mut go_on = |progress| {
             session.published().set_progress(progress);
             self.is_wanted()
@@ -131,13 +131,15 @@ impl CompactionRunTask {
         loop {
             let now = session.worker.plan.clock.wall();
             match pass.step(now, &|header| aborted.holds(header), &mut go_on)? {
-                Step::Switch(change) => {
+                CompactionStepOutcome::Switch(change) => {
                     if !self.switch(change)? {
                         return Ok(false);
                     }
                 }
-                Step::Finished => return Ok(true),
-                Step::Cancelled | Step::Superseded => return Ok(false),
+                CompactionStepOutcome::Finished => return Ok(true),
+                CompactionStepOutcome::Cancelled | CompactionStepOutcome::Superseded => {
+                    return Ok(false);
+                }
             }
         }
     }
@@ -145,11 +147,11 @@ impl CompactionRunTask {
     /// Asks the open log to apply a change to the list of cold files. Returns whether it did.
     fn switch(&self, change: Change) -> Result<bool, LogError> {
         let change = Arc::new(Mutex::new(Some(change)));
-        let (answer, answered) = sync_channel(1);
-        let written = WrittenFile { change: Arc::clone(&change), answer };
+        let (reply, response) = sync_channel(1);
+        let written = PendingColdListChange { change: Arc::clone(&change), reply };
         self.session.worker.reports.log.complete(Report::ColdFileWritten(written));
         let outcome = loop {
-            match answered.recv_timeout(LOOK_INTERVAL) {
+            match response.recv_timeout(POLL_INTERVAL) {
                 Ok(outcome) => break outcome,
                 Err(RecvTimeoutError::Timeout) if !self.session.has_stopped() => {}
                 Err(_) => break Ok(false),

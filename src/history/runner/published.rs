@@ -4,7 +4,7 @@ use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
 use crate::history::{Event, HistoryStateMachine};
 use crate::log::cold::{ColdStore, ColdView};
-use crate::log::compact::Progress;
+use crate::log::compact::CompactionRunProgress;
 use crate::log::{LiveRecordReader, Local, LogView};
 use crate::partition::published::Published;
 use arc_swap::ArcSwapOption;
@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 #[derive(Debug, Default)]
 pub(crate) struct PublishedHistory {
     store: ArcSwapOption<ColdStore>,
-    has_passes: AtomicBool,
+    is_compaction_enabled: AtomicBool,
     /// Whether the log is being reset, during which its start offset and the list of cold files may be inconsistent.
     is_installing: AtomicBool,
     /// The number of times that clients have requested compaction. If the log actor is down during a request, it
@@ -36,8 +36,8 @@ impl PublishedHistory {
         self.current.write().0 = Arc::new(history);
     }
 
-    pub(crate) fn set_compaction_enabled(&self, has_passes: bool) {
-        self.has_passes.store(has_passes, Ordering::Relaxed);
+    pub(crate) fn set_compaction_enabled(&self, is_enabled: bool) {
+        self.is_compaction_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
     pub fn state(&self) -> Arc<HistoryStateMachine> {
@@ -77,14 +77,14 @@ impl PublishedHistory {
 
     /// Returns whether the replica has cold files, or is configured to create them.
     pub fn is_in_use(&self) -> bool {
-        self.has_passes.load(Ordering::Relaxed) || self.view().is_some()
+        self.is_compaction_enabled.load(Ordering::Relaxed) || self.view().is_some()
     }
 
     /// Requests compaction at the next housekeeping run. Returns `false` if the replica is not compacted.
     pub fn request_compaction(&self) -> bool {
-        let has_passes = self.has_passes.load(Ordering::Relaxed);
-        self.requests.fetch_add(u64::from(has_passes), Ordering::SeqCst);
-        has_passes
+        let is_enabled = self.is_compaction_enabled.load(Ordering::Relaxed);
+        self.requests.fetch_add(u64::from(is_enabled), Ordering::SeqCst);
+        is_enabled
     }
 
     /// Returns the compaction status, or `None` if the replica does not use cold files.
@@ -141,7 +141,10 @@ impl PublishedHistory {
         self.is_installing.store(is_installing, Ordering::SeqCst);
     }
 
-    pub(super) fn set_progress(&self, Progress { done_bytes, total_bytes }: Progress) {
+    pub(super) fn set_progress(
+        &self,
+        CompactionRunProgress { done_bytes, total_bytes }: CompactionRunProgress,
+    ) {
         self.progress[1].store(total_bytes, Ordering::Relaxed);
         self.progress[0].store(done_bytes, Ordering::Relaxed);
     }

@@ -3,7 +3,7 @@
 
 use super::{HistoryContext, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{CounterGuard, LogPlan};
-use crate::actors::log::worker::Worker;
+use crate::actors::log::worker::LogWorker;
 use crate::history::{CompactionFailure, Event};
 use crate::log::cold::ColdStore;
 use crate::log::{Log, LogError};
@@ -15,7 +15,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub(crate) struct HistorySession {
-    pub(super) worker: Worker,
+    pub(super) worker: LogWorker,
     fence: FenceToken,
     pub store: Arc<ColdStore>,
     /// The replica's start offset at the time when tiering was enabled. See [`Event::Opened`].
@@ -32,7 +32,7 @@ impl HistorySession {
     /// Opens the cold files and publishes them. This function blocks. The caller must hold the log's write fence, and
     /// must have opened the log.
     pub(crate) fn open(
-        worker: &Worker,
+        worker: &LogWorker,
         fence: &FenceToken,
         log: &Log,
     ) -> Result<Arc<Self>, LogError> {
@@ -47,7 +47,7 @@ impl HistorySession {
     /// Returns whether a running backup forbids removing records. The state machine checks this before it starts
     /// compaction or retention, and these check again before they remove anything.
     pub fn is_held(&self) -> bool {
-        self.node().holds.is_held()
+        self.node().backup_holds.is_held()
     }
 
     /// Saves and reports the start offset of a replica that has just become tiered. This method blocks, and the caller

@@ -26,7 +26,7 @@ const GROUPS_IN_USE_MAX: usize = 10_000;
 const SERIES_MAX: usize = 1_000;
 /// The maximum number of partitions with a lag history, across all consumer groups. Each history takes about a
 /// kilobyte.
-const WATCHED_MAX: usize = 20_000;
+const LAG_HISTORIES_MAX: usize = 20_000;
 
 #[derive(Debug)]
 pub(crate) struct GroupMetrics {
@@ -63,7 +63,7 @@ struct GroupTopicSeries {
     topic: TopicName,
     lag: Option<u64>,
     unread: u64,
-    oldest: Option<Duration>,
+    oldest_unread_age: Option<Duration>,
     /// For a share group, the numbers of in-flight, redelivered and dropped records.
     deliveries: Option<[u64; 3]>,
 }
@@ -145,7 +145,7 @@ impl GroupMetrics {
             let has_read_all = lag::unread(partitions) == Some(0);
             (!before.alerts.contains_key(name), group.members.is_empty(), has_read_all)
         });
-        let mut room = WATCHED_MAX;
+        let mut room = LAG_HISTORIES_MAX;
         for (name, group, partitions) in consumer_groups {
             if let Some(left) = room.checked_sub(partitions.len()) {
                 room = left;
@@ -179,7 +179,9 @@ impl GroupMetrics {
         snapshot.number(&of::GROUP_MEMBERS, &[], latest.members as f64);
         snapshot.number(&of::GROUPS_OMITTED, &[], latest.omitted as f64);
         snapshot.counter(&of::GROUP_REBALANCES, &[], &self.rebalances);
-        for GroupTopicSeries { group, topic, lag, unread, oldest, deliveries } in &latest.series {
+        for GroupTopicSeries { group, topic, lag, unread, oldest_unread_age: oldest, deliveries } in
+            &latest.series
+        {
             let labels = [group, topic.as_str()];
             snapshot.number(&of::GROUP_UNREAD, &labels, *unread as f64);
             if let Some(lag) = lag {
@@ -213,21 +215,24 @@ impl LagHistoryApi for GroupMetrics {
 
 impl GroupMetricsSnapshot {
     fn add_series(&mut self, group: &str, partitions: &[GroupPartitionProgress], wall: Timestamp) {
-        let topics = partitions.chunk_by(|a, b| a.at.topic == b.at.topic).filter_map(|same| {
-            let unread = lag::unread(same)?;
-            let is_read = same.iter().all(|one| one.unread() == Some(0));
-            Some(GroupTopicSeries {
-                group: group.into(),
-                topic: same[0].at.topic.clone(),
-                lag: same
-                    .iter()
-                    .filter_map(GroupPartitionProgress::lag)
-                    .reduce(u64::saturating_add),
-                unread,
-                oldest: lag::oldest(same, wall).or(is_read.then_some(Duration::ZERO)),
-                deliveries: None,
-            })
-        });
+        let topics = partitions
+            .chunk_by(|a, b| a.topic_partition.topic == b.topic_partition.topic)
+            .filter_map(|same| {
+                let unread = lag::unread(same)?;
+                let is_read = same.iter().all(|one| one.unread() == Some(0));
+                Some(GroupTopicSeries {
+                    group: group.into(),
+                    topic: same[0].topic_partition.topic.clone(),
+                    lag: same
+                        .iter()
+                        .filter_map(GroupPartitionProgress::lag)
+                        .reduce(u64::saturating_add),
+                    unread,
+                    oldest_unread_age: lag::oldest(same, wall)
+                        .or(is_read.then_some(Duration::ZERO)),
+                    deliveries: None,
+                })
+            });
         self.extend_series(topics);
     }
 
@@ -253,7 +258,8 @@ impl GroupMetricsSnapshot {
                 topic: same[0].0.at.topic.clone(),
                 lag: Some(unread),
                 unread,
-                oldest: lag::oldest(waiting, wall).or((unread == 0).then_some(Duration::ZERO)),
+                oldest_unread_age: lag::oldest(waiting, wall)
+                    .or((unread == 0).then_some(Duration::ZERO)),
                 deliveries: each.reduce(|a, b| [a[0] + b[0], a[1] + b[1], a[2] + b[2]]),
             })
         });
@@ -339,13 +345,13 @@ async fn describe(
     let name = &listed.group;
     if listed.protocol_type == PROTOCOL_TYPE
         && let Ok(ShareGroupResponse::Described(group)) =
-            groups.ask_share(name, ShareRequest::DescribeHint, None).await
+            groups.send_share_request(name, ShareRequest::DescribeHint, None).await
     {
         let partitions = lag::share::progress_of(&group);
         return Some((AnyGroupDescription::Share(group), partitions));
     }
     let Ok(GroupResponse::Described(group)) = groups.describe_hint(name).await else { return None };
-    let Ok(GroupResponse::Positions(offsets)) = groups.positions_hint(name).await else {
+    let Ok(GroupResponse::Positions(offsets)) = groups.committed_offsets_hint(name).await else {
         return None;
     };
     let partitions = lag::progress_of(&group, offsets, ends);
@@ -398,7 +404,7 @@ mod tests {
     }
 
     impl GroupsApi for FakeGroupsApi {
-        fn ask(
+        fn send_group_request(
             &self,
             group: &str,
             request: GroupRequest,
@@ -434,13 +440,13 @@ mod tests {
     struct FakeEndOffsets(AtomicUsize);
 
     impl EndOffsetsApi for FakeEndOffsets {
-        fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
+        fn local_end_offsets(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
             vec![Some(Offset(5)); partitions.len()]
         }
 
-        fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
+        fn end_offsets(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Box::pin(ready(self.here(&partitions)))
+            Box::pin(ready(self.local_end_offsets(&partitions)))
         }
     }
 
@@ -500,7 +506,7 @@ mod tests {
                 lag::progress_of(&described(), Vec::new(), &FakeEndOffsets::default());
             partitions[0].extent = extent;
             partitions.push(GroupPartitionProgress {
-                position: offset_elsewhere,
+                committed_offset: offset_elsewhere,
                 ..GroupPartitionProgress::new(at("a", 1))
             });
             let mut gathered = GroupMetricsSnapshot::default();

@@ -23,7 +23,7 @@ use duramen_api::groups::{
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::TxnOffsetsRequest;
-use duramen_frontends::peers::links::NodeLinks;
+use duramen_frontends::peers::links::PeerConnectionPool;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use duramen_model::{
@@ -31,8 +31,9 @@ use duramen_model::{
 };
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
-    GroupCoordinatorRequest, GroupCoordinatorResponse, GroupCoordinatorState, NAMES, Options,
-    PARTITIONS, TopicList, TopicLookup, TopicsVersion, partition_of_group,
+    GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
+    GroupCoordinatorState, NAMES, PARTITIONS, TopicList, TopicLookup, TopicsVersion,
+    partition_of_group,
 };
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_supervision::Supervisor;
@@ -45,29 +46,29 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The first cluster protocol whose nodes can read committed offsets that include a topic id.
-const NUMBERED_SINCE: u32 = 7;
+const TOPIC_IDS_SINCE_PROTOCOL: u32 = 7;
 /// The maximum time that a request waits for coordinators that are loading or being elected.
-const LOADING_MAX: Duration = Duration::from_secs(1);
+const LOADING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a group listing polls coordinators that are still loading.
-const LOADING_LOOK: Duration = Duration::from_millis(50);
+const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval at which a request checks whether its group coordinator has started on this node. Polling is needed,
 /// because neither the coordinator nor its partition's replica sends a notification when it starts.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The timeout for the controller to confirm that the catalogue is current.
-const CONFIRM_MAX: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to this node's group coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeGroupCoordinators(Arc<Inner>);
+pub(crate) struct NodeGroupCoordinators(Arc<GroupCoordinatorsInner>);
 
-struct Inner {
+struct GroupCoordinatorsInner {
     topics: NodeTopics,
-    links: NodeLinks,
+    links: PeerConnectionPool,
     logger: Logger,
     /// The coordinators on this node.
     hosts: Arc<ServiceHosts<GroupCoordinatorState>>,
     /// Notified when a client requests a group while the internal topic does not exist.
-    wanted: Notify,
+    topic_requested: Notify,
     metrics: Arc<GroupMetrics>,
 }
 
@@ -102,10 +103,10 @@ impl fmt::Debug for NodeGroupCoordinators {
 impl NodeGroupCoordinators {
     pub fn new(
         topics: NodeTopics,
-        links: NodeLinks,
+        links: PeerConnectionPool,
         clock: Arc<dyn Clock>,
         seed: u64,
-        options: Options,
+        options: GroupCoordinatorOptions,
         logger: Logger,
         metrics: Arc<GroupMetrics>,
     ) -> Self {
@@ -118,7 +119,14 @@ impl NodeGroupCoordinators {
             GroupCoordinatorState::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, create);
-        Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
+        Self(Arc::new(GroupCoordinatorsInner {
+            topics,
+            links,
+            logger,
+            hosts,
+            topic_requested: Notify::new(),
+            metrics,
+        }))
     }
 
     /// Starts the group coordinators under the supervisor `root`. `ends` provides the end offsets for lag metrics.
@@ -147,14 +155,15 @@ impl NodeGroupCoordinators {
     /// Creates the internal topic when a client first needs it. Also has the coordinators discard their state for
     /// deleted topics, whenever a topic is deleted or a coordinator takes over a partition.
     async fn run(self) {
-        let Inner { topics, hosts, wanted, logger, .. } = &*self.0;
+        let GroupCoordinatorsInner { topics, hosts, topic_requested: wanted, logger, .. } =
+            &*self.0;
         let mut catalogues = topics.control().watch();
         let mut leaders = topics.groups.view.leadership.changes();
         let mut cleaned = None;
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
             leaders.mark_unchanged();
-            let TopicsVersion { deleted, stores_numbers, .. } = topics.version();
+            let TopicsVersion { deleted, stores_topic_ids: stores_numbers, .. } = topics.version();
             let now = (self.locally_led_partitions(&catalogue), deleted, stores_numbers);
             let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
             cleaned = is_clean.then_some(now);
@@ -162,7 +171,7 @@ impl NodeGroupCoordinators {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 changed = leaders.changed() => if changed.is_err() { return },
                 () = wanted.notified() => hosts.create_missing(&NAMES, PARTITIONS, "consumer groups", logger).await,
-                () = sleep(CONFIRM_MAX), if !is_clean => {}
+                () = sleep(CONFIRM_TIMEOUT), if !is_clean => {}
             }
         }
     }
@@ -181,17 +190,17 @@ impl NodeGroupCoordinators {
     /// Has the coordinators of the `led` partitions discard their state for deleted topics, after confirming that the
     /// catalogue is current. Returns whether all of them have started to do so.
     async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
-        let Inner { topics, hosts, .. } = &*self.0;
+        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
         if led.is_empty() {
             return true;
         }
-        if !matches!(timeout(CONFIRM_MAX, topics.control().confirm()).await, Ok(Ok(()))) {
+        if !matches!(timeout(CONFIRM_TIMEOUT, topics.control().confirm()).await, Ok(Ok(()))) {
             return false;
         }
-        let asked = led.iter().map(|&(topic, partition, _)| async move {
+        let requests = led.iter().map(|&(topic, partition, _)| async move {
             hosts.get(topic, partition)?.request(GroupCoordinatorRequest::CleanUp).await.ok()
         });
-        join_all(asked).await.iter().all(Option::is_some)
+        join_all(requests).await.iter().all(Option::is_some)
     }
 
     /// Returns the groups that this node coordinates, and whether the list is complete. It is complete if each local
@@ -200,22 +209,22 @@ impl NodeGroupCoordinators {
         &self,
         confirmation: LeadershipCheckMode,
     ) -> (Vec<(ListedGroup, GroupType)>, bool) {
-        let Inner { topics, hosts, .. } = &*self.0;
+        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() || !hosts.is_catalogue_current() {
             return (Vec::new(), topics.read_only.is_some());
         }
         let catalogue = topics.control().catalogue();
         let me = topics.control().node();
         let Some((_, topic)) = self.topic(&catalogue) else { return (Vec::new(), true) };
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for (partition, placement) in (0..).zip(&topic.partitions) {
             if me.is_some_and(|me| placement.on(me).is_some()) {
-                asked.push(self.list_groups_in_partition(topic.id, partition, confirmation));
+                requests.push(self.list_groups_in_partition(topic.id, partition, confirmation));
             }
         }
-        let answers = join_all(asked).await;
-        let is_whole = answers.iter().all(Option::is_some);
-        (answers.into_iter().flatten().flatten().collect(), is_whole)
+        let responses = join_all(requests).await;
+        let is_whole = responses.iter().all(Option::is_some);
+        (responses.into_iter().flatten().flatten().collect(), is_whole)
     }
 
     /// Returns the groups that this node coordinates in one partition of the internal topic. Returns `None` if that is
@@ -226,7 +235,7 @@ impl NodeGroupCoordinators {
         partition: u32,
         confirmation: LeadershipCheckMode,
     ) -> Option<Vec<(ListedGroup, GroupType)>> {
-        let Inner { topics, hosts, .. } = &*self.0;
+        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
             && let Ok(GroupCoordinatorResponse::Groups(groups)) =
                 confirmation.send_request(&coordinator, GroupCoordinatorRequest::List).await
@@ -242,7 +251,7 @@ impl NodeGroupCoordinators {
         let catalogue = self.0.topics.control().catalogue();
         let read_only = &self.0.topics.read_only;
         let is_known = self.0.hosts.is_catalogue_current();
-        let why = match () {
+        let reason = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
             () if is_known && catalogue.protocol < INTERNAL_SINCE => {
                 "consumer groups cannot be used yet: upgrade all nodes, then run `duramen cluster \
@@ -250,7 +259,7 @@ impl NodeGroupCoordinators {
             }
             () => return None,
         };
-        Some(GroupError::NoGroups { why })
+        Some(GroupError::NoGroups { reason })
     }
 
     fn topic<'c>(&self, catalogue: &'c Catalogue) -> Option<(&'c TopicName, &'c Topic)> {
@@ -262,7 +271,7 @@ impl NodeGroupCoordinators {
     fn partition_of(&self, group: &str) -> Option<(TopicName, TopicId, u32)> {
         let catalogue = self.0.topics.control().catalogue();
         let Some((name, topic)) = self.topic(&catalogue) else {
-            self.0.wanted.notify_one();
+            self.0.topic_requested.notify_one();
             return None;
         };
         let partitions = topic.partitions.len().max(1) as u32;
@@ -287,7 +296,7 @@ impl NodeGroupCoordinators {
 
     /// Returns whether this node is advertised as the group's coordinator, but cannot serve requests for it yet.
     fn is_starting(&self, group: &str) -> bool {
-        let Inner { topics, hosts, .. } = &*self.0;
+        let GroupCoordinatorsInner { topics, hosts, .. } = &*self.0;
         let Some((name, topic, partition)) = self.partition_of(group) else { return false };
         let leads = topics.partitions.get(name.as_str(), partition).and_then(|here| here.leads());
         let is_me = |leader: LeaderHint| Some(leader.node) == topics.control().node();
@@ -301,7 +310,7 @@ impl NodeGroupCoordinators {
         &self,
         group: &str,
     ) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
-        let until = Instant::now() + LOADING_MAX;
+        let until = Instant::now() + LOADING_TIMEOUT;
         while self.is_starting(group) && Instant::now() < until {
             sleep(START_POLL_INTERVAL).await;
         }
@@ -332,11 +341,11 @@ impl NodeGroupCoordinators {
         Box::pin(async move {
             let coordinator = this.started_host_of(&group).await?;
             if let Some(confirmed) = confirmed {
-                let _ = timeout(CONFIRM_MAX, confirmed).await;
+                let _ = timeout(CONFIRM_TIMEOUT, confirmed).await;
             }
             let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
             match confirmation.send_request(&coordinator, request).await {
-                Ok(GroupCoordinatorResponse::Group(answer)) => answer,
+                Ok(GroupCoordinatorResponse::Group(response)) => response,
                 Ok(_) | Err(ServiceUnavailable::NotLeader) => {
                     Err(this.not_coordinator(&group).await)
                 }
@@ -347,7 +356,7 @@ impl NodeGroupCoordinators {
 }
 
 impl GroupsApi for NodeGroupCoordinators {
-    fn ask(
+    fn send_group_request(
         &self,
         group: &str,
         request: GroupRequest,
@@ -365,7 +374,7 @@ impl GroupsApi for NodeGroupCoordinators {
         self.call_coordinator(group, request, by, LeadershipCheckMode::Needed)
     }
 
-    fn ask_transactional(
+    fn send_txn_offsets_request(
         &self,
         group: &str,
         request: TxnOffsetsRequest,
@@ -379,26 +388,26 @@ impl GroupsApi for NodeGroupCoordinators {
         let request = GroupCoordinatorRequest::Transactional(group.to_owned(), request, by);
         Box::pin(async move {
             match coordinator?.request(request).await {
-                Ok(GroupCoordinatorResponse::Transactional(answer)) => answer,
+                Ok(GroupCoordinatorResponse::Transactional(response)) => response,
                 Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator),
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
     }
 
-    fn restore(&self, group: &str, positions: RestoredGroupOffsets) -> GroupFuture<()> {
+    fn restore(&self, group: &str, offsets: RestoredGroupOffsets) -> GroupFuture<()> {
         let coordinator = self.host_of(group);
-        let request = GroupCoordinatorRequest::Restore(group.into(), positions);
+        let request = GroupCoordinatorRequest::Restore(group.into(), offsets);
         Box::pin(async move {
             match coordinator?.request(request).await {
-                Ok(GroupCoordinatorResponse::Group(answer)) => answer.map(drop),
+                Ok(GroupCoordinatorResponse::Group(response)) => response.map(drop),
                 Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator),
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
     }
 
-    fn positions_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
+    fn committed_offsets_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
         self.call_coordinator(group, GroupRequest::Fetch(None), None, LeadershipCheckMode::Skipped)
     }
 
@@ -406,7 +415,7 @@ impl GroupsApi for NodeGroupCoordinators {
         self.call_coordinator(group, GroupRequest::Describe, None, LeadershipCheckMode::Skipped)
     }
 
-    fn ask_consumer(
+    fn send_consumer_request(
         &self,
         group: &str,
         request: ConsumerRequest,
@@ -427,7 +436,7 @@ impl GroupsApi for NodeGroupCoordinators {
                 return Err(ConsumerError::NotUpgraded);
             }
             match coordinator.request(request).await {
-                Ok(GroupCoordinatorResponse::Consumer(answer)) => answer,
+                Ok(GroupCoordinatorResponse::Consumer(response)) => response,
                 Ok(_) | Err(ServiceUnavailable::NotLeader) => {
                     Err(this.not_coordinator(&group).await.into())
                 }
@@ -436,7 +445,7 @@ impl GroupsApi for NodeGroupCoordinators {
         })
     }
 
-    fn ask_share(
+    fn send_share_request(
         &self,
         group: &str,
         request: ShareRequest,
@@ -449,7 +458,7 @@ impl GroupsApi for NodeGroupCoordinators {
         Box::pin(self.clone().relay_request(group.into(), request))
     }
 
-    fn relay_here(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
+    fn handle_relayed(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
         Box::pin(self.clone().handle_relayed_locally(group.into(), request))
     }
 
@@ -461,12 +470,12 @@ impl GroupsApi for NodeGroupCoordinators {
     fn list_with_types(&self) -> GroupFuture<Vec<(ListedGroup, GroupType)>> {
         let groups = self.clone();
         Box::pin(async move {
-            let until = Instant::now() + LOADING_MAX;
+            let until = Instant::now() + LOADING_TIMEOUT;
             loop {
                 match groups.list_local_groups(LeadershipCheckMode::Needed).await {
                     (listed, true) => return Ok(listed),
                     _ if Instant::now() >= until => return Err(GroupError::Loading),
-                    _ => sleep(LOADING_LOOK).await,
+                    _ => sleep(LOADING_POLL_INTERVAL).await,
                 }
             }
         })
@@ -494,7 +503,7 @@ impl TopicLookup for NodeTopics {
         known.rebuild_if_changed(&self.control().catalogue_with_restoring())
     }
 
-    fn number(&self, name: &TopicName) -> Option<TopicId> {
+    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
         self.control().catalogue_with_restoring().topics.get(name).map(|topic| topic.id)
     }
 
@@ -503,7 +512,7 @@ impl TopicLookup for NodeTopics {
         TopicsVersion {
             newest: TopicId(catalogue.last_topic),
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
-            stores_numbers: catalogue.protocol >= NUMBERED_SINCE,
+            stores_topic_ids: catalogue.protocol >= TOPIC_IDS_SINCE_PROTOCOL,
             stores_epochs: catalogue.protocol >= ASSIGNMENT_EPOCHS_SINCE,
         }
     }

@@ -1,6 +1,6 @@
 //! Routes requests to the coordinators of share groups, on this node or on another.
 
-use super::{Inner, LeadershipCheckMode, NodeGroupCoordinators};
+use super::{GroupCoordinatorsInner, LeadershipCheckMode, NodeGroupCoordinators};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
     ShareRequest,
@@ -42,7 +42,7 @@ impl NodeGroupCoordinators {
             .send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by))
             .await
         {
-            Ok(GroupCoordinatorResponse::Share(answer)) => answer,
+            Ok(GroupCoordinatorResponse::Share(response)) => response,
             Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator.into()),
             Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
         }
@@ -69,7 +69,7 @@ impl NodeGroupCoordinators {
         group: String,
         request: RelayedShareRequest,
     ) -> Result<RelayedShareResponse, RelayError> {
-        let Inner { topics, links, .. } = &*self.0;
+        let GroupCoordinatorsInner { topics, links, .. } = &*self.0;
         let node = node.ok_or_else(|| self.permanent_error().unwrap_or(GroupError::Loading))?;
         if topics.control().node() == Some(node) {
             return self.clone().handle_relayed_locally(group, request).await;
@@ -83,7 +83,7 @@ impl NodeGroupCoordinators {
         let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {
             (0..topic.partitions.len() as u32).map(move |partition| (name, partition))
         });
-        let asked: Vec<_> = partitions
+        let requests: Vec<_> = partitions
             .map(|(name, partition)| {
                 let leader =
                     self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node);
@@ -95,8 +95,8 @@ impl NodeGroupCoordinators {
             })
             .collect();
         let mut all = Vec::new();
-        for answer in try_join_all(asked).await? {
-            let RelayedShareResponse::Names(names) = answer else {
+        for response in try_join_all(requests).await? {
+            let RelayedShareResponse::Names(names) = response else {
                 return Err(RelayError::Unavailable);
             };
             all.extend(names);
@@ -120,7 +120,7 @@ impl NodeGroupCoordinators {
             _ => self.host_of(&group)?,
         };
         match coordinator.request(GroupCoordinatorRequest::Relayed(group, request)).await {
-            Ok(GroupCoordinatorResponse::Relayed(answer)) => answer,
+            Ok(GroupCoordinatorResponse::Relayed(response)) => response,
             _ => Err(RelayError::Unavailable),
         }
     }

@@ -38,16 +38,16 @@ impl StuckGroupAlert {
         findings: Vec<GroupDiagnosis>,
         now: Duration,
     ) -> Option<Self> {
-        findings.into_iter().find_map(|finding| {
-            let stuck_since = match (finding.kind, before) {
+        findings.into_iter().find_map(|diagnosis| {
+            let stuck_since = match (diagnosis.kind, before) {
                 (GroupDiagnosisKind::Stuck, _)
-                    if before.is_some() || finding.since >= Some(ALERT_AFTER) =>
+                    if before.is_some() || diagnosis.since >= Some(ALERT_AFTER) =>
                 {
-                    now.saturating_sub(finding.since.unwrap_or_default())
+                    now.saturating_sub(diagnosis.since.unwrap_or_default())
                 }
                 // A hung client eventually drops out of its group while its records still wait, so keep the alert.
                 (GroupDiagnosisKind::NoMembers, Some(before))
-                    if !finding.partitions.is_empty() && !before.was_closed(activity, now) =>
+                    if !diagnosis.partitions.is_empty() && !before.was_closed(activity, now) =>
                 {
                     before.stuck_since
                 }
@@ -56,14 +56,14 @@ impl StuckGroupAlert {
             let condition = Condition {
                 kind: STUCK_GROUP,
                 subject: format!("group/{name}"),
-                sentence: format!("group {name}: {}", finding.sentence),
+                sentence: format!("group {name}: {}", diagnosis.sentence),
                 advice: format!("duramen explain group {}", lag::quoted(name)),
                 culprits: vec![Culprit::Group(name.into())],
             };
             Some(Self {
                 condition,
                 stuck_since,
-                has_dropped_out: finding.kind == GroupDiagnosisKind::NoMembers,
+                has_dropped_out: diagnosis.kind == GroupDiagnosisKind::NoMembers,
             })
         })
     }

@@ -18,7 +18,7 @@ pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 /// The queues that get their own metric series: those with the most dead letters or the most unprocessed messages.
 #[derive(Debug, Default)]
 pub(super) struct TopQueueBacklogs {
-    named: Vec<(TopicName, String, QueueBacklogMetrics)>,
+    queues: Vec<(TopicName, String, QueueBacklogMetrics)>,
     omitted: usize,
 }
 
@@ -51,27 +51,27 @@ impl TopQueueBacklogs {
             }
             backlog.ready_for = backlog.ready_for.max(ready_for.unwrap_or_default());
         }
-        self.named
+        self.queues
             .extend(by_name.into_iter().map(|(name, backlog)| (namespace.clone(), name, backlog)));
-        if self.named.len() > QUEUES_MAX {
-            self.named.sort_by_key(|(.., QueueBacklogMetrics { messages, .. })| {
+        if self.queues.len() > QUEUES_MAX {
+            self.queues.sort_by_key(|(.., QueueBacklogMetrics { messages, .. })| {
                 Reverse((messages[3], messages.iter().sum::<usize>()))
             });
-            let by_dead_letters = self.named[..BY_DEAD_LETTERS_MAX]
+            let by_dead_letters = self.queues[..BY_DEAD_LETTERS_MAX]
                 .partition_point(|(.., backlog)| backlog.messages[3] > 0);
-            self.named[by_dead_letters..].sort_by_key(
+            self.queues[by_dead_letters..].sort_by_key(
                 |(.., QueueBacklogMetrics { messages, .. })| {
                     Reverse(messages[..3].iter().sum::<usize>())
                 },
             );
-            self.omitted += self.named.len() - QUEUES_MAX;
-            self.named.truncate(QUEUES_MAX);
+            self.omitted += self.queues.len() - QUEUES_MAX;
+            self.queues.truncate(QUEUES_MAX);
         }
     }
 
     /// Adds the metrics to a snapshot.
     pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
-        for (namespace, queue, QueueBacklogMetrics { messages, ready_for }) in &self.named {
+        for (namespace, queue, QueueBacklogMetrics { messages, ready_for }) in &self.queues {
             let namespace = namespace.as_str();
             let queue = queue.as_str();
             for (state, count) in STATES.into_iter().zip(messages) {
@@ -109,7 +109,7 @@ mod tests {
         let statuses: Vec<_> = dead.chain([status("work".into(), 3)]).collect();
         let mut backlogs = TopQueueBacklogs::default();
         backlogs.add(&TopicName::new("n").unwrap(), &statuses);
-        assert!(backlogs.named.iter().any(|(_, queue, _)| queue == "work"));
+        assert!(backlogs.queues.iter().any(|(_, queue, _)| queue == "work"));
     }
 
     #[test]
@@ -119,8 +119,8 @@ mod tests {
         statuses.extend([status("q1.dead".into(), 1), status("q1.dead".into(), 2)]);
         let mut backlogs = TopQueueBacklogs::default();
         backlogs.add(&TopicName::new("n").unwrap(), &statuses);
-        assert_eq!((backlogs.named.len(), backlogs.omitted), (QUEUES_MAX, 5));
-        assert_eq!((&*backlogs.named[0].1, backlogs.named[0].2.messages), ("q1", [1, 0, 0, 3]));
-        assert_eq!(backlogs.named[QUEUES_MAX - 1].1, "q7");
+        assert_eq!((backlogs.queues.len(), backlogs.omitted), (QUEUES_MAX, 5));
+        assert_eq!((&*backlogs.queues[0].1, backlogs.queues[0].2.messages), ("q1", [1, 0, 0, 3]));
+        assert_eq!(backlogs.queues[QUEUES_MAX - 1].1, "q7");
     }
 }

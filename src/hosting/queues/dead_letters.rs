@@ -21,7 +21,7 @@ pub(crate) struct DeadLetterTracker(BTreeMap<(String, usize), DeadLetterCount>);
 struct DeadLetterCount {
     count: usize,
     /// The time at which the count last increased.
-    grew: Option<Duration>,
+    increased_at: Option<Duration>,
 }
 
 impl DeadLetterTracker {
@@ -43,13 +43,13 @@ impl DeadLetterTracker {
                 }
                 let key = (format!("{namespace}/{queue}"), shard);
                 let grew = match before.0.get(&key) {
-                    Some(known) if count <= known.count => known.grew,
+                    Some(known) if count <= known.count => known.increased_at,
                     // Do not report old dead letters as new after a restart or a failover.
                     None if status.ready_for.is_some_and(|age| age >= NEW_FOR) => None,
                     _ => Some(now),
                 };
                 let grew = grew.filter(|at| now.saturating_sub(*at) < NEW_FOR);
-                self.0.insert(key, DeadLetterCount { count, grew });
+                self.0.insert(key, DeadLetterCount { count, increased_at: grew });
             }
         }
     }
@@ -60,7 +60,7 @@ impl DeadLetterTracker {
         for ((queue, _), watched) in &self.0 {
             let (count, has_new) = queues.entry(queue).or_default();
             *count += watched.count;
-            *has_new |= watched.grew.is_some();
+            *has_new |= watched.increased_at.is_some();
         }
         let with_new = queues.into_iter().filter(|(_, (_, has_new))| *has_new);
         let conditions = with_new.map(|(queue, (count, _))| Condition {

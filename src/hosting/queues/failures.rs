@@ -33,7 +33,12 @@ impl ResultAppendFailures {
 
     /// Begins a series of append failures at the monotonic time `since`.
     pub fn begin(self: &Arc<Self>, key: ResultFailureKey, since: Duration) -> ResultFailureSeries {
-        ResultFailureSeries { all: Arc::clone(self), key, since, logged: LogThrottle::default() }
+        ResultFailureSeries {
+            all: Arc::clone(self),
+            key,
+            since,
+            log_throttle: LogThrottle::default(),
+        }
     }
 }
 
@@ -42,7 +47,7 @@ pub(crate) struct ResultFailureSeries {
     all: Arc<ResultAppendFailures>,
     key: ResultFailureKey,
     since: Duration,
-    logged: LogThrottle,
+    log_throttle: LogThrottle,
 }
 
 impl ResultFailureSeries {
@@ -51,11 +56,13 @@ impl ResultFailureSeries {
         if lasts < REPORTED_AFTER {
             return;
         }
-        if self.logged.take(now, LOG_INTERVAL) {
+        if self.log_throttle.take(now, LOG_INTERVAL) {
             warn!(logger, "results of the work queue cannot be appended, and wait";
                 "partition" => &partition, "seconds" => lasts.as_secs(), "error" => &error);
         }
-        self.all.lock().insert(self.key, ResultAppendFailure { partition, error, lasts });
+        self.all
+            .lock()
+            .insert(self.key, ResultAppendFailure { partition, error, failing_for: lasts });
     }
 }
 

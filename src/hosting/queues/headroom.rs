@@ -18,7 +18,7 @@ pub(crate) struct QueueDiskReserve {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     /// The disk space that enqueueing must leave free. It is twice the free space at which all appends are rejected.
-    kept_bytes: u64,
+    reserved_bytes: u64,
     /// The number of bytes that may be enqueued without checking the free space again.
     budget_bytes: AtomicU64,
 }
@@ -28,7 +28,7 @@ impl QueueDiskReserve {
         Self {
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),
-            kept_bytes: settings.log.reserve_free_bytes.bytes().saturating_mul(2),
+            reserved_bytes: settings.log.reserve_free_bytes.bytes().saturating_mul(2),
             budget_bytes: AtomicU64::new(0),
         }
     }
@@ -45,7 +45,7 @@ impl QueueDiskReserve {
         let directory = self.directory.clone();
         // Ignore errors from the file system here, because the append will report them.
         let free = task::blocking(move || disk.free_bytes(&directory).unwrap_or(u64::MAX)).await;
-        let left = free.saturating_sub(self.kept_bytes).checked_sub(needed);
+        let left = free.saturating_sub(self.reserved_bytes).checked_sub(needed);
         self.budget_bytes.store(left.unwrap_or(0).min(REFRESH_BYTES), Relaxed);
         left.map(drop).ok_or(QueueError::DiskFull)
     }

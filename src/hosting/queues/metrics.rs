@@ -30,7 +30,7 @@ pub(crate) struct QueueMetrics {
     backlogs: ArcSwap<TopQueueBacklogs>,
     dead_letters: ArcSwap<DeadLetterTracker>,
     /// The time of the first collection.
-    began: OnceLock<Instant>,
+    started_at: OnceLock<Instant>,
     /// The failures to append results, for `explain`.
     pub failures: Arc<ResultAppendFailures>,
     pub slow_shards: SlowQueueShards,
@@ -54,7 +54,7 @@ impl QueueMetrics {
             let mut backlogs = TopQueueBacklogs::default();
             let before = self.dead_letters.load_full();
             let mut dead = DeadLetterTracker::default();
-            let now = self.began.get_or_init(Instant::now).elapsed();
+            let now = self.started_at.get_or_init(Instant::now).elapsed();
             for namespace in queue.namespaces().into_iter().flatten() {
                 let shards =
                     (0..namespace.shards.used).map(|shard| queue.queues_hint(&namespace, shard));

@@ -46,7 +46,7 @@ use tokio::sync::Notify;
 /// The interval at which the leader of a draining queue shard checks whether the shard is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for a new namespace to become usable.
-const CREATION_MAX: Duration = Duration::from_secs(10);
+const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A namespace's topic id and a shard number.
 type QueueShardKey = (TopicId, u32);
@@ -56,13 +56,13 @@ type QueueShardKey = (TopicId, u32);
 pub(crate) struct NodeQueues {
     topics: NodeTopics,
     hosts: Arc<ServiceHosts<QueueShard>>,
-    headroom: Arc<QueueDiskReserve>,
+    disk_reserve: Arc<QueueDiskReserve>,
     /// The replication factor of new namespaces, if there are enough nodes.
     replication_factor: u32,
     /// A cache of messages that were read ahead from the log.
-    ahead: Arc<Mutex<RecentMessageCache>>,
+    read_ahead_cache: Arc<Mutex<RecentMessageCache>>,
     /// Notified when a worker finishes a message with a result, which must then be appended to its target topic.
-    results_wanted: Arc<Notify>,
+    results_pending: Arc<Notify>,
     metrics: Arc<QueueMetrics>,
 }
 
@@ -93,10 +93,10 @@ impl NodeQueues {
         Self {
             topics,
             hosts,
-            headroom,
+            disk_reserve: headroom,
             replication_factor: replication_default.max(INTERNAL_REPLICATION_MIN),
-            ahead: Arc::default(),
-            results_wanted: Arc::default(),
+            read_ahead_cache: Arc::default(),
+            results_pending: Arc::default(),
             metrics,
         }
     }
@@ -110,10 +110,10 @@ impl NodeQueues {
         logger: Logger,
     ) -> QueueResultsTask {
         let hosts = Arc::clone(&self.hosts);
-        let wanted = Arc::clone(&self.results_wanted);
+        let wanted = Arc::clone(&self.results_pending);
         let failures = Arc::clone(&metrics.failures);
         let control = Arc::clone(&self.topics.groups.view.control);
-        QueueResultsTask { hosts, route, control, wanted, failures, clock, logger }
+        QueueResultsTask { hosts, route, control, results_pending: wanted, failures, clock, logger }
     }
 
     /// Starts the task that runs the queue namespaces, as a child of `root`. The namespaces run on a shard thread, like
@@ -209,14 +209,14 @@ impl NodeQueues {
     ) -> Result<Namespace, QueueError> {
         until_complete(self.topics.control()).await;
         if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
-            let advice = ServiceTopicError::TooEarly;
+            let advice = ServiceTopicError::UpgradeRequired;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
         }
         let created =
             self.hosts.create_topic(name.clone(), shards, self.replication_factor, by).await;
         created.map_err(|error| match error {
             ServiceTopicError::NameTaken => QueueError::NameTaken,
-            ServiceTopicError::TooEarly => {
+            ServiceTopicError::UpgradeRequired => {
                 QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
             }
             ServiceTopicError::Refused(error) => namespace_change_error(error),
@@ -230,7 +230,7 @@ impl NodeQueues {
         for shard in 0..namespace.shards.active {
             let group = GroupId::partition_of(TopicId(namespace.id), shard);
             let mut wait = LeaderWait::new(&self.topics);
-            while self.leader_elsewhere(&namespace, shard).is_none()
+            while self.remote_leader(&namespace, shard).is_none()
                 && self.queues(&namespace, shard).await.is_err()
             {
                 wait.next_attempt(Some(group)).await;
@@ -276,7 +276,7 @@ impl QueueApi for NodeQueues {
     ) -> QueueFuture<Namespace> {
         let queues = self.clone();
         Box::pin(async move {
-            let created = tokio::time::timeout(CREATION_MAX, queues.create(name, shards, by));
+            let created = tokio::time::timeout(CREATION_TIMEOUT, queues.create(name, shards, by));
             created.await.unwrap_or(Err(QueueError::Busy))
         })
     }
@@ -297,7 +297,7 @@ impl QueueApi for NodeQueues {
                 .await
                 .map_err(namespace_change_error)?;
             let started =
-                tokio::time::timeout(CREATION_MAX, queues.wait_until_started(&name)).await;
+                tokio::time::timeout(CREATION_TIMEOUT, queues.wait_until_started(&name)).await;
             started.unwrap_or_else(|_| queues.namespace(name.as_str()))
         })
     }
@@ -326,13 +326,13 @@ impl QueueApi for NodeQueues {
         self.hosts.is_catalogue_current().then(all).ok_or(QueueError::NotKnownYet)
     }
 
-    fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
+    fn namespace(&self, requested_name: &str) -> Result<Namespace, QueueError> {
         // Check whether the catalogue is current before reading it. In the other order, it could catch up in between,
         // and a namespace that is missing from the stale copy would be reported as unknown.
         let knows_all = self.hosts.is_catalogue_current();
         let catalogue = self.topics.control().catalogue();
-        let named = catalogue.topics.get_key_value(asked).and_then(namespace);
-        match named.or_else(|| namespace_by_number(&catalogue, asked.parse().ok()?)) {
+        let named = catalogue.topics.get_key_value(requested_name).and_then(namespace);
+        match named.or_else(|| namespace_by_number(&catalogue, requested_name.parse().ok()?)) {
             Some(namespace) => Ok(namespace),
             None if knows_all => Err(QueueError::UnknownNamespace),
             None => Err(QueueError::NotKnownYet),
@@ -346,7 +346,7 @@ impl QueueApi for NodeQueues {
         Some(namespace)
     }
 
-    fn target(&self, topic: &str) -> Option<(u32, u32)> {
+    fn result_topic(&self, topic: &str) -> Option<(u32, u32)> {
         let catalogue = self.topics.control().catalogue();
         let topic = catalogue.topics.get(topic).filter(|topic| topic.internal().is_none())?;
         Some((topic.id.0, topic.partitions.len() as u32))
@@ -356,11 +356,17 @@ impl QueueApi for NodeQueues {
         self.topics.name_of(leader.node)
     }
 
-    fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration) {
+    fn record_preview_delay(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        is_late: bool,
+        now: Duration,
+    ) {
         self.metrics.slow_shards.record_response(&namespace.name, shard, is_late, now);
     }
 
-    fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
+    fn remote_leader(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
         let leader = self.topics.leader(namespace.name.as_str(), shard)?;
         let is_elsewhere = Some(leader.node) != self.topics.control().node();
         Some(leader).filter(|leader| is_elsewhere && !leader.rpc_addr.is_empty())
@@ -385,7 +391,7 @@ impl QueueApi for NodeQueues {
             if !accepts {
                 return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
             }
-            queues.headroom.admit(&messages).await?;
+            queues.disk_reserve.admit(&messages).await?;
             match queues
                 .call_shard(at, QueueShardRequest::Enqueue(messages, shards.generation))
                 .await?
@@ -408,12 +414,12 @@ impl QueueApi for NodeQueues {
         let generation = namespace.shards.generation;
         Box::pin(async move {
             let waits = !dequeue.wait.is_zero();
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = queues.call_shard(at, QueueShardRequest::Dequeue(dequeue)) => answer?,
+                response = queues.call_shard(at, QueueShardRequest::Dequeue(dequeue)) => response?,
                 () = queues.wait_until_resized(&name, generation), if waits => return Ok(Vec::new()),
             };
-            match answer {
+            match response {
                 QueueShardResponse::Leased(leased) => {
                     queues.load_deliveries(at, leased, true).await
                 }
@@ -422,17 +428,17 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn offer(
+    fn preview_deliveries(
         &self,
         namespace: &Namespace,
         shard: u32,
-        look: DeliveryPreviewRequest,
+        preview: DeliveryPreviewRequest,
     ) -> QueueFuture<ShardDeliveryPreview> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
-            match queues.call_shard(at, QueueShardRequest::Look(look)).await? {
-                QueueShardResponse::Offered(offer) => Ok(offer),
+            match queues.call_shard(at, QueueShardRequest::Preview(preview)).await? {
+                QueueShardResponse::Previewed(offer) => Ok(offer),
                 _ => Err(QueueError::Busy),
             }
         })
@@ -470,7 +476,7 @@ impl QueueApi for NodeQueues {
             match queues.call_shard(at, QueueShardRequest::Settle(messages)).await? {
                 QueueShardResponse::Settled(settled) => {
                     if has_results {
-                        queues.results_wanted.notify_one();
+                        queues.results_pending.notify_one();
                     }
                     settled
                 }

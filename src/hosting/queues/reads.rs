@@ -43,7 +43,7 @@ impl NodeQueues {
 
     /// Reads a message from the log, and caches the messages that follow it, because they are usually delivered next.
     async fn read_stored_message(&self, at: QueueShardKey, id: Xid) -> Option<Bytes> {
-        let ahead = || self.ahead.lock();
+        let ahead = || self.read_ahead_cache.lock();
         let found = ahead().take(id);
         if found.is_some() {
             return found;

@@ -32,17 +32,17 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The interval at which a leader checks for results left by an earlier leader, and retries failed appends.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for appending a result to its partition. After a timeout, it is resent with the same sequence number.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent requests that result appenders send to queue shards. The limit leaves room for
 /// client requests, which use the same mailboxes.
-const ASKING_MAX: usize = 1_000;
+const SHARD_REQUESTS_MAX: usize = 1_000;
 /// A salt for deriving the producer ids of queue results. It avoids collisions with other values that are derived from
 /// the same small seeds.
-const PRODUCERS: u64 = 0x7175_6575_6500_0000;
+const PRODUCER_ID_SALT: u64 = 0x7175_6575_6500_0000;
 /// The first cluster protocol in which the work queue may start a new producer epoch at a non-zero sequence number.
-const FIRST_NUMBER_SINCE: u32 = 7;
+const ANY_FIRST_SEQUENCE_SINCE_PROTOCOL: u32 = 7;
 /// The error reported when results need a new producer epoch, but the cluster's protocol is too old to allow that.
 const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's \
      protocol to allow that: upgrade all nodes, then run `duramen cluster finish-upgrade`";
@@ -53,7 +53,7 @@ pub(crate) struct QueueResultsTask {
     pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
     /// Notified when a message is finished with a result.
-    pub wanted: Arc<Notify>,
+    pub results_pending: Arc<Notify>,
     pub failures: Arc<ResultAppendFailures>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
@@ -63,7 +63,7 @@ pub(crate) struct QueueResultsTask {
 struct QueueResultAppender {
     results: QueueResultsTask,
     host: ServiceHandle<QueueShard>,
-    asking: Arc<Semaphore>,
+    request_permits: Arc<Semaphore>,
     shard: u32,
     target: ResultPartition,
 }
@@ -72,20 +72,20 @@ struct QueueResultAppender {
 #[derive(Debug, thiserror::Error)]
 enum ResultAppendError {
     #[error("its topic was deleted")]
-    Deleted,
+    TopicDeleted,
     #[error("this node does not know its topic yet")]
-    NotKnownYet,
+    TopicNotKnownYet,
     #[error("it is too large for a record")]
     TooLarge,
     #[error(transparent)]
-    NotTaken(#[from] RouteAppendError),
+    Append(#[from] RouteAppendError),
 }
 
 impl ResultAppendError {
     fn is_invalid_timestamp(&self) -> bool {
         matches!(
             self,
-            Self::NotTaken(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. }))
+            Self::Append(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. }))
         )
     }
 
@@ -93,12 +93,12 @@ impl ResultAppendError {
     fn cause(&self) -> Option<ResultRejectionCause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
-            Self::Deleted => Some(ResultRejectionCause::Deleted),
+            Self::TopicDeleted => Some(ResultRejectionCause::Deleted),
             Self::TooLarge => Some(ResultRejectionCause::Rejected),
-            Self::NotTaken(RouteAppendError::Produce(AppendError::Transaction { .. })) => {
+            Self::Append(RouteAppendError::Produce(AppendError::Transaction { .. })) => {
                 Some(ResultRejectionCause::Rejected)
             }
-            Self::NotTaken(RouteAppendError::Produce(AppendError::Other(error))) => match error {
+            Self::Append(RouteAppendError::Produce(AppendError::Other(error))) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => {
                     Some(ResultRejectionCause::Rejected)
                 }
@@ -106,7 +106,7 @@ impl ResultAppendError {
                 Sequence { .. } => Some(ResultRejectionCause::OutOfSequence),
                 _ => None,
             },
-            Self::NotKnownYet | Self::NotTaken(_) => None,
+            Self::TopicNotKnownYet | Self::Append(_) => None,
         }
     }
 }
@@ -116,21 +116,23 @@ impl QueueResultsTask {
     pub async fn run(self) {
         let mut tasks = JoinSet::new();
         let mut running = HashSet::new();
-        let asking = Arc::new(Semaphore::new(ASKING_MAX));
+        let request_permits = Arc::new(Semaphore::new(SHARD_REQUESTS_MAX));
         loop {
             let hosts = self.hosts.all();
-            let answers =
+            let responses =
                 join_all(hosts.iter().map(|host| host.request(QueueShardRequest::Targets))).await;
-            for (host, answer) in hosts.into_iter().zip(answers) {
+            for (host, response) in hosts.into_iter().zip(responses) {
                 // An error means that another node leads the shard.
-                let Ok(QueueShardResponse::Targets(shard, targets)) = answer else { continue };
+                let Ok(QueueShardResponse::Targets(shard, targets)) = response else { continue };
                 for target in targets.into_iter().filter(|target| running.insert((shard, *target)))
                 {
                     let results = self.clone();
                     let host = host.clone();
-                    let asking = Arc::clone(&asking);
+                    let request_permits = Arc::clone(&request_permits);
                     tasks.spawn(async move {
-                        QueueResultAppender { results, host, asking, shard, target }.run().await;
+                        QueueResultAppender { results, host, request_permits, shard, target }
+                            .run()
+                            .await;
                         (shard, target)
                     });
                 }
@@ -138,8 +140,8 @@ impl QueueResultsTask {
             let first = tokio::select! {
                 // Look for results again when an appender exits, because it may have missed one that arrived just then.
                 Some(ended) = tasks.join_next() => Some(ended),
-                () = self.wanted.notified() => None,
-                () = sleep(LOOK_INTERVAL) => None,
+                () = self.results_pending.notified() => None,
+                () = sleep(POLL_INTERVAL) => None,
             };
             for ended in first.into_iter().chain(std::iter::from_fn(|| tasks.try_join_next())) {
                 match ended {
@@ -162,9 +164,9 @@ impl QueueResultAppender {
         let mut is_renumbered = false;
         loop {
             let next = self.advance(std::mem::take(&mut appended), refused.take()).await;
-            let Some(next) = next else { return sleep(LOOK_INTERVAL).await };
+            let Some(next) = next else { return sleep(POLL_INTERVAL).await };
             let Some(first) = next.first() else { return };
-            let began = clock.monotonic();
+            let started_at = clock.monotonic();
             let error = match self.append_some(&next).await {
                 Ok(count) => {
                     appended = next[..count].iter().map(|outgoing| outgoing.id.xid).collect();
@@ -192,14 +194,14 @@ impl QueueResultAppender {
                 if renumbers && !self.is_upgraded() {
                     error = NOT_UPGRADED.into();
                 }
-                let begin = || failures.begin((self.shard, self.target), began);
+                let begin = || failures.begin((self.shard, self.target), started_at);
                 series.get_or_insert_with(begin).add(
                     self.partition(),
                     error,
                     clock.monotonic(),
                     logger,
                 );
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             is_renumbered = renumbers;
             refused = cause.map(|cause| RejectedJobResult {
@@ -217,9 +219,10 @@ impl QueueResultAppender {
         appended: Vec<Xid>,
         refused: Option<RejectedJobResult>,
     ) -> Option<Vec<OutgoingJobResult>> {
-        let _permit = self.asking.acquire().await.ok()?;
+        let _permit = self.request_permits.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
-        let progress = OutboxProgress { target: self.target, appended, refused, is_upgraded };
+        let progress =
+            OutboxProgress { target: self.target, appended, rejected: refused, is_upgraded };
         match self.host.request(QueueShardRequest::Appended(progress)).await {
             Ok(QueueShardResponse::Outgoing(next)) => Some(next),
             _ => None,
@@ -227,7 +230,7 @@ impl QueueResultAppender {
     }
 
     fn is_upgraded(&self) -> bool {
-        self.results.control.catalogue().protocol >= FIRST_NUMBER_SINCE
+        self.results.control.catalogue().protocol >= ANY_FIRST_SEQUENCE_SINCE_PROTOCOL
     }
 
     /// Appends results in order, and returns how many were stored. An error describes only the first result. The
@@ -263,14 +266,14 @@ impl QueueResultAppender {
         let mut pending = Vec::new();
         for outgoing in next {
             match self.begin(&topic, outgoing) {
-                Ok(ack) => pending.push(timeout(ANSWER_MAX, ack.outcome())),
+                Ok(ack) => pending.push(timeout(RESPONSE_TIMEOUT, ack.outcome())),
                 Err(error) if pending.is_empty() => return Err(error),
                 Err(_) => break,
             }
         }
         let mut stored = 0;
-        for answer in join_all(pending).await {
-            match answer.unwrap_or(Err(AppendError::Other(ProduceError::Deadline))) {
+        for response in join_all(pending).await {
+            match response.unwrap_or(Err(AppendError::Other(ProduceError::Deadline))) {
                 Ok(_) => stored += 1,
                 Err(error) if stored == 0 => return Err(RouteAppendError::from(error).into()),
                 Err(_) => break,
@@ -286,7 +289,7 @@ impl QueueResultAppender {
     ) -> Result<PendingAck, ResultAppendError> {
         let OutgoingJobResult { id, produce, at, sequence, .. } = outgoing;
         let (number, epoch) = outgoing.producer();
-        let seed = PRODUCERS ^ u64::from(id.shard) ^ (u64::from(number) << 32);
+        let seed = PRODUCER_ID_SALT ^ u64::from(id.shard) ^ (u64::from(number) << 32);
         let producer = (Chance::new(seed).next_u64() >> 1) as i64;
         let mut batch = BatchBuilder::new().with_producer(producer, epoch, *sequence);
         let record = Record {
@@ -302,7 +305,7 @@ impl QueueResultAppender {
     }
 
     fn topic(&self) -> Result<TopicName, ResultAppendError> {
-        topic_with_number(&self.results.control.catalogue(), self.target.0)
+        topic_with_id(&self.results.control.catalogue(), self.target.0)
     }
 
     /// Returns a human-readable name of the target partition.
@@ -315,12 +318,12 @@ impl QueueResultAppender {
     }
 }
 
-fn topic_with_number(catalogue: &Catalogue, number: u32) -> Result<TopicName, ResultAppendError> {
+fn topic_with_id(catalogue: &Catalogue, number: u32) -> Result<TopicName, ResultAppendError> {
     match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
         Some((name, _)) => Ok(name.clone()),
         // Topic ids are assigned in order and never reused, so a missing id up to `last_topic` has been deleted.
-        None if number <= catalogue.last_topic => Err(ResultAppendError::Deleted),
-        None => Err(ResultAppendError::NotKnownYet),
+        None if number <= catalogue.last_topic => Err(ResultAppendError::TopicDeleted),
+        None => Err(ResultAppendError::TopicNotKnownYet),
     }
 }
 
@@ -331,7 +334,7 @@ mod tests {
     #[test]
     fn results_are_not_dropped_for_a_topic_that_is_newer_than_the_catalogue() {
         let catalogue = Catalogue { last_topic: 6, ..Catalogue::default() };
-        assert!(matches!(topic_with_number(&catalogue, 6), Err(ResultAppendError::Deleted)));
-        assert!(matches!(topic_with_number(&catalogue, 7), Err(ResultAppendError::NotKnownYet)));
+        assert!(matches!(topic_with_id(&catalogue, 6), Err(ResultAppendError::TopicDeleted)));
+        assert!(matches!(topic_with_id(&catalogue, 7), Err(ResultAppendError::TopicNotKnownYet)));
     }
 }

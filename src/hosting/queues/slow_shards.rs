@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The time for which a queue shard counts as slow after a late response. Busy workers poll a slow shard several times
 /// within this period.
-const REMEMBERED: Duration = Duration::from_secs(30);
+const SLOW_PERIOD: Duration = Duration::from_secs(30);
 
 /// The monotonic time at which each shard was last late, by namespace and shard number.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl SlowQueueShards {
     /// Returns a symptom for each shard that was late recently, and forgets the others.
     pub fn symptoms(&self, now: Duration) -> Vec<Symptom> {
         let mut shards = self.0.lock();
-        shards.retain(|_, late_at| now.saturating_sub(*late_at) < REMEMBERED);
+        shards.retain(|_, late_at| now.saturating_sub(*late_at) < SLOW_PERIOD);
         let symptoms = shards.keys().map(|(namespace, shard)| Symptom {
             kind: &SLOW_QUEUE_SHARD,
             part: Part::Partition(format!("{namespace}/{shard}")),

@@ -92,7 +92,7 @@ impl ColdStore {
     /// # Errors
     /// [`LogError::WriteFailed`], [`LogError::ReadFailed`].
     pub fn discard_copies(&self, wanted: &ColdList) -> Result<(), LogError> {
-        let _changing = self.changing.lock();
+        let _changing = self.directory_lock.lock();
         let disk = self.disk.as_ref();
         let view = self.view();
         let kept: Vec<String> =
@@ -156,7 +156,7 @@ impl Incoming {
             remove(disk, &self.path)?;
             return Err(error);
         }
-        let _changing = self.store.changing.lock();
+        let _changing = self.store.directory_lock.lock();
         self.store.rename_into_place(&self.path, &self.file)
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub(super) const NAME: &str = "cold";
 /// The name of the file in which a Raft snapshot's list of cold files waits until the log is reset to that snapshot.
-pub(in crate::log) const AHEAD: &str = "cold.ahead";
+pub(in crate::log) const PENDING_LIST_NAME: &str = "cold.ahead";
 const MAGIC: [u8; 4] = *b"DCLS";
 const VERSION: u32 = 1;
 /// The maximum length of `tombstone_times`.
@@ -36,7 +36,7 @@ pub struct ColdList {
     /// The time at which a compaction run last changed the list.
     pub compacted_at: Option<Timestamp>,
     /// Tombstones below this offset have expired. An expired tombstone is still kept if it is the last record.
-    pub(in crate::log) expired: Offset,
+    pub(in crate::log) expired_before: Offset,
     /// The times from which the retention of unexpired tombstones counts. A pair `(offset, time)` means that compaction
     /// had processed all tombstones below `offset` by `time`. The pairs are sorted by offset.
     pub(in crate::log) tombstone_times: Vec<(Offset, Timestamp)>,
@@ -82,7 +82,7 @@ impl ColdList {
     /// Encodes the list for the file `cold` and for a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for offset in [self.start, self.end, self.compacted, self.expired] {
+        for offset in [self.start, self.end, self.compacted, self.expired_before] {
             bytes.put_u64(offset.0);
         }
         bytes.put_u64(self.reclaimed_bytes);
@@ -123,7 +123,7 @@ impl ColdList {
             reclaimed_bytes,
             removed_records,
             compacted_at,
-            expired,
+            expired_before: expired,
             tombstone_times: times.chunks_exact(16).map(pair).collect(),
         };
         list.is_ordered().then_some(list).ok_or("the offsets of the list are out of order")
@@ -132,12 +132,14 @@ impl ColdList {
     pub(super) fn is_ordered(&self) -> bool {
         let times = &self.tombstone_times;
         [self.start, self.compacted, self.end, Offset(NUMBER_MAX)].is_sorted()
-            && self.expired <= self.compacted
+            && self.expired_before <= self.compacted
             && self.files.iter().all(|file| self.start < file.end && file.end <= self.end)
             && self.files.is_sorted_by(|one, next| one.end <= next.base)
             && times.len() <= TOMBSTONE_TIMES_MAX
             && times.is_sorted_by(|one, next| one.0 < next.0)
-            && times.iter().all(|(offset, _)| self.expired < *offset && *offset <= self.compacted)
+            && times
+                .iter()
+                .all(|(offset, _)| self.expired_before < *offset && *offset <= self.compacted)
     }
 
     /// Advances the start offset to `offset`, and drops the files that lie entirely below it from the list. The end
@@ -170,7 +172,7 @@ impl ColdList {
     /// Returns the offset below which tombstones have been kept for `retention`.
     pub(in crate::log) fn expiring(&self, retention: Duration, now: Timestamp) -> Offset {
         let old = self.tombstone_times.iter().take_while(|(_, at)| is_older(*at, retention, now));
-        old.last().map_or(self.expired, |(offset, _)| *offset)
+        old.last().map_or(self.expired_before, |(offset, _)| *offset)
     }
 
     /// Returns the offset below which this replica no longer needs any replica to keep tombstones. This replica removed
@@ -196,7 +198,7 @@ impl ColdList {
 
     /// Records that the tombstones below `offset` were removed.
     pub(in crate::log) fn expire_before(&mut self, offset: Offset) {
-        self.expired = self.expired.max(offset);
+        self.expired_before = self.expired_before.max(offset);
         self.tombstone_times.retain(|(below, _)| *below > offset);
     }
 
@@ -217,7 +219,7 @@ pub(in crate::log) fn install_snapshot_list(
     disk: &dyn Disk,
     directory: &Path,
 ) -> Result<(), LogError> {
-    let ahead = directory.join(AHEAD);
+    let ahead = directory.join(PENDING_LIST_NAME);
     match disk.exists(&ahead) {
         Ok(true) => disk.rename(&ahead, &directory.join(NAME)),
         other => other.map(drop),

@@ -22,13 +22,13 @@ pub use copy::Incoming;
 pub use encoder::ColdEncoder;
 pub use file::ColdFile;
 pub use list::ColdList;
-pub use ranges::{ColdIndex, ColdPart};
+pub use ranges::{ColdBlockRange, ColdIndex};
 pub use reader::ColdReader;
 pub use store::{Change, ColdStore};
 pub use view::{ColdView, first_since};
 
 pub(crate) use list::is_older;
-pub(super) use list::{AHEAD, install_snapshot_list};
+pub(super) use list::{PENDING_LIST_NAME, install_snapshot_list};
 pub(super) use writer::{ColdFileWriter, ColdWriterLimits, UnlistedColdFile};
 
 use super::LogError;

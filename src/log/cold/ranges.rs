@@ -21,7 +21,7 @@ pub struct ColdIndex {
 
 /// Neighbouring blocks, which are fetched together.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ColdPart {
+pub struct ColdBlockRange {
     /// The byte range of the blocks in the file.
     pub bytes: Range<u64>,
     /// The offsets that the blocks cover.
@@ -79,7 +79,7 @@ impl ColdIndex {
 
     /// Returns the blocks to fetch in order to read `offset`. The file is divided into sections of `part_bytes`, and
     /// all blocks that begin in the same section are fetched together.
-    pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdPart {
+    pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdBlockRange {
         let all = &self.blocks;
         let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
         let number = |block: &ColdBlockEntry| block.position_bytes / part_bytes;
@@ -89,11 +89,11 @@ impl ColdIndex {
         let from = first.checked_sub(1).map_or(self.file.base, |before| all[before].next);
         let until = if end == all.len() { self.file.end } else { all[end - 1].next };
         let bytes = all[first].position_bytes..all[end - 1].end_bytes();
-        ColdPart { bytes, offsets: from..until, blocks: first..end }
+        ColdBlockRange { bytes, offsets: from..until, blocks: first..end }
     }
 
     /// Returns a reader for the fetched bytes of a part. It verifies checksums just as the reader of a local file does.
-    pub fn reader(&self, part: &ColdPart, bytes: Bytes) -> ColdReader {
+    pub fn reader(&self, part: &ColdBlockRange, bytes: Bytes) -> ColdReader {
         let blocks = self.blocks[part.blocks.clone()].to_vec();
         ColdReader::in_memory(self.path.clone(), self.file, blocks, part.bytes.start, bytes)
     }

@@ -2,7 +2,7 @@
 
 use super::copy::PARTIAL;
 use super::file::EXTENSION;
-use super::list::{AHEAD, NAME, names};
+use super::list::{NAME, PENDING_LIST_NAME, names};
 use super::open_files::ColdFileHandle;
 use super::writer::TEMPORARY;
 use super::{
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The maximum number of times that a read is retried because its file was replaced.
-const REPEATS_MAX: u32 = 8;
+const READ_RETRIES_MAX: u32 = 8;
 
 /// The cold files of one replica. Any thread may read. [`ColdStore::switch`], [`ColdStore::save_ahead`]
 /// and [`ColdStore::reload`] may be called only by the thread that owns the log.
@@ -29,7 +29,7 @@ pub struct ColdStore {
     pub(super) space: Arc<SpaceAccount>,
     view: ArcSwap<ColdView>,
     /// A lock that is held while file names in the directory change. Readers never take it.
-    pub(super) changing: Mutex<()>,
+    pub(super) directory_lock: Mutex<()>,
 }
 
 /// A new list of cold files that is not applied yet, with the file that it adds. Dropping the change removes that file.
@@ -70,7 +70,7 @@ impl ColdStore {
             ArcSwap::from_pointee(ColdView { disk: disk.clone(), list, files, generation: 0 });
         let space = Arc::new(SpaceAccount::new(Arc::clone(&disk), directory, 0));
         let directory = directory.to_owned();
-        let store = Self { disk, directory, space, view, changing: Mutex::new(()) };
+        let store = Self { disk, directory, space, view, directory_lock: Mutex::new(()) };
         store.reload()?;
         Ok(store)
     }
@@ -117,7 +117,7 @@ impl ColdStore {
     /// # Errors
     /// After [`LogError::DiskFull`], nothing has changed. After other errors, a restart finds the old or the new list.
     pub fn switch(&self, change: Change, log_start: Offset) -> Result<bool, LogError> {
-        let _changing = self.changing.lock();
+        let _guard = self.directory_lock.lock();
         let disk = self.disk.as_ref();
         let old = self.view();
         let Change { generation, list, added } = change;
@@ -153,12 +153,12 @@ impl ColdStore {
     /// [`LogError::FileMissing`] if a listed file has not been copied to this replica, and the errors of
     /// [`crate::log::stable::write`]. After an error, the log must not be reset.
     pub fn save_ahead(&self, list: &ColdList) -> Result<(), LogError> {
-        let _changing = self.changing.lock();
+        let _guard = self.directory_lock.lock();
         self.check_present(list)?;
-        if *list == ColdList::default() && !self.exists(NAME)? && !self.exists(AHEAD)? {
+        if *list == ColdList::default() && !self.exists(NAME)? && !self.exists(PENDING_LIST_NAME)? {
             return Ok(());
         }
-        list.write(self.disk.as_ref(), &self.directory.join(AHEAD))
+        list.write(self.disk.as_ref(), &self.directory.join(PENDING_LIST_NAME))
     }
 
     /// Reloads the list of cold files after a reset of the log, and removes all unlisted files. Blocks on disk I/O.
@@ -166,7 +166,7 @@ impl ColdStore {
     /// # Errors
     /// As [`ColdStore::open`].
     pub fn reload(&self) -> Result<(), LogError> {
-        let _changing = self.changing.lock();
+        let _guard = self.directory_lock.lock();
         let disk = self.disk.as_ref();
         let list = ColdList::load(disk, &self.directory)?;
         self.check_present(&list)?;
@@ -175,7 +175,9 @@ impl ColdStore {
         unlisted.retain(|name| {
             let whole = [TEMPORARY, PARTIAL].iter().find_map(|ending| name.strip_suffix(ending));
             match whole {
-                Some(whole) => whole.ends_with(EXTENSION) || whole == NAME || whole == AHEAD,
+                Some(whole) => {
+                    whole.ends_with(EXTENSION) || whole == NAME || whole == PENDING_LIST_NAME
+                }
                 None => ColdFile::is_name(name) && listed.binary_search(name).is_err(),
             }
         });
@@ -193,7 +195,7 @@ impl ColdStore {
         ColdFileWriter::new(self, base, shape)
     }
 
-    /// Durably renames a complete, synced file to its final name. The caller holds `changing`.
+    /// Durably renames a complete, synced file to its final name. The caller holds `directory_lock`.
     pub(super) fn rename_into_place(&self, from: &Path, file: &ColdFile) -> Result<(), LogError> {
         // Create the list file before the first cold file appears. Startup can then treat cold files without a list
         // as damage, and never mistakes them for leftovers to remove.
@@ -237,7 +239,7 @@ impl ColdStore {
     }
 
     fn with_view<T>(&self, read: &dyn Fn(&ColdView) -> Result<T, LogError>) -> Result<T, LogError> {
-        for _ in 0..REPEATS_MAX {
+        for _ in 0..READ_RETRIES_MAX {
             let view = self.view();
             match read(&view) {
                 Err(LogError::FileMissing { .. }) if self.view().generation != view.generation => {}

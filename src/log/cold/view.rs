@@ -3,7 +3,7 @@
 use super::open_files::ColdFileHandle;
 use super::reader::{STEP_BYTES, hole};
 use super::{Change, ColdList, is_older};
-use crate::log::batch::{self, Unpacked};
+use crate::log::batch::{self, DecompressedBatch};
 use crate::log::disk::Disk;
 use crate::log::{LogError, ReadMode, ReadOutcome};
 use bytes::Bytes;
@@ -207,7 +207,7 @@ pub fn first_since(
             continue;
         }
         let mut found = None;
-        let unpacked = Unpacked::new(&header, &bytes).map_err(undecodable)?;
+        let unpacked = DecompressedBatch::new(&header, &bytes).map_err(undecodable)?;
         let walked = unpacked.each(&mut |record| {
             let is_match = record.timestamp >= at && record.offset >= from;
             found = found.or(is_match.then_some(record.offset));

@@ -25,7 +25,7 @@ const WRITE_BYTES: usize = 256 << 10;
 
 /// A counter that makes temporary names unique, so that a cancelled compaction run cannot remove the file of its
 /// successor.
-static STARTED: AtomicU64 = AtomicU64::new(0);
+static NEXT_FILE_ID: AtomicU64 = AtomicU64::new(0);
 
 /// The size limits of a writer.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +60,7 @@ pub(in crate::log) struct ColdFileWriter {
     temporary: TemporaryColdFile,
     /// The open file, which is created by the first write.
     handle: Option<Arc<dyn DiskFile>>,
-    shape: ColdWriterLimits,
+    limits: ColdWriterLimits,
     space: Arc<SpaceAccount>,
     base: Offset,
     /// The offset after the last record.
@@ -80,14 +80,14 @@ pub(in crate::log) struct ColdFileWriter {
 
 impl ColdFileWriter {
     /// Starts a file that covers the offsets from `base` on. Does not touch the disk.
-    pub fn new(store: &ColdStore, base: Offset, shape: ColdWriterLimits) -> Self {
+    pub fn new(store: &ColdStore, base: Offset, limits: ColdWriterLimits) -> Self {
         let ColdStore { disk, directory, space, .. } = store;
-        let number = STARTED.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_FILE_ID.fetch_add(1, Ordering::Relaxed);
         let path = directory.join(format!("{:020}-{number}{EXTENSION}{TEMPORARY}", base.0));
         Self {
             temporary: TemporaryColdFile { disk: Arc::clone(disk), path },
             handle: None,
-            shape,
+            limits,
             space: Arc::clone(space),
             base,
             next: base,
@@ -137,10 +137,10 @@ impl ColdFileWriter {
     /// [`ColdFileWriter::write_if_due`] afterwards.
     pub fn push_row(&mut self, timestamp: Timestamp, value: &[u8], has_append_time: bool) {
         let rows = self.rows.unwrap_or_else(|| {
-            let one =
+            let single_row =
                 FixedRowLayout { record_bytes: value.len() as u32, per_block: 1, has_append_time };
-            let per_block = self.block_bytes(ROW_BLOCK_BYTES) / one.row_bytes();
-            FixedRowLayout { per_block: per_block.max(1) as u32, ..one }
+            let per_block = self.block_bytes(ROW_BLOCK_BYTES) / single_row.row_bytes();
+            FixedRowLayout { per_block: per_block.max(1) as u32, ..single_row }
         });
         assert_eq!(value.len(), rows.record_bytes as usize, "rows have one length");
         self.rows = Some(rows);
@@ -198,7 +198,7 @@ impl ColdFileWriter {
     }
 
     fn block_bytes(&self, most: u64) -> u64 {
-        most.min(self.shape.file_bytes_max / 8)
+        most.min(self.limits.file_bytes_max / 8)
     }
 
     fn close_block(&mut self) {
@@ -231,7 +231,7 @@ impl ColdFileWriter {
         let TemporaryColdFile { disk, path } = &self.temporary;
         let disk = disk.as_ref();
         let bytes = self.block_at as u64;
-        let _claim = self.space.claim_above(bytes, self.shape.reserve_free_bytes)?;
+        let _claim = self.space.claim_above(bytes, self.limits.reserve_free_bytes)?;
         let failed = |source| write_error(disk, path, bytes, source);
         let handle = match &self.handle {
             Some(handle) => handle,

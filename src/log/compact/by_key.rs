@@ -6,7 +6,7 @@ use super::key_map::KeyMap;
 use super::pass::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use crate::log::LogError;
-use crate::log::batch::{BatchHeader, RawRecord, Unpacked};
+use crate::log::batch::{BatchHeader, DecompressedBatch, RawRecord};
 use crate::log::cold::{ColdFile, ColdList, ColdStore};
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
@@ -17,12 +17,12 @@ pub(super) struct KeyCompactionRound {
     /// The offsets of the records whose keys are in the key map.
     dirty: Range<Offset>,
     /// Tombstones below this offset are removed.
-    expiring: Offset,
+    expire_before: Offset,
     /// The end offset of the cold files after this round. The record or transaction marker just before it is always
     /// kept, so that consumers reach the end.
     end: Offset,
     /// The offset below which everything has been rewritten.
-    done: Offset,
+    rewritten_until: Offset,
 }
 
 /// The outcome of compacting a batch.
@@ -56,13 +56,19 @@ impl KeyCompactionRound {
             if !map.admit(header) {
                 return Ok(false);
             }
-            let unpacked = Unpacked::new(header, batch);
+            let unpacked = DecompressedBatch::new(header, batch);
             let mapped = unpacked.and_then(|batch| map.insert(&batch));
             mapped.map(|()| true).map_err(undecodable(header.base_offset))
         })?;
         let expiring =
-            list.expiring(rules.tombstone_retention, now).min(kept_from.max(list.expired));
-        Ok(Self { map, dirty: from..upto, expiring, end: upto.max(list.end), done: list.start })
+            list.expiring(rules.tombstone_retention, now).min(kept_from.max(list.expired_before));
+        Ok(Self {
+            map,
+            dirty: from..upto,
+            expire_before: expiring,
+            end: upto.max(list.end),
+            rewritten_until: list.start,
+        })
     }
 
     /// Returns whether the round has no new records to compact.
@@ -92,7 +98,7 @@ impl KeyCompactionRound {
                         == BatchCompactionOutcome::Copied)
                 })?;
                 if unchanged == range.end {
-                    self.done = range.end;
+                    self.rewritten_until = range.end;
                     continue;
                 }
             }
@@ -130,7 +136,7 @@ impl KeyCompactionRound {
                 );
             }
             let added = writer.finish(end, now)?;
-            self.done = end;
+            self.rewritten_until = end;
             list.compact_to(end.min(self.dirty.end), tombstones_at);
             return Ok(Some(RewrittenOffsetRange {
                 offsets: range.start..end,
@@ -140,7 +146,7 @@ impl KeyCompactionRound {
             }));
         }
         list.compact_to(self.dirty.end, tombstones_at);
-        list.expire_before(self.expiring);
+        list.expire_before(self.expire_before);
         Ok(None)
     }
 
@@ -152,7 +158,8 @@ impl KeyCompactionRound {
         list: &'l ColdList,
         rules: &Rules,
     ) -> Option<(&'l [ColdFile], Range<Offset>)> {
-        let rest = &list.files[list.files.partition_point(|file| file.end <= self.done)..];
+        let rest =
+            &list.files[list.files.partition_point(|file| file.end <= self.rewritten_until)..];
         let mut count = 0;
         let mut bytes = 0;
         for file in rest.iter().take_while(|file| file.base < self.dirty.end) {
@@ -198,7 +205,7 @@ impl KeyCompactionRound {
         // Aborted records were not inserted into the map, so none of them is kept.
         let is_dirty = next > self.dirty.start;
         if is_dirty {
-            let fate = fate_of(self.map.count_staying(header.base_offset..next));
+            let fate = fate_of(self.map.count_kept(header.base_offset..next));
             if fate != BatchCompactionOutcome::Rebuilt {
                 return Ok(fate);
             }
@@ -206,10 +213,11 @@ impl KeyCompactionRound {
         let mut keeps = |record: &RawRecord<'_>| {
             // The batch may begin before `self.done`, where the range being rewritten starts. Drop those earlier
             // records, because the rebuilt batch could otherwise lie entirely before the range.
-            record.offset >= self.done
-                && if is_dirty { self.map.stays(record.offset) } else { self.keeps_clean(record) }
+            record.offset >= self.rewritten_until
+                && if is_dirty { self.map.is_kept(record.offset) } else { self.keeps_clean(record) }
         };
-        let staying = Unpacked::new(header, batch).and_then(|all| all.rebuild(&mut keeps, rebuilt));
+        let staying =
+            DecompressedBatch::new(header, batch).and_then(|all| all.rebuild(&mut keeps, rebuilt));
         staying.map(fate_of).map_err(undecodable(header.base_offset))
     }
 
@@ -217,7 +225,7 @@ impl KeyCompactionRound {
     /// has its key, or if it is an expired tombstone and not the last record.
     fn keeps_clean(&self, record: &RawRecord<'_>) -> bool {
         let Some(key) = record.key else { return true };
-        let has_expired = record.value.is_none() && record.offset < self.expiring;
+        let has_expired = record.value.is_none() && record.offset < self.expire_before;
         let is_last = record.offset.plus(1) == self.end;
         (is_last || !has_expired) && !self.map.contains(key)
     }

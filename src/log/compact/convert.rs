@@ -5,7 +5,7 @@ use super::pass::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use super::{Mode, Rules};
 use crate::log::LogError;
-use crate::log::batch::{BatchHeader, Unpacked};
+use crate::log::batch::{BatchHeader, DecompressedBatch};
 use crate::log::cold::ColdFileWriter;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
@@ -61,7 +61,7 @@ fn push_rows(
         return Ok(false);
     }
     let undecodable = undecodable(header.base_offset);
-    let unpacked = Unpacked::new(header, batch).map_err(undecodable)?;
+    let unpacked = DecompressedBatch::new(header, batch).map_err(undecodable)?;
     let has_append_time = unpacked.has_append_time();
     let mut fits = writer.takes_row(header.base_offset, has_append_time);
     let checked = unpacked.each(&mut |record| {

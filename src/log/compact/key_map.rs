@@ -3,7 +3,7 @@
 //! A key is identified by 128 bits of its SHA-256. A bitmap with one bit per offset says whether the record is kept, so
 //! that the dirty records are hashed only once.
 
-use crate::log::batch::{BatchError, BatchHeader, Unpacked};
+use crate::log::batch::{BatchError, BatchHeader, DecompressedBatch};
 use duramen_model::{Chance, Offset};
 use std::hint::black_box;
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub(super) struct KeyMap {
     /// An odd multiplier that spreads hashes over the slots, so that crafted keys cannot cause long probe sequences.
     salt: u64,
     origin: Offset,
-    stays: Vec<u64>,
+    kept_bitmap: Vec<u64>,
     has_tombstones: bool,
 }
 
@@ -38,7 +38,7 @@ impl KeyMap {
             keys: 0,
             salt: Chance::new(seed).next_u64() | 1,
             origin: Offset(0),
-            stays: Vec::new(),
+            kept_bitmap: Vec::new(),
             has_tombstones: false,
         }
     }
@@ -53,24 +53,24 @@ impl KeyMap {
             let span = self.span.min(offsets_max) as usize;
             let slots = slots_for(span).min(self.bytes_max / 8 * 7 / size_of::<KeyMapSlot>());
             self.slots = vec![[0; 5]; slots.max(slots_for(count))];
-            self.stays.reserve_exact(span / 64 + 1);
+            self.kept_bitmap.reserve_exact(span / 64 + 1);
             self.origin = header.base_offset;
         } else if slots_for(self.keys + count) > self.slots.len()
             || header.next_offset().0 - self.origin.0 > offsets_max
         {
             return false;
         }
-        self.stays.resize((header.next_offset().0 - self.origin.0).div_ceil(64) as usize, 0);
+        self.kept_bitmap.resize((header.next_offset().0 - self.origin.0).div_ceil(64) as usize, 0);
         true
     }
 
     /// Inserts the keys of a batch's records. `admit` must have returned true for the batch.
-    pub fn insert(&mut self, batch: &Unpacked) -> Result<(), BatchError> {
+    pub fn insert(&mut self, batch: &DecompressedBatch) -> Result<(), BatchError> {
         let mut group = [[0; 5]; GROUP_KEYS];
         let mut count = 0;
         batch.each(&mut |record| {
             let relative = (record.offset.0 - self.origin.0) as u32;
-            self.stays[relative as usize / 64] |= 1 << (relative % 64);
+            self.kept_bitmap[relative as usize / 64] |= 1 << (relative % 64);
             let Some(key) = record.key else { return };
             self.has_tombstones |= record.value.is_none();
             let [a, b, c, d] = key_hash(key);
@@ -95,16 +95,17 @@ impl KeyMap {
 
     /// Returns whether compaction keeps the record at `offset`, which it does if the record was inserted and no later
     /// record has the same key.
-    pub fn stays(&self, offset: Offset) -> bool {
+    pub fn is_kept(&self, offset: Offset) -> bool {
         let Some(relative) = offset.0.checked_sub(self.origin.0) else { return false };
-        self.stays
+        self.kept_bitmap
             .get((relative / 64) as usize)
             .is_some_and(|word| word >> (relative % 64) & 1 == 1)
     }
 
     /// Returns how many of the records at these offsets are kept.
-    pub fn count_staying(&self, offsets: Range<Offset>) -> u32 {
-        (offsets.start.0..offsets.end.0).filter(|offset| self.stays(Offset(*offset))).count() as u32
+    pub fn count_kept(&self, offsets: Range<Offset>) -> u32 {
+        (offsets.start.0..offsets.end.0).filter(|offset| self.is_kept(Offset(*offset))).count()
+            as u32
     }
 
     fn store(&mut self, group: &[KeyMapSlot]) {
@@ -113,7 +114,7 @@ impl KeyMap {
         for slot in group {
             let place = self.find_slot(&slot[..4]);
             match self.slots[place][4].checked_sub(1) {
-                Some(older) => self.stays[older as usize / 64] &= !(1 << (older % 64)),
+                Some(older) => self.kept_bitmap[older as usize / 64] &= !(1 << (older % 64)),
                 None => self.keys += 1,
             }
             self.slots[place] = *slot;

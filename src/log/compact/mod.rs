@@ -1,7 +1,7 @@
 //! Compaction moves the records of sealed segments into [`super::cold`] files, and drops the records that are no longer
 //! needed. The code is synchronous, works on a disk, and takes the time as an argument.
 //!
-//! [`Backlog`] decides whether a compaction run is due. A run, called a [`Pass`], works in steps. Each step writes at
+//! [`Backlog`] decides whether a compaction run is due. A run, called a [`CompactionRun`], works in steps. Each step writes at
 //! most one new cold file, and returns a new list of cold files for the caller to apply. The new file is unused until
 //! then, so a crash at any point leaves a valid list.
 //!
@@ -20,5 +20,5 @@ mod source;
 
 pub use backlog::{Backlog, Verdict, Wait};
 pub(crate) use key_map::key_hash;
-pub use pass::{Pass, Progress, Step};
+pub use pass::{CompactionRun, CompactionRunProgress, CompactionStepOutcome};
 pub use rules::{Mode, Rules};

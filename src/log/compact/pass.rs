@@ -13,24 +13,24 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// A compaction run, which moves the records of one replica into cold files up to an offset. Any thread may execute it.
-pub struct Pass {
+pub struct CompactionRun {
     log: Arc<LogView>,
     cold: Arc<ColdStore>,
     rules: Rules,
     until: Offset,
     /// The offset from which all tombstones are kept.
-    kept_from: Offset,
+    keep_tombstones_from: Offset,
     /// The generation and list of cold files that the next step expects to find. If it finds others, the compaction run
     /// ends as superseded.
     expected: Option<(u64, ColdList)>,
     round: Option<KeyCompactionRound>,
     rounds: u32,
-    progress: Progress,
+    progress: CompactionRunProgress,
 }
 
 /// The result of one step of a compaction run.
 #[derive(Debug)]
-pub enum Step {
+pub enum CompactionStepOutcome {
     /// Pass this change to [`ColdStore::switch`], then take the next step.
     Switch(Change),
     /// The run has reached its target offset.
@@ -44,7 +44,7 @@ pub enum Step {
 
 /// The progress of a compaction run, in bytes read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct CompactionRunProgress {
     /// The bytes read so far.
     pub done_bytes: u64,
     /// An estimate of the total bytes to read, never below `done_bytes`. It grows if the key map fills up and
@@ -63,18 +63,18 @@ pub(super) struct RewrittenOffsetRange {
 /// A new list of cold files, and the file that it adds.
 type NextColdList = Option<(ColdList, Option<UnlistedColdFile>)>;
 
-impl Pass {
+impl CompactionRun {
     /// Creates a compaction run for the records below `until`, without touching the disk. Those records must be in
     /// sealed segments and below the last stable offset, which [`super::Backlog::until`] guarantees.
     pub fn new(log: Arc<LogView>, cold: Arc<ColdStore>, rules: Rules, until: Offset) -> Self {
-        let progress = Progress::default();
-        let kept_from = Offset(u64::MAX);
+        let progress = CompactionRunProgress::default();
+        let keep_tombstones_from = Offset(u64::MAX);
         Self {
             log,
             cold,
             rules,
             until,
-            kept_from,
+            keep_tombstones_from,
             expected: None,
             round: None,
             rounds: 0,
@@ -86,15 +86,15 @@ impl Pass {
     /// that they delete.
     #[must_use]
     pub fn keeping_tombstones_from(self, offset: Offset) -> Self {
-        Self { kept_from: offset, ..self }
+        Self { keep_tombstones_from: offset, ..self }
     }
 
     /// Executes the next step of the compaction run, which writes at most one cold file. Blocks on disk I/O. Any result
-    /// other than [`Step::Switch`] ends the run, and leaves no temporary file behind.
+    /// other than [`CompactionStepOutcome::Switch`] ends the run, and leaves no temporary file behind.
     ///
     /// # Arguments
     /// - `is_aborted`: returns whether a batch belongs to an aborted transaction. It is never called for markers.
-    /// - `go_on`: called before each read. Returning false cancels the run.
+    /// - `should_continue`: called before each read. Returning false cancels the run.
     ///
     /// # Errors
     /// [`LogError::DiskFull`], and the errors of reads and writes. The replica is unchanged.
@@ -102,8 +102,8 @@ impl Pass {
         &mut self,
         now: Timestamp,
         is_aborted: &dyn Fn(&BatchHeader) -> bool,
-        go_on: &mut dyn FnMut(Progress) -> bool,
-    ) -> Result<Step, LogError> {
+        should_continue: &mut dyn FnMut(CompactionRunProgress) -> bool,
+    ) -> Result<CompactionStepOutcome, LogError> {
         let log = self.log.clone();
         let view = self.cold.view();
         let is_first = self.expected.is_none();
@@ -112,7 +112,7 @@ impl Pass {
             .as_ref()
             .is_some_and(|(generation, list)| *generation != view.generation || list != view.list())
         {
-            return Ok(Step::Superseded);
+            return Ok(CompactionStepOutcome::Superseded);
         }
         let mut list = view.list().clone();
         let log_start = log.start();
@@ -123,13 +123,13 @@ impl Pass {
                 return Err(LogError::FileDamaged { file, reason });
             }
             if !is_first {
-                return Ok(Step::Superseded);
+                return Ok(CompactionStepOutcome::Superseded);
             }
             list.remove_before(log_start);
         }
         let progress = self.progress;
         let records = LocalRecordReader { log: &log, cold: &view };
-        let mut source = CompactionBatchScanner { records, is_aborted, go_on, progress };
+        let mut source = CompactionBatchScanner { records, is_aborted, should_continue, progress };
         let next = match self.rules.mode {
             Mode::ByKey => self.next_by_key(&mut source, list, now),
             Mode::Rows { .. } | Mode::DropAborted => self.next_converted(&mut source, list, now),
@@ -139,14 +139,16 @@ impl Pass {
             Ok(Some((mut list, added))) => {
                 list.compacted_at = Some(now);
                 self.expected = Some((view.generation + 1, list.clone()));
-                Ok(Step::Switch(Change::new(&view, list, added)))
+                Ok(CompactionStepOutcome::Switch(Change::new(&view, list, added)))
             }
-            Ok(None) => Ok(Step::Finished),
-            Err(CompactionStopReason::Cancelled) => Ok(Step::Cancelled),
+            Ok(None) => Ok(CompactionStepOutcome::Finished),
+            Err(CompactionStopReason::Cancelled) => Ok(CompactionStepOutcome::Cancelled),
             Err(CompactionStopReason::Failed(LogError::OffsetOutOfRange { .. })) => {
-                Ok(Step::Superseded)
+                Ok(CompactionStepOutcome::Superseded)
             }
-            Err(_) if self.cold.view().generation != view.generation => Ok(Step::Superseded),
+            Err(_) if self.cold.view().generation != view.generation => {
+                Ok(CompactionStepOutcome::Superseded)
+            }
             Err(CompactionStopReason::Failed(error)) => Err(error),
         }
     }
@@ -203,7 +205,7 @@ impl Pass {
                         &list,
                         &self.rules,
                         self.until,
-                        self.kept_from,
+                        self.keep_tombstones_from,
                         now,
                     )?;
                     if round.is_idle() {
@@ -244,8 +246,12 @@ impl RewrittenOffsetRange {
     }
 }
 
-impl fmt::Debug for Pass {
+impl fmt::Debug for CompactionRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Pass({:?} until {}, round {})", self.rules.mode, self.until, self.rounds)
+        write!(
+            f,
+            "CompactionRun({:?} until {}, round {})",
+            self.rules.mode, self.until, self.rounds
+        )
     }
 }

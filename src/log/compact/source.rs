@@ -1,6 +1,6 @@
 //! Reads the input batches of a compaction step, and reports the progress.
 
-use super::Progress;
+use super::CompactionRunProgress;
 use crate::log::batch::{BatchError, BatchHeader};
 use crate::log::{LocalRecordReader, LogError};
 use bytes::Bytes;
@@ -29,8 +29,8 @@ pub(super) type BatchConsumerFn<'t> =
 pub(super) struct CompactionBatchScanner<'s> {
     pub records: LocalRecordReader<'s>,
     pub is_aborted: &'s dyn Fn(&BatchHeader) -> bool,
-    pub go_on: &'s mut dyn FnMut(Progress) -> bool,
-    pub progress: Progress,
+    pub should_continue: &'s mut dyn FnMut(CompactionRunProgress) -> bool,
+    pub progress: CompactionRunProgress,
 }
 
 impl CompactionBatchScanner<'_> {
@@ -44,7 +44,7 @@ impl CompactionBatchScanner<'_> {
         let mut from = range.start;
         while from < range.end {
             self.progress.total_bytes = self.progress.total_bytes.max(self.progress.done_bytes);
-            if !(self.go_on)(self.progress) {
+            if !(self.should_continue)(self.progress) {
                 return Err(CompactionStopReason::Cancelled);
             }
             let Some(batches) = self.records.read(from, STEP_BYTES)? else { return Ok(from) };

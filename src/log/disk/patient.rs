@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The number of attempts before the error is returned. They take ten seconds in total.
 const TRIES_MAX: u32 = 500;
 /// The number of parent directories that may be created along with a log's directory: one for the partition, one for
@@ -25,7 +25,7 @@ pub struct PatientDisk<D>(pub D);
 fn retry_while_out_of_files<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 1..TRIES_MAX {
         match call() {
-            Err(error) if is_out_of_files(&error) => std::thread::sleep(PAUSE),
+            Err(error) if is_out_of_files(&error) => std::thread::sleep(RETRY_DELAY),
             outcome => return outcome,
         }
     }

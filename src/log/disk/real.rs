@@ -115,7 +115,7 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: File,
-    behind: Mutex<WriteBackTracker>,
+    write_back: Mutex<WriteBackTracker>,
 }
 
 impl DiskFile for RealFile {
@@ -150,7 +150,7 @@ impl DiskFile for RealFile {
             Ok(rustix::io::pwritev(&self.file, parts, position)?)
         })?;
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
-        let step = self.behind.lock().wrote(position_bytes..position_bytes + bytes);
+        let step = self.write_back.lock().wrote(position_bytes..position_bytes + bytes);
         if let Some(step) = step {
             page_cache::write_back(&self.file, step);
         }
@@ -158,7 +158,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        *self.behind.lock() = WriteBackTracker::default();
+        *self.write_back.lock() = WriteBackTracker::default();
         sync_data(&self.file)
     }
 
@@ -200,7 +200,7 @@ impl DiskFile for RealFile {
 
 impl RealFile {
     fn of(file: File) -> Self {
-        Self { file, behind: Mutex::default() }
+        Self { file, write_back: Mutex::default() }
     }
 
     /// Writes zeros after the current end, as `posix_fallocate` does where blocks cannot be reserved (ZFS, some network
@@ -319,15 +319,15 @@ mod tests {
     use super::*;
 
     /// Runs `write_all` against a fake device, and returns the result and the bytes written. The device's first writes
-    /// return the results in `answers`, and later writes succeed in full.
-    fn write_to(parts: &[&[u8]], answers: Vec<io::Result<usize>>) -> (io::Result<()>, Vec<u8>) {
+    /// return the results in `results`, and later writes succeed in full.
+    fn write_to(parts: &[&[u8]], results: Vec<io::Result<usize>>) -> (io::Result<()>, Vec<u8>) {
         let mut device = Vec::new();
-        let mut answers = answers.into_iter();
+        let mut results = results.into_iter();
         let result = write_all(parts, 100, |slices, position| {
             assert_eq!(position, 100 + device.len() as u64, "goes on where it stopped");
             assert!(slices.len() <= PARTS_MAX);
             let all: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).collect();
-            let count = answers.next().unwrap_or(Ok(all.len()))?.min(all.len());
+            let count = results.next().unwrap_or(Ok(all.len()))?.min(all.len());
             device.extend_from_slice(&all[..count]);
             Ok(count)
         });

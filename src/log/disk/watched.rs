@@ -17,14 +17,14 @@ pub(crate) struct PendingWrites(Mutex<PendingWriteRounds>);
 struct PendingWriteRounds {
     current: u64,
     /// The round of stall checks in which each pending call began. Each thread has at most one pending call.
-    began: Vec<u64>,
+    start_rounds: Vec<u64>,
 }
 
 impl PendingWrites {
     /// Begins the next round of stall checks. Returns how many whole rounds the oldest call has been pending for.
     pub(crate) fn next_round(&self) -> u64 {
         let mut rounds = self.0.lock();
-        let age = rounds.began.iter().min().map_or(0, |oldest| rounds.current - oldest);
+        let age = rounds.start_rounds.iter().min().map_or(0, |oldest| rounds.current - oldest);
         rounds.current += 1;
         age
     }
@@ -45,7 +45,7 @@ impl<'a> PendingDiskCallGuard<'a> {
     fn begin(writes: &'a PendingWrites) -> Self {
         let mut rounds = writes.0.lock();
         let round = rounds.current;
-        rounds.began.push(round);
+        rounds.start_rounds.push(round);
         Self { writes, round }
     }
 }
@@ -53,8 +53,8 @@ impl<'a> PendingDiskCallGuard<'a> {
 impl Drop for PendingDiskCallGuard<'_> {
     fn drop(&mut self) {
         let mut rounds = self.writes.0.lock();
-        if let Some(index) = rounds.began.iter().position(|round| *round == self.round) {
-            rounds.began.swap_remove(index);
+        if let Some(index) = rounds.start_rounds.iter().position(|round| *round == self.round) {
+            rounds.start_rounds.swap_remove(index);
         }
     }
 }

@@ -12,12 +12,12 @@ pub(super) struct JournalFileAges {
     /// A bit for each file that has expired and must be erased.
     expired: u8,
     /// For each file, the monotonic time of the first expiry check that found data in it.
-    since: [Option<Duration>; FILES_MAX],
+    written_since: [Option<Duration>; FILES_MAX],
 }
 
 impl JournalFileAges {
     /// Returns the state for files found at start-up. Their age is unknown, so they count as expired.
-    pub fn found(slots: u8) -> Self {
+    pub fn from_existing_files(slots: u8) -> Self {
         Self { written: slots, expired: slots, ..Self::default() }
     }
 
@@ -36,8 +36,8 @@ impl JournalFileAges {
 
     /// Marks the files that have held data for at least `age_max` as expired. A file's age counts from the first call
     /// after it was written.
-    pub fn look(&mut self, now: Duration, age_max: Duration) {
-        for (slot, since) in self.since.iter_mut().enumerate() {
+    pub fn expire_older_than(&mut self, now: Duration, age_max: Duration) {
+        for (slot, since) in self.written_since.iter_mut().enumerate() {
             let is_written = self.written & 1 << slot != 0;
             if is_written && now.saturating_sub(*since.get_or_insert(now)) >= age_max {
                 self.expired |= 1 << slot;
@@ -48,7 +48,7 @@ impl JournalFileAges {
     pub fn erased(&mut self, slots: u8) {
         self.written &= !slots;
         self.expired &= !slots;
-        slots_in(slots).for_each(|slot| self.since[slot] = None);
+        slots_in(slots).for_each(|slot| self.written_since[slot] = None);
     }
 }
 

@@ -14,7 +14,7 @@ impl Journal {
     /// after it was written. Returns whether any file awaits [`Journal::erase_expired`]. Does not block.
     pub fn expire(&self, now: Duration, age_max: Duration) -> bool {
         let mut state = self.state.lock();
-        state.ages.look(now, age_max);
+        state.ages.expire_older_than(now, age_max);
         state.ages.expired() != 0
     }
 
@@ -23,9 +23,9 @@ impl Journal {
     /// # Errors
     /// Fails if the list cannot be written or a file cannot be removed. The next call retries.
     pub fn erase_expired(&self) -> Result<(), LogError> {
-        let mut writing = self.writing.lock();
+        let mut writer = self.writer.lock();
         let expired = self.state.lock().ages.expired();
-        self.erase(&mut writing, expired)
+        self.erase(&mut writer, expired)
     }
 
     /// Returns the logs that must sync their segments before all expired files can be erased.
@@ -45,31 +45,27 @@ impl Journal {
     /// Fails if the list cannot be written, in which case the old list stays valid, or if a file cannot be removed.
     pub fn close(&self) -> Result<(), LogError> {
         self.forbid();
-        let mut writing = self.writing.lock();
-        *writing = JournalWriterState::default();
+        let mut writer = self.writer.lock();
+        *writer = JournalWriterState::default();
         let written = self.state.lock().ages.written();
-        self.erase(&mut writing, written)
+        self.erase(&mut writer, written)
     }
 
     /// Stops writing to the journal files in the bitmask `slots`, and erases those that no log needs. No log can begin
-    /// to need a file meanwhile, because that takes a journal write, and the caller holds the `writing` lock.
-    pub(super) fn erase(
-        &self,
-        writing: &mut JournalWriterState,
-        slots: u8,
-    ) -> Result<(), LogError> {
-        writing.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
+    /// to need a file meanwhile, because that takes a journal write, and the caller holds the `writer` lock.
+    pub(super) fn erase(&self, writer: &mut JournalWriterState, slots: u8) -> Result<(), LogError> {
+        writer.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
-        let going = slots & !state.pins.slots();
-        let mut kept = state.held.files.clone();
-        let salt = state.held.salt.unwrap_or(0);
+        let to_erase = slots & !state.pins.slots();
+        let mut kept = state.contents.files.clone();
+        let salt = state.contents.salt.unwrap_or(0);
         drop(state);
-        if going == 0 {
+        if to_erase == 0 {
             return Ok(());
         }
-        kept.retain(|file| going & 1 << file.listed.slot == 0);
+        kept.retain(|file| to_erase & 1 << file.listed.slot == 0);
         let mut listed = kept.clone();
-        if writing.current.is_some()
+        if writer.current.is_some()
             && let Some(current) = listed.last_mut()
         {
             current.listed.end_bytes = None;
@@ -77,8 +73,8 @@ impl Journal {
         // Always rewrite the `JOURNAL` list before removing files. If an earlier write of the list failed half-way, the
         // list on disk may name files that the list in memory does not.
         self.write_list(&listed, salt)?;
-        self.state.lock().held.files = kept;
-        for path in slots_in(going).map(|slot| file_path(&self.data_dir, slot)) {
+        self.state.lock().contents.files = kept;
+        for path in slots_in(to_erase).map(|slot| file_path(&self.data_dir, slot)) {
             let failed = |source| write_failed("removal", &path, source);
             if self.disk.exists(&path).map_err(failed)? {
                 self.disk.remove(&path).map_err(failed)?;
@@ -86,7 +82,7 @@ impl Journal {
         }
         let folder = self.data_dir.join(FOLDER);
         self.disk.sync_dir(&folder).map_err(|source| sync_failed(&folder, source))?;
-        self.state.lock().ages.erased(going);
+        self.state.lock().ages.erased(to_erase);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@
 //! last round can therefore be torn by a crash. An invalid round that is followed by a valid one is damage.
 
 use super::list::{JournalFileList, JournalListEntry};
-use super::round::{self, ALIGN_BYTES, HEADER_BYTES, Header, JournalEntryCopy};
+use super::round::{self, ALIGN_BYTES, HEADER_BYTES, JournalEntryCopy, RoundHeader};
 use super::{FILES_MAX, LogKey, file_path};
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Entry, LogError};
@@ -22,7 +22,7 @@ pub(super) struct JournalEntryLocation {
     pub slot: u8,
     position_bytes: u32,
     len_bytes: u32,
-    pub cuts: u64,
+    pub truncations: u64,
     pub index: RaftIndex,
 }
 
@@ -40,7 +40,7 @@ pub struct JournalFiles {
     /// The listed files, oldest first.
     pub(super) files: Vec<OpenJournalFile>,
     /// For each log, the locations of its entries in the journal, in the order in which they were appended.
-    pub(super) places: HashMap<LogKey, Vec<JournalEntryLocation>>,
+    pub(super) locations: HashMap<LogKey, Vec<JournalEntryLocation>>,
     /// The last salt that was issued, or `None` if there never was a journal. Each reuse of a file gets a new salt,
     /// which tells its data apart from older data in the same file.
     pub(super) salt: Option<u64>,
@@ -85,65 +85,66 @@ impl JournalFiles {
                         slot: file.listed.slot as u8,
                         position_bytes: position_bytes as u32,
                         len_bytes: copy.len_bytes() as u32,
-                        cuts: copy.cuts,
+                        truncations: copy.truncations,
                         index: copy.index,
                     });
                 }
             };
-            Reader::new(file)?.scan(&mut found)?;
+            JournalFileReader::new(file)?.scan(&mut found)?;
         }
-        Ok(Self { files, places, salt: None })
+        Ok(Self { files, locations: places, salt: None })
     }
 
     /// Returns each log that has entries in the journal, with the number of those entries.
     pub fn logs(&self) -> impl Iterator<Item = (LogKey, usize)> {
-        self.places.iter().map(|(key, places)| (*key, places.len()))
+        self.locations.iter().map(|(key, places)| (*key, places.len()))
     }
 
-    /// Reads the log entry at `place` from its journal file.
-    pub(super) fn entry(&self, place: &JournalEntryLocation) -> Result<Entry, LogError> {
-        let file = self.files.iter().find(|file| file.listed.slot == usize::from(place.slot));
+    /// Reads the log entry at `location` from its journal file.
+    pub(super) fn entry(&self, location: &JournalEntryLocation) -> Result<Entry, LogError> {
+        let file = self.files.iter().find(|file| file.listed.slot == usize::from(location.slot));
         let OpenJournalFile { path, file, .. } = file.expect("the file is listed");
-        let mut bytes = vec![0; place.len_bytes as usize];
-        let at = u64::from(place.position_bytes);
+        let mut bytes = vec![0; location.len_bytes as usize];
+        let at = u64::from(location.position_bytes);
         file.read_at(&mut bytes, at).map_err(|source| read_failed(path, at, source))?;
         let entry = JournalEntryCopy::parse(&bytes).and_then(|copy| copy.entry());
-        let entry = entry.filter(|entry| entry.index == place.index);
+        let entry = entry.filter(|entry| entry.index == location.index);
         entry.ok_or_else(|| damaged(path, &format!("the entry at byte {at} is not readable")))
     }
 }
 
 /// Reads one file from its start, in large pieces.
-struct Reader<'a> {
+struct JournalFileReader<'a> {
     open: &'a OpenJournalFile,
     len_bytes: u64,
-    piece: Vec<u8>,
-    piece_at: u64,
+    buffer: Vec<u8>,
+    buffer_position: u64,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> JournalFileReader<'a> {
     fn new(open: &'a OpenJournalFile) -> Result<Self, LogError> {
         let len_bytes = open.file.len().map_err(|source| read_failed(&open.path, 0, source))?;
         let len_bytes = len_bytes.min(open.listed.end_bytes.unwrap_or(u64::from(u32::MAX)));
-        Ok(Self { open, len_bytes, piece: Vec::new(), piece_at: 0 })
+        Ok(Self { open, len_bytes, buffer: Vec::new(), buffer_position: 0 })
     }
 
     /// Returns `count` bytes from `at`, or fewer at the end of the file.
     fn bytes(&mut self, at: u64, count: usize) -> Result<&[u8], LogError> {
         let end = (at + count as u64).min(self.len_bytes);
         let at = at.min(self.len_bytes);
-        if at < self.piece_at || end > self.piece_at + self.piece.len() as u64 {
-            self.piece.resize(((at + READ_BYTES).clamp(end, self.len_bytes) - at) as usize, 0);
-            self.piece_at = at;
-            let read = self.open.file.read_at(&mut self.piece, at);
+        if at < self.buffer_position || end > self.buffer_position + self.buffer.len() as u64 {
+            self.buffer.resize(((at + READ_BYTES).clamp(end, self.len_bytes) - at) as usize, 0);
+            self.buffer_position = at;
+            let read = self.open.file.read_at(&mut self.buffer, at);
             read.map_err(|source| read_failed(&self.open.path, at, source))?;
         }
-        Ok(&self.piece[(at - self.piece_at) as usize..(end - self.piece_at) as usize])
+        Ok(&self.buffer
+            [(at - self.buffer_position) as usize..(end - self.buffer_position) as usize])
     }
 
-    fn header(&mut self, at: u64) -> Result<Option<Header>, LogError> {
+    fn header(&mut self, at: u64) -> Result<Option<RoundHeader>, LogError> {
         let salt = self.open.listed.salt;
-        Ok(Header::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
+        Ok(RoundHeader::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
     }
 
     fn scan(mut self, found: &mut dyn FnMut(u64, JournalEntryCopy<'_>)) -> Result<(), LogError> {
@@ -153,7 +154,7 @@ impl<'a> Reader<'a> {
         while let Some(header) = self.header(at)? {
             let body_at = at + HEADER_BYTES as u64;
             let body = self.bytes(body_at, header.body_bytes)?;
-            if !header.holds(body) {
+            if !header.matches_body(body) {
                 break;
             }
             if !round::each_copy(body, |within, copy| found(body_at + within as u64, copy)) {

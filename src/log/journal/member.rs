@@ -22,7 +22,7 @@ const REPLAYED_AT_ONCE: usize = 64;
 pub(in crate::log) struct JournalMembership {
     journal: Arc<Journal>,
     key: LogKey,
-    cuts: u64,
+    truncations: u64,
     /// The last entry copied to the journal, and a flag that is set once the journal has synced it. Syncing the segment
     /// clears this field.
     staged: Option<(RaftIndex, JournalSyncedFlag)>,
@@ -57,21 +57,25 @@ impl Log {
         key: LogKey,
         recovered: &mut Recovered,
     ) -> Result<u64, LogError> {
-        let mut cuts = self.read_cuts()?;
+        let mut truncations = self.read_truncation_count()?;
         let before = self.last_index();
         if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
-            self.replay(&copies, key, cuts, &mut recovered.terms)?;
+            self.replay(&copies, key, truncations, &mut recovered.terms)?;
             // Invalidate the entries that this log staged before it was reopened. The journal may still be writing
             // them, and they may include entries that the log no longer has.
             if has_staged {
-                cuts += 1;
-                self.write_cuts(cuts)?;
+                truncations += 1;
+                self.write_truncation_count(truncations)?;
             }
         }
         // The journal's copies are no longer needed, because recovery has synced all entries that it found.
         journal.release(key);
-        self.member =
-            Some(JournalMembership { journal: Arc::clone(journal), key, cuts, staged: None });
+        self.journal_membership = Some(JournalMembership {
+            journal: Arc::clone(journal),
+            key,
+            truncations,
+            staged: None,
+        });
         let replayed = self.last_index().0 - before.0;
         recovered.last_index = self.last_index();
         recovered.next_offset = self.next_offset();
@@ -88,7 +92,9 @@ impl Log {
     pub fn stage(&mut self, entries: &[Entry]) -> bool {
         let last = self.last_index();
         let durable = self.durable_index();
-        let (Some(member), Some(first)) = (&mut self.member, entries.first()) else { return false };
+        let (Some(member), Some(first)) = (&mut self.journal_membership, entries.first()) else {
+            return false;
+        };
         // All earlier entries must be durable already. That may not hold if they were appended at a weaker durability
         // level, which uses neither a sync nor the journal.
         let is_rest_durable = durable.max(member.last_durable_index().unwrap_or_default()).next()
@@ -97,12 +103,12 @@ impl Log {
         // The journal is also unsafe after an unsynced truncation. A power cut could bring the removed frames back, and
         // recovery would use them instead of the journal's entries.
         if !is_rest_durable
-            || self.active.may_have_remains
+            || self.active.has_unsynced_truncation
             || entries.last().is_some_and(|entry| entry.index != last)
         {
             return false;
         }
-        let Some(ticket) = member.journal.stage(member.key, member.cuts, entries) else {
+        let Some(ticket) = member.journal.stage(member.key, member.truncations, entries) else {
             return false;
         };
         member.staged = Some((last, ticket));
@@ -112,14 +118,14 @@ impl Log {
     /// Returns whether the journal has made the log durable up to its last entry, so the segment needs no sync.
     #[doc(hidden)]
     pub fn is_covered(&self) -> bool {
-        self.member.as_ref().and_then(JournalMembership::last_durable_index)
+        self.journal_membership.as_ref().and_then(JournalMembership::last_durable_index)
             == Some(self.last_index())
     }
 
     /// Returns whether the log has copied entries to the journal since it last synced its segment.
     #[doc(hidden)]
     pub fn needs_journal(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.staged.is_some())
+        self.journal_membership.as_ref().is_some_and(|member| member.staged.is_some())
     }
 
     /// As [`Log::sync`], but without a disk call if the log [is covered](Log::is_covered).
@@ -145,29 +151,30 @@ impl Log {
         let _synced = self.sync()?;
         // `sync` releases the journal's copies only if this `Log` staged any, so release those from before it was
         // reopened too.
-        self.member.iter().for_each(|member| member.journal.release(member.key));
+        self.journal_membership.iter().for_each(|member| member.journal.release(member.key));
         Ok(())
     }
 
     /// Invalidates all of the log's copies in the journal. Call this before entries are removed from the log's end.
-    pub(in crate::log) fn count_cut(&mut self) -> Result<(), LogError> {
-        let member = self.member.as_ref().filter(|member| member.journal.may_hold_copies());
-        let Some(cuts) = member.map(|member| member.cuts + 1) else { return Ok(()) };
+    pub(in crate::log) fn record_truncation(&mut self) -> Result<(), LogError> {
+        let member =
+            self.journal_membership.as_ref().filter(|member| member.journal.may_hold_copies());
+        let Some(truncations) = member.map(|member| member.truncations + 1) else { return Ok(()) };
         let _synced = self.sync()?;
         if is_injected(InjectedBug::CutsNotCounted) {
             return Ok(());
         }
-        let written = self.write_cuts(cuts);
+        let written = self.write_truncation_count(truncations);
         self.poison_unless_full(written)?;
-        if let Some(member) = &mut self.member {
-            member.cuts = cuts;
+        if let Some(member) = &mut self.journal_membership {
+            member.truncations = truncations;
         }
         Ok(())
     }
 
-    fn read_cuts(&self) -> Result<u64, LogError> {
+    fn read_truncation_count(&self) -> Result<u64, LogError> {
         let path = self.directory.join(CUTS_NAME);
-        let cuts = stable::read_optional(
+        let truncations = stable::read_optional(
             self.disk.as_ref(),
             &path,
             CUTS_MAGIC,
@@ -176,13 +183,19 @@ impl Log {
                 content.try_into().map(u64::from_be_bytes).map_err(|_| "it holds no number".into())
             },
         );
-        Ok(cuts?.unwrap_or(0))
+        Ok(truncations?.unwrap_or(0))
     }
 
-    fn write_cuts(&self, cuts: u64) -> Result<(), LogError> {
+    fn write_truncation_count(&self, truncations: u64) -> Result<(), LogError> {
         let path = self.directory.join(CUTS_NAME);
         self.space.using_ballast(Priority::Commit, || {
-            stable::write(self.disk.as_ref(), &path, CUTS_MAGIC, CUTS_VERSION, &cuts.to_be_bytes())
+            stable::write(
+                self.disk.as_ref(),
+                &path,
+                CUTS_MAGIC,
+                CUTS_VERSION,
+                &truncations.to_be_bytes(),
+            )
         })
     }
 
@@ -190,12 +203,13 @@ impl Log {
         &mut self,
         copies: &JournalFiles,
         key: LogKey,
-        cuts: u64,
+        truncations: u64,
         terms: &mut Vec<(RaftIndex, Term)>,
     ) -> Result<(), LogError> {
-        let places = copies.places.get(&key).into_iter().flatten();
+        let locations = copies.locations.get(&key).into_iter().flatten();
         let last = self.last_index();
-        let missing: Vec<_> = places.filter(|at| at.cuts >= cuts && at.index > last).collect();
+        let missing: Vec<_> =
+            locations.filter(|at| at.truncations >= truncations && at.index > last).collect();
         for some in missing.chunks(REPLAYED_AT_ONCE) {
             let entries = some.iter().map(|at| copies.entry(at)).collect::<Result<Vec<_>, _>>()?;
             // These entries were already acknowledged, so they must not be rejected. Let them use the disk reserve, and
@@ -235,7 +249,7 @@ impl JournalFiles {
     /// [`LogError::Corrupt`] if the entries do not directly follow the log's end, and the errors of [`Log::append`].
     pub fn replay_into(&self, log: &mut Log, key: LogKey) -> Result<u64, LogError> {
         let before = log.last_index();
-        log.replay(self, key, log.read_cuts()?, &mut Vec::new())?;
+        log.replay(self, key, log.read_truncation_count()?, &mut Vec::new())?;
         Ok(log.last_index().0 - before.0)
     }
 }

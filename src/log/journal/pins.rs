@@ -103,7 +103,7 @@ impl JournalFilePins {
             let is_pinned = |(at, key): &(u64, LogKey)| {
                 self.by_log.get(key).is_some_and(|pin| pin.due_at_bytes == *at)
             };
-            let is_told = |(key, pin): (&LogKey, &JournalFilePin)| {
+            let is_scheduled = |(key, pin): (&LogKey, &JournalFilePin)| {
                 pin.due_at_bytes <= self.written_bytes
                     || self.by_due.contains(&(pin.due_at_bytes, *key))
             };
@@ -114,7 +114,7 @@ impl JournalFilePins {
                     "only logs with copies become due",
                 ),
                 (
-                    self.by_log.iter().take(checked).all(is_told),
+                    self.by_log.iter().take(checked).all(is_scheduled),
                     "a log with copies is or becomes due",
                 ),
             ]

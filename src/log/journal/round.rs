@@ -18,12 +18,12 @@ const INTERNAL: u8 = 2;
 
 /// The header of a journal round, after its checksum, salt and position have been verified.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Header {
+pub(super) struct RoundHeader {
     pub body_bytes: usize,
     body_crc: u32,
 }
 
-impl Header {
+impl RoundHeader {
     pub fn encode(salt: u64, position_bytes: u64, body: &[u8]) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut rest = &mut bytes[..];
@@ -47,7 +47,7 @@ impl Header {
         (rest.get_u32() == crc32c(&bytes[..HEADER_BYTES - 4])).then_some(header)
     }
 
-    pub fn holds(&self, body: &[u8]) -> bool {
+    pub fn matches_body(&self, body: &[u8]) -> bool {
         body.len() == self.body_bytes && crc32c(body) == self.body_crc
     }
 }
@@ -58,8 +58,8 @@ pub(super) fn round_bytes(body_bytes: usize) -> u64 {
 }
 
 /// Appends a copy of `entry` to the body of a journal round. No offsets are recorded, because replay reassigns them.
-pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entry) {
-    for field in [key.group, key.replica, cuts, entry.term.0, entry.index.0] {
+pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, truncations: u64, entry: &Entry) {
+    for field in [key.group, key.replica, truncations, entry.term.0, entry.index.0] {
         body.put_u64(field);
     }
     body.put_u32(entry.payload.len_bytes() as u32);
@@ -80,7 +80,7 @@ pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entr
 pub(super) struct JournalEntryCopy<'a> {
     pub key: LogKey,
     /// The number of truncations and resets of the log before the entry was appended.
-    pub cuts: u64,
+    pub truncations: u64,
     pub index: RaftIndex,
     term: Term,
     is_data: bool,
@@ -92,7 +92,7 @@ impl<'a> JournalEntryCopy<'a> {
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (mut header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
         let key = LogKey { group: header.get_u64(), replica: header.get_u64() };
-        let cuts = header.get_u64();
+        let truncations = header.get_u64();
         let term = header.get_u64();
         let index = header.get_u64();
         let payload = rest.get(..header.get_u32() as usize)?;
@@ -102,7 +102,14 @@ impl<'a> JournalEntryCopy<'a> {
         let term = Term(term);
         let index = RaftIndex(index);
         let is_data = kind == DATA;
-        (is_data || kind == INTERNAL).then_some(Self { key, cuts, index, term, is_data, payload })
+        (is_data || kind == INTERNAL).then_some(Self {
+            key,
+            truncations,
+            index,
+            term,
+            is_data,
+            payload,
+        })
     }
 
     pub fn len_bytes(&self) -> usize {

@@ -5,7 +5,7 @@ use super::ages::JournalFileAges;
 use super::files::{JournalFiles, OpenJournalFile};
 use super::list::{JournalFileList, JournalListEntry};
 use super::pins::JournalFilePins;
-use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, Header};
+use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, RoundHeader};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::control::{InjectedBug, is_injected};
@@ -73,7 +73,7 @@ pub(super) type JournalSyncedFlag = Arc<AtomicBool>;
 struct StagedJournalRound {
     body: Vec<u8>,
     logs: Vec<LogKey>,
-    ticket: JournalSyncedFlag,
+    synced_flag: JournalSyncedFlag,
 }
 
 /// The shared state. Its lock is never held during a disk call.
@@ -84,7 +84,7 @@ pub(super) struct JournalSharedState {
     pub ages: JournalFileAges,
     /// The files in the `JOURNAL` list, and the locations of the entries to replay into logs that are not open yet. The
     /// recorded length of the active file includes only synced data.
-    pub held: JournalFiles,
+    pub contents: JournalFiles,
     /// The number of further appends to reject before the journal is tried again.
     paused_for: u32,
     status: JournalStatus,
@@ -116,7 +116,7 @@ pub struct Journal {
     is_allowed: AtomicBool,
     files_begun: AtomicU64,
     /// The state of the thread that writes a round. This lock must be taken before `state`.
-    pub(super) writing: Mutex<JournalWriterState>,
+    pub(super) writer: Mutex<JournalWriterState>,
     pub(super) state: Mutex<JournalSharedState>,
 }
 
@@ -133,14 +133,15 @@ impl Journal {
         exists: impl Fn(LogKey) -> bool,
     ) -> Result<Self, LogError> {
         let mut state = JournalSharedState {
-            held: JournalFiles::read(&*disk, data_dir)?,
+            contents: JournalFiles::read(&*disk, data_dir)?,
             ..JournalSharedState::default()
         };
         let is_there = |slot: &usize| disk.exists(&file_path(data_dir, *slot)).unwrap_or(true);
-        let found = (0..FILES_MAX).filter(|slot| state.held.salt.is_some() && is_there(slot));
-        state.ages = JournalFileAges::found(found.fold(0, |slots, slot| slots | 1 << slot));
-        state.held.places.retain(|key, _| exists(*key));
-        for (key, places) in &state.held.places {
+        let found = (0..FILES_MAX).filter(|slot| state.contents.salt.is_some() && is_there(slot));
+        state.ages =
+            JournalFileAges::from_existing_files(found.fold(0, |slots, slot| slots | 1 << slot));
+        state.contents.locations.retain(|key, _| exists(*key));
+        for (key, places) in &state.contents.locations {
             let slots = places.iter().fold(0, |slots, place| slots | 1 << place.slot);
             let last = places.iter().map(|place| place.index).max().unwrap_or_default();
             state.pins.add(*key, last, slots, options.bytes_max);
@@ -153,7 +154,7 @@ impl Journal {
             options,
             is_allowed: AtomicBool::new(false),
             files_begun: AtomicU64::new(0),
-            writing: Mutex::default(),
+            writer: Mutex::default(),
             state: Mutex::new(state),
         })
     }
@@ -176,7 +177,7 @@ impl Journal {
 
     /// Returns whether the journal may hold any log entries, including entries that are still being written.
     pub(super) fn may_hold_copies(&self) -> bool {
-        self.is_allowed.load(Ordering::SeqCst) || self.state.lock().held.salt.is_some()
+        self.is_allowed.load(Ordering::SeqCst) || self.state.lock().contents.salt.is_some()
     }
 
     /// Returns how many times the journal has had to move on to another file.
@@ -186,7 +187,7 @@ impl Journal {
 
     pub fn status(&self) -> JournalStatus {
         let state = self.state.lock();
-        let files = state.held.files.len();
+        let files = state.contents.files.len();
         let logs = state.pins.len();
         let mut status = JournalStatus { files, logs, ..state.status.clone() };
         let has_free_file = (state.pins.slots().count_ones() as usize) < FILES_MAX;
@@ -199,7 +200,7 @@ impl Journal {
     pub(super) fn stage(
         &self,
         key: LogKey,
-        cuts: u64,
+        truncations: u64,
         entries: &[Entry],
     ) -> Option<JournalSyncedFlag> {
         if !self.is_allowed.load(Ordering::SeqCst) {
@@ -216,10 +217,12 @@ impl Journal {
         if state.has_failed() || state.staged.body.len() as u64 + bytes > bytes_max {
             return None;
         }
-        entries.iter().for_each(|entry| round::push_copy(&mut state.staged.body, key, cuts, entry));
+        entries
+            .iter()
+            .for_each(|entry| round::push_copy(&mut state.staged.body, key, truncations, entry));
         state.staged.logs.push(key);
         state.pins.add(key, entries.last()?.index, 0, self.options.bytes_max);
-        Some(Arc::clone(&state.staged.ticket))
+        Some(Arc::clone(&state.staged.synced_flag))
     }
 
     /// Writes all staged entries, and blocks while one sync makes them durable. Returns the logs that should sync their
@@ -227,24 +230,24 @@ impl Journal {
     ///
     /// If the write or sync fails, [`Journal::status`] reports why, and the affected logs sync their own segments.
     pub fn sync(&self) -> Vec<LogKey> {
-        let mut writing = self.writing.lock();
+        let mut writer = self.writer.lock();
         let next = StagedJournalRound {
-            body: std::mem::take(&mut writing.spare),
+            body: std::mem::take(&mut writer.spare),
             ..StagedJournalRound::default()
         };
         let (staged, has_failed) = {
             let mut state = self.state.lock();
             (std::mem::replace(&mut state.staged, next), state.has_failed())
         };
-        let StagedJournalRound { mut body, logs, ticket } = staged;
+        let StagedJournalRound { mut body, logs, synced_flag } = staged;
         let mut due = Vec::new();
         if !logs.is_empty() && !has_failed {
-            let outcome = self.write_round(&mut writing, &body, &logs);
-            ticket.store(outcome.is_ok(), Ordering::Release);
+            let outcome = self.write_round(&mut writer, &body, &logs);
+            synced_flag.store(outcome.is_ok(), Ordering::Release);
             let mut state = self.state.lock();
             due = state.pins.take_due();
             if let Err(trouble) = &outcome {
-                writing.current = None;
+                writer.current = None;
                 state.paused_for = PAUSE_APPENDS;
                 if let JournalTrouble::AllNeeded(holders) = trouble {
                     due.extend(holders);
@@ -254,23 +257,23 @@ impl Journal {
         }
         body.clear();
         body.shrink_to(ZERO_STEP_BYTES as usize);
-        writing.spare = body;
+        writer.spare = body;
         due
     }
 
     fn write_round(
         &self,
-        writing: &mut JournalWriterState,
+        writer: &mut JournalWriterState,
         body: &[u8],
         logs: &[LogKey],
     ) -> Result<(), JournalTrouble> {
         let bytes = round::round_bytes(body.len());
         let file_bytes = self.options.file_bytes();
-        let current = match writing.current.take() {
+        let current = match writer.current.take() {
             Some(current) if current.end_bytes + bytes <= file_bytes => current,
-            _ => self.next_file(writing)?,
+            _ => self.next_file(writer)?,
         };
-        let ActiveJournalFile { open, end_bytes, len_bytes } = writing.current.insert(current);
+        let ActiveJournalFile { open, end_bytes, len_bytes } = writer.current.insert(current);
         let OpenJournalFile { listed, path, file } = open;
         let end = *end_bytes + bytes;
         let grown = end.next_multiple_of(ZERO_STEP_BYTES).min(file_bytes).max(end);
@@ -279,7 +282,7 @@ impl Journal {
         let claim =
             (upto > *len_bytes).then(|| self.space.claim(upto - *len_bytes, Priority::Optional));
         let _claim = claim.transpose().map_err(to_journal_failure)?;
-        let header = Header::encode(listed.salt, *end_bytes, body);
+        let header = RoundHeader::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
             .map_err(|source| to_journal_failure(write_failed("write", path, source)))?;
         if !is_injected(InjectedBug::JournalNotSynced) {
@@ -292,7 +295,7 @@ impl Journal {
             state.pins.add(*key, RaftIndex(0), 1 << listed.slot, self.options.bytes_max);
         }
         state.pins.wrote(bytes);
-        if let Some(last) = state.held.files.last_mut() {
+        if let Some(last) = state.contents.files.last_mut() {
             last.listed.end_bytes = Some(end);
         }
         state.status.syncs += 1;
@@ -305,7 +308,7 @@ impl Journal {
     /// files that logs still need.
     fn next_file(
         &self,
-        writing: &mut JournalWriterState,
+        writer: &mut JournalWriterState,
     ) -> Result<ActiveJournalFile, JournalTrouble> {
         self.files_begun.fetch_add(1, Ordering::Relaxed);
         let (mut files, last_salt) = self.needed_files();
@@ -318,7 +321,7 @@ impl Journal {
         };
         // Erase the file if it has expired. Otherwise a busy journal might reuse it forever.
         let expired = self.state.lock().ages.expired();
-        self.erase(writing, expired & 1 << slot).map_err(to_journal_failure)?;
+        self.erase(writer, expired & 1 << slot).map_err(to_journal_failure)?;
         let disk = &*self.disk;
         let path = file_path(&self.data_dir, slot);
         let failed = |source| to_journal_failure(write_failed("creation", &path, source));
@@ -352,8 +355,8 @@ impl Journal {
             last.listed.end_bytes = Some(0);
         }
         let mut state = self.state.lock();
-        state.held.files = files;
-        state.held.salt = Some(salt);
+        state.contents.files = files;
+        state.contents.salt = Some(salt);
         state.status.reused_files += u64::from(is_reused);
         drop(state);
         // Shrink a reused file if the configured size was lowered. This must follow the write of the new list, because
@@ -370,8 +373,8 @@ impl Journal {
     fn needed_files(&self) -> (Vec<OpenJournalFile>, Option<u64>) {
         let state = self.state.lock();
         let slots = if is_injected(InjectedBug::ReuseNeededFiles) { 0 } else { state.pins.slots() };
-        let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
-        (files.cloned().collect(), state.held.salt)
+        let files = state.contents.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
+        (files.cloned().collect(), state.contents.salt)
     }
 
     pub(super) fn write_list(&self, files: &[OpenJournalFile], salt: u64) -> Result<(), LogError> {
@@ -383,7 +386,7 @@ impl Journal {
     pub fn release(&self, key: LogKey) {
         let mut state = self.state.lock();
         state.pins.remove(key);
-        state.held.places.remove(&key);
+        state.contents.locations.remove(&key);
     }
 
     /// Locates the journal entries to replay into a log that is being opened and ends at index `last`. Also returns
@@ -396,13 +399,13 @@ impl Journal {
     ) -> Result<Option<(JournalFiles, bool)>, LogError> {
         let state = self.state.lock();
         let Some(slots) = state.pins.slots_after(key, last) else { return Ok(None) };
-        let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
+        let files = state.contents.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
         let files = files.cloned().collect();
-        let places = state.held.places.get(&key).cloned();
+        let places = state.contents.locations.get(&key).cloned();
         drop(state);
         Ok(Some(match places {
             Some(places) => {
-                (JournalFiles { files, places: [(key, places)].into(), salt: None }, false)
+                (JournalFiles { files, locations: [(key, places)].into(), salt: None }, false)
             }
             None => (JournalFiles::scan(files, Some(key))?, true),
         }))

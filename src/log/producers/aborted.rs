@@ -57,10 +57,10 @@ impl Aborted {
         let mut ranges = Vec::new();
         for block in self.blocks_from(offsets.start).iter().filter(|b| b.first < offsets.end) {
             let touches =
-                |one: &&AbortedRange| one.first < offsets.end && one.marker > offsets.start;
+                |range: &&AbortedRange| range.first < offsets.end && range.marker > offsets.start;
             ranges.extend(block.ranges.iter().filter(touches));
         }
-        ranges.sort_unstable_by_key(|one: &AbortedRange| (one.producer_id, one.first));
+        ranges.sort_unstable_by_key(|range: &AbortedRange| (range.producer_id, range.first));
         AbortedWithin { ranges }
     }
 
@@ -135,7 +135,10 @@ impl AbortedWithin {
         }
         let id = batch.producer_id;
         let offset = batch.base_offset;
-        let after = self.ranges.partition_point(|one| (one.producer_id, one.first) <= (id, offset));
-        self.ranges[..after].last().is_some_and(|one| one.producer_id == id && offset < one.marker)
+        let after =
+            self.ranges.partition_point(|range| (range.producer_id, range.first) <= (id, offset));
+        self.ranges[..after]
+            .last()
+            .is_some_and(|range| range.producer_id == id && offset < range.marker)
     }
 }

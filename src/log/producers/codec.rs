@@ -17,7 +17,7 @@ const SNAPSHOT_MAGIC: [u8; 4] = *b"DPST";
 pub(super) const VERSION: u32 = 2;
 const HEAD_BYTES: usize = 16;
 const PRODUCER_BYTES: usize = 11;
-const KEPT_BYTES: usize = 24;
+const RECENT_BATCH_BYTES: usize = 24;
 /// The highest value of `producers_max` that decoding accepts.
 const LIMIT_MAX: u32 = 1 << 20;
 
@@ -61,7 +61,7 @@ impl ProducerTable {
 
     /// Encodes the producer table. Equal tables always produce the same bytes.
     pub fn encode(&self) -> Bytes {
-        let most = self.len() * (PRODUCER_BYTES + BATCHES_KEPT * KEPT_BYTES);
+        let most = self.len() * (PRODUCER_BYTES + BATCHES_KEPT * RECENT_BATCH_BYTES);
         let mut bytes = BytesMut::with_capacity(HEAD_BYTES + most);
         bytes.put_u32(self.producers_max);
         bytes.put_u64(self.applied.0);
@@ -69,12 +69,12 @@ impl ProducerTable {
         for (id, producer) in &self.producers {
             bytes.put_i64(*id);
             bytes.put_i16(producer.epoch);
-            bytes.put_u8(producer.kept.len() as u8);
-            for kept in &producer.kept {
-                bytes.put_i32(kept.first_sequence);
-                bytes.put_i32(kept.last_sequence);
-                bytes.put_u64(kept.base_offset.0);
-                bytes.put_i64(kept.max_timestamp.0);
+            bytes.put_u8(producer.recent_batches.len() as u8);
+            for recent_batches in &producer.recent_batches {
+                bytes.put_i32(recent_batches.first_sequence);
+                bytes.put_i32(recent_batches.last_sequence);
+                bytes.put_u64(recent_batches.base_offset.0);
+                bytes.put_i64(recent_batches.max_timestamp.0);
             }
         }
         if self.has_transactions() {
@@ -108,15 +108,15 @@ impl ProducerTable {
             before = id;
             let (producer, last) = decode_producer(&mut bytes, applied)?;
             table.producers.insert(id, producer);
-            if table.by_position.insert(last, id).is_some() {
+            if table.by_last_offset.insert(last, id).is_some() {
                 return Err(damaged("two producers have a batch at the same offset"));
             }
         }
         if !bytes.is_empty() {
             table.transactions = PartitionTransactionTable::decode(&mut bytes, applied)?;
-            table.by_position.retain(|_, id| !table.transactions.producers.contains_key(id));
+            table.by_last_offset.retain(|_, id| !table.transactions.producers.contains_key(id));
         }
-        if table.by_position.len() > producers_max as usize {
+        if table.by_last_offset.len() > producers_max as usize {
             return Err(damaged("its limit is invalid"));
         }
         if bytes.is_empty() { Ok(table) } else { Err(damaged("it has trailing bytes")) }
@@ -133,7 +133,7 @@ fn decode_producer(
     if epoch < 0 || !(1..=BATCHES_KEPT).contains(&usize::from(count)) {
         return Err(damaged("a producer's epoch or number of batches is invalid"));
     }
-    let mut kept = VecDeque::with_capacity(BATCHES_KEPT);
+    let mut recent_batches = VecDeque::with_capacity(BATCHES_KEPT);
     let mut next = Offset(0);
     for _ in 0..count {
         let batch = RecentBatch {
@@ -149,9 +149,9 @@ fn decode_producer(
             return Err(damaged("a batch's offset is invalid"));
         }
         next = batch.base_offset.next();
-        kept.push_back(batch);
+        recent_batches.push_back(batch);
     }
-    Ok((ProducerSequenceState { epoch, kept }, Offset(next.0 - 1)))
+    Ok((ProducerSequenceState { epoch, recent_batches }, Offset(next.0 - 1)))
 }
 
 /// Encodes the state in a Raft snapshot, with a checksum: the offset of the next record, and the producer table.

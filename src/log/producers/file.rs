@@ -19,7 +19,7 @@ use std::path::Path;
 const MAGIC: [u8; 4] = *b"DPRD";
 const NAME: &str = "producers";
 /// The name of the file that holds a snapshot's producer table until the log is reset to that snapshot.
-pub(in crate::log) const AHEAD: &str = "producers.ahead";
+pub(in crate::log) const PENDING_TABLE_NAME: &str = "producers.ahead";
 
 /// Saves the producer table for the next restart, and blocks until it is durable. The table must include all entries up
 /// to `upto`, and no uncommitted entry.
@@ -46,7 +46,7 @@ pub fn save_ahead(
     upto: RaftIndex,
     table: &ProducerTable,
 ) -> Result<(), LogError> {
-    write(disk, &directory.join(AHEAD), upto, table)
+    write(disk, &directory.join(PENDING_TABLE_NAME), upto, table)
 }
 
 /// Loads the saved producer table and the index of the last entry applied to it. The caller must apply the later
@@ -106,7 +106,7 @@ pub(in crate::log) fn install_snapshot_table(
     disk: &dyn Disk,
     directory: &Path,
 ) -> Result<(), LogError> {
-    let ahead = directory.join(AHEAD);
+    let ahead = directory.join(PENDING_TABLE_NAME);
     let rename =
         || if disk.exists(&ahead)? { disk.rename(&ahead, &directory.join(NAME)) } else { Ok(()) };
     rename().map_err(|source| LogError::WriteFailed {

@@ -53,12 +53,12 @@ pub(super) struct RecentBatch {
 pub(super) struct ProducerSequenceState {
     pub epoch: i16,
     /// The last batches, oldest first.
-    pub kept: VecDeque<RecentBatch>,
+    pub recent_batches: VecDeque<RecentBatch>,
 }
 
 impl ProducerSequenceState {
     fn newest(&self) -> &RecentBatch {
-        self.kept.back().expect("a producer has at least one batch")
+        self.recent_batches.back().expect("a producer has at least one batch")
     }
 }
 
@@ -71,7 +71,7 @@ pub struct ProducerTable {
     pub(super) applied: Offset,
     pub(super) producers: BTreeMap<i64, ProducerSequenceState>,
     /// The ids of the non-transactional producers in eviction order, keyed by the base offset of their last batch.
-    pub(super) by_position: BTreeMap<Offset, i64>,
+    pub(super) by_last_offset: BTreeMap<Offset, i64>,
     pub(super) transactions: PartitionTransactionTable,
 }
 
@@ -92,7 +92,7 @@ impl ProducerTable {
             producers_max,
             applied: Offset(0),
             producers: BTreeMap::new(),
-            by_position: BTreeMap::new(),
+            by_last_offset: BTreeMap::new(),
             transactions: PartitionTransactionTable::default(),
         }
     }
@@ -130,7 +130,7 @@ impl ProducerTable {
             kept.first_sequence == batch.first_sequence
                 && kept.last_sequence == batch.last_sequence()
         };
-        let stored = producer.kept.iter().rev().find(is_same);
+        let stored = producer.recent_batches.iter().rev().find(is_same);
         match stored {
             Some(kept) if batch.epoch == producer.epoch => {
                 Verdict::Duplicate { base_offset: kept.base_offset }
@@ -152,23 +152,24 @@ impl ProducerTable {
             base_offset,
             max_timestamp: batch.max_timestamp,
         };
-        let fresh = || ProducerSequenceState { epoch: batch.epoch, kept: VecDeque::new() };
+        let fresh =
+            || ProducerSequenceState { epoch: batch.epoch, recent_batches: VecDeque::new() };
         let producer = self.producers.entry(batch.producer_id).or_insert_with(fresh);
-        if let Some(newest) = producer.kept.back() {
-            self.by_position.remove(&newest.base_offset);
+        if let Some(newest) = producer.recent_batches.back() {
+            self.by_last_offset.remove(&newest.base_offset);
         }
         if producer.epoch != batch.epoch {
             *producer = fresh();
         }
-        if producer.kept.len() == BATCHES_KEPT {
-            producer.kept.pop_front();
+        if producer.recent_batches.len() == BATCHES_KEPT {
+            producer.recent_batches.pop_front();
         }
-        producer.kept.push_back(kept);
+        producer.recent_batches.push_back(kept);
         if !self.transactions.producers.contains_key(&batch.producer_id) {
-            self.by_position.insert(base_offset, batch.producer_id);
+            self.by_last_offset.insert(base_offset, batch.producer_id);
         }
-        if self.by_position.len() > self.producers_max as usize
-            && let Some((_, longest_unused)) = self.by_position.pop_first()
+        if self.by_last_offset.len() > self.producers_max as usize
+            && let Some((_, longest_unused)) = self.by_last_offset.pop_first()
         {
             self.producers.remove(&longest_unused);
         }

@@ -213,7 +213,7 @@ proptest! {
         let mut partition = ModelPartition::with_limit(4);
         let mut tables = vec![partition.table.encode()];
         for id in ids {
-            let newest = partition.table.producers.get(&id).and_then(|known| known.kept.back());
+            let newest = partition.table.producers.get(&id).and_then(|known| known.recent_batches.back());
             let sequence = newest.map_or(0, |kept| sequence_after(kept.last_sequence, 1));
             prop_assert_eq!(partition.send(facts(id, 0, sequence, 2)), Verdict::New);
             tables.push(partition.table.encode());
@@ -224,7 +224,7 @@ proptest! {
             table.apply(batch, *base);
         }
         prop_assert_eq!(&table, &partition.table);
-        prop_assert!(table.len() <= 4 && table.by_position.len() == table.len());
+        prop_assert!(table.len() <= 4 && table.by_last_offset.len() == table.len());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// How long an idle producer's last transaction marker is remembered when the producer table is over its limit. Once
 /// the marker is forgotten, a late batch or marker of that transaction is no longer recognised.
-pub(super) const MARKER_KEPT_MS: i64 = 3_600_000;
+pub(super) const MARKER_RETENTION_MS: i64 = 3_600_000;
 /// The maximum number of idle producers whose last transaction marker is remembered. This limit ensures that the
 /// producer table fits into a Raft snapshot.
 pub(super) const MARKERS_MAX: usize = 50_000;
@@ -151,8 +151,10 @@ impl ProducerTable {
 
     /// Removes a producer from the eviction order of non-transactional producers, so their limit no longer applies.
     pub(super) fn exempt(&mut self, id: i64) {
-        if let Some(newest) = self.producers.get(&id).and_then(|producer| producer.kept.back()) {
-            self.by_position.remove(&newest.base_offset);
+        if let Some(newest) =
+            self.producers.get(&id).and_then(|producer| producer.recent_batches.back())
+        {
+            self.by_last_offset.remove(&newest.base_offset);
         }
     }
 
@@ -164,7 +166,8 @@ impl ProducerTable {
         let before = idle.len();
         while idle.len() > self.producers_max as usize
             && let Some(&(marked_at, id)) = idle.first()
-            && (idle.len() > MARKERS_MAX || now.0.saturating_sub(marked_at.0) >= MARKER_KEPT_MS)
+            && (idle.len() > MARKERS_MAX
+                || now.0.saturating_sub(marked_at.0) >= MARKER_RETENTION_MS)
         {
             idle.pop_first();
             producers.remove(&id);
@@ -186,9 +189,10 @@ impl ProducerTable {
     /// Records `now` as the start time of the transactions that were opened since the last call.
     pub(crate) fn stamp_open_transactions(&mut self, now: Timestamp) {
         let open = &mut self.transactions.open;
-        if open.iter().any(|one| one.since == UNDATED) {
-            let undated = Arc::make_mut(open).iter_mut().filter(|one| one.since == UNDATED);
-            undated.for_each(|one| one.since = now);
+        if open.iter().any(|transaction| transaction.since == UNDATED) {
+            let undated =
+                Arc::make_mut(open).iter_mut().filter(|transaction| transaction.since == UNDATED);
+            undated.for_each(|transaction| transaction.since = now);
         }
     }
 
@@ -209,7 +213,7 @@ impl ProducerTable {
         let PartitionTransactionTable { open, aborted, .. } = &self.transactions;
         TransactionView {
             applied: self.applied,
-            first_open: open.iter().map(|one| one.first_offset).min(),
+            first_open: open.iter().map(|transaction| transaction.first_offset).min(),
             open: Arc::clone(open),
             aborted: aborted.clone(),
         }
@@ -226,16 +230,21 @@ impl ProducerTable {
         for id in ids {
             let sender = self.producers.get(&id);
             let marks = transactors.get(&id);
-            let epoch = sender.map(|one| one.epoch).max(marks.map(|one| one.epoch)).unwrap_or(0);
-            let newest = sender.and_then(|one| one.kept.back());
-            let is_current_epoch = sender.is_some_and(|one| one.epoch == epoch);
+            let epoch = sender
+                .map(|transaction| transaction.epoch)
+                .max(marks.map(|transaction| transaction.epoch))
+                .unwrap_or(0);
+            let newest = sender.and_then(|transaction| transaction.recent_batches.back());
+            let is_current_epoch = sender.is_some_and(|transaction| transaction.epoch == epoch);
             let sequence = if is_current_epoch { newest } else { None };
-            let time = newest.map(|one| one.max_timestamp).max(marks.map(|one| one.marked_at));
-            let last_marker = marks.map_or(0, |one| one.last_marker);
+            let time = newest
+                .map(|transaction| transaction.max_timestamp)
+                .max(marks.map(|transaction| transaction.marked_at));
+            let last_marker = marks.map_or(0, |transaction| transaction.last_marker);
             each(
                 id,
                 epoch,
-                sequence.map(|one| one.last_sequence),
+                sequence.map(|transaction| transaction.last_sequence),
                 time.unwrap_or_default(),
                 last_marker,
             );

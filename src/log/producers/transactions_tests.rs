@@ -1,7 +1,7 @@
 //! Tests how the producer table tracks transactions.
 
 use super::aborted::AbortedRange;
-use super::transactions::{MARKER_KEPT_MS, MARKERS_MAX};
+use super::transactions::{MARKER_RETENTION_MS, MARKERS_MAX};
 use super::*;
 use crate::log::batch::{BatchBuilder, BatchFacts, BatchKind, ProducerBatch};
 use crate::log::disk::{Disk, SimDisk};
@@ -41,12 +41,12 @@ fn the_limit_evicts_neither_an_open_transaction_nor_a_recent_marker() {
     append(&mut table, 1, BatchKind::Transactional, 0);
     append(&mut table, 2, BatchKind::Plain, 0);
     append(&mut table, 2, ABORT, 0);
-    abort(&mut table, 3, MARKER_KEPT_MS - 1);
+    abort(&mut table, 3, MARKER_RETENTION_MS - 1);
     (4..7).for_each(|id| append(&mut table, id, BatchKind::Plain, 0));
     assert_eq!((known(&table), table.len()), (vec![1, 2, 3, 6], 4));
-    abort(&mut table, 7, MARKER_KEPT_MS);
+    abort(&mut table, 7, MARKER_RETENTION_MS);
     assert_eq!(known(&table), [1, 3, 6, 7]);
-    assert!(table.forget_idle(Timestamp(9 * MARKER_KEPT_MS)));
+    assert!(table.forget_idle(Timestamp(9 * MARKER_RETENTION_MS)));
     assert_eq!(known(&table), [1, 6, 7]);
 }
 
@@ -57,7 +57,7 @@ fn what_is_left_of_many_aborted_transactions_and_used_ids_does_not_depend_on_the
         (0..count).for_each(|id| abort(&mut table, id, 0));
         assert_eq!(table.len(), MARKERS_MAX.min(count as usize));
         table.forget_aborted(Offset(table.applied.0 - 2));
-        table.forget_idle(Timestamp(MARKER_KEPT_MS));
+        table.forget_idle(Timestamp(MARKER_RETENTION_MS));
         table.encode().len()
     });
     assert_eq!(sizes[0], sizes[1]);
@@ -65,16 +65,16 @@ fn what_is_left_of_many_aborted_transactions_and_used_ids_does_not_depend_on_the
 
 #[test]
 fn copies_of_the_aborted_ranges_keep_what_they_had() {
-    let mut chance = Chance::new(1);
+    let mut rng = Chance::new(1);
     let mut aborted = Aborted::default();
     let mut all = Vec::new();
     let mut copies = Vec::new();
     for marker in (1..1500).map(|number| Offset(2 * number)) {
-        let first = Offset(marker.0.saturating_sub(1 + chance.below(700)));
+        let first = Offset(marker.0.saturating_sub(1 + rng.below(700)));
         all.push(AbortedRange { producer_id: marker.0 as i64, first, marker });
         aborted.push(all[all.len() - 1]);
-        if chance.below(100) == 0 {
-            let start = Offset(chance.below(marker.0));
+        if rng.below(100) == 0 {
+            let start = Offset(rng.below(marker.0));
             all.retain(|range| range.marker >= start);
             aborted.drop_before(start);
             copies.push((aborted.clone(), all.clone()));
@@ -85,7 +85,7 @@ fn copies_of_the_aborted_ranges_keep_what_they_had() {
     let (mut header, _) = template.finish().unwrap().batches().next().unwrap();
     for (aborted, all) in copies {
         assert!(aborted.iter().eq(&all) && aborted.len() == all.len());
-        let at = Offset(chance.below(3000));
+        let at = Offset(rng.below(3000));
         assert_eq!(aborted.count_before(at), all.iter().filter(|one| one.marker < at).count());
         let within = aborted.within(at..at.next());
         for range in all {
@@ -124,11 +124,11 @@ fn changed_bytes_are_rejected_or_are_another_table() {
     (0..3).for_each(|id| abort(&mut table, id, id));
     append(&mut table, 1, BatchKind::Transactional, 0);
     let bytes = table.encode();
-    let mut chance = Chance::new(2);
+    let mut rng = Chance::new(2);
     for _ in 0..2000 {
         let mut changed = bytes.to_vec();
-        changed[chance.below(bytes.len() as u64) as usize] ^= 1 << chance.below(8);
-        changed.truncate(bytes.len() - if chance.coin() { chance.below(99) as usize } else { 0 });
+        changed[rng.below(bytes.len() as u64) as usize] ^= 1 << rng.below(8);
+        changed.truncate(bytes.len() - if rng.coin() { rng.below(99) as usize } else { 0 });
         if let Ok(other) = ProducerTable::decode(&changed) {
             assert_eq!(other.encode(), changed);
         }

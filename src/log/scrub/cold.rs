@@ -1,7 +1,7 @@
 //! Checks a cold file by reading all its blocks as a reader does.
 
 use super::uncached::UncachedFile;
-use super::{STEP_BYTES, Step, Verdict};
+use super::{FileCheckOutcome, FileCheckStepOutcome, STEP_BYTES};
 use crate::log::cold::{ColdFile, ColdReader, ColdStore};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
 use duramen_model::Offset;
@@ -31,7 +31,7 @@ impl ColdFileCheck {
     }
 
     /// Checks the next blocks of the file. A failure leaves the check's position unchanged.
-    pub fn step(&mut self) -> Result<Step, LogError> {
+    pub fn step(&mut self) -> Result<FileCheckStepOutcome, LogError> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             none => {
@@ -43,9 +43,9 @@ impl ColdFileCheck {
         match reader.read(self.next, self.file.end, STEP_BYTES, ReadMode::Blocking)? {
             Some(ReadOutcome::Chunk(chunk)) if chunk.next > self.next => {
                 self.next = chunk.next;
-                Ok(Step::Read(chunk.batches.len() as u64))
+                Ok(FileCheckStepOutcome::Read(chunk.batches.len() as u64))
             }
-            _ => Ok(Step::Ended(Verdict::Intact)),
+            _ => Ok(FileCheckStepOutcome::Ended(FileCheckOutcome::Intact)),
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Checks the files of a running log for damage, in steps, from the device and not from the page cache.
 //!
-//! [`Files`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller sets the pace. A file that
+//! [`ReplicaFileSet`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller sets the pace. A file that
 //! the log has removed or truncated during the check is never reported as damaged. Readers report their errors to
-//! [`Suspects`], as hints about which files to check.
+//! [`SuspectFiles`], as hints about which files to check.
 
 mod cold;
 mod segment;
 mod suspects;
 mod uncached;
 
-pub use suspects::{DamageSink, Suspects};
+pub use suspects::{DamageSink, SuspectFiles};
 
 use super::cold::ColdStore;
 use super::segment::SegmentFileKind;
@@ -27,7 +27,7 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// The files of one replica.
 #[derive(Debug, Clone)]
-pub struct Files {
+pub struct ReplicaFileSet {
     /// The replica's log segments.
     pub log: Arc<LogView>,
     /// The replica's cold files.
@@ -36,7 +36,7 @@ pub struct Files {
 
 /// A file that can be checked: a segment's data file or a cold file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct FileToCheck {
     /// The file's name in the replica's directory.
     pub name: String,
     /// The offsets that the file covers.
@@ -57,16 +57,16 @@ enum FileCheckKind {
 
 /// The result of one step of a file's integrity check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum FileCheckStepOutcome {
     /// The step has verified this many bytes, and the check is not finished yet.
     Read(u64),
     /// The check is complete.
-    Ended(Verdict),
+    Ended(FileCheckOutcome),
 }
 
 /// The result of checking a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FileCheckOutcome {
     /// All records match their checksums.
     Intact,
     /// All records match their checksums, but an index was wrong. The log's next checkpoint rewrites it.
@@ -84,18 +84,18 @@ pub enum Verdict {
     Unknown(String),
 }
 
-impl Files {
+impl ReplicaFileSet {
     /// The replica's directory.
     pub fn directory(&self) -> &Path {
         &self.log.directory
     }
 
     /// Lists the cold files and then the non-empty segment data files, each in order of offsets. Does no I/O.
-    pub fn list(&self) -> Vec<Listed> {
+    pub fn list(&self) -> Vec<FileToCheck> {
         let mut all = Vec::new();
         if let Some(view) = self.cold.as_ref().map(|store| store.view()) {
             for file in &view.list().files {
-                all.push(Listed {
+                all.push(FileToCheck {
                     name: file.name(),
                     offsets: file.base..file.end,
                     bytes: file.bytes,
@@ -106,7 +106,11 @@ impl Files {
             let name = SegmentFileKind::Store.name(segment.base);
             let extent = segment.extent();
             if extent.bytes > 0 {
-                all.push(Listed { name, offsets: segment.base..extent.next, bytes: extent.bytes });
+                all.push(FileToCheck {
+                    name,
+                    offsets: segment.base..extent.next,
+                    bytes: extent.bytes,
+                });
             }
         }
         all
@@ -130,7 +134,7 @@ impl Files {
 
 impl FileCheck {
     /// Checks the next part of the file. Blocks.
-    pub fn step(&mut self) -> Step {
+    pub fn step(&mut self) -> FileCheckStepOutcome {
         // Retry once, because a device may fail a read and then succeed on the same sector.
         let error = match self.read().or_else(|_| self.read()) {
             Ok(step) => return step,
@@ -140,10 +144,10 @@ impl FileCheck {
             FileCheckKind::Segment(check) => check.next,
             FileCheckKind::Cold(check) => check.next,
         };
-        Step::Ended(match damage_in(&error) {
-            _ if !self.is_current() => Verdict::Replaced,
-            Some((_, reason)) => Verdict::Damaged { offset, reason },
-            None => Verdict::Unknown(with_causes(&error)),
+        FileCheckStepOutcome::Ended(match damage_in(&error) {
+            _ if !self.is_current() => FileCheckOutcome::Replaced,
+            Some((_, reason)) => FileCheckOutcome::Damaged { offset, reason },
+            None => FileCheckOutcome::Unknown(with_causes(&error)),
         })
     }
 
@@ -162,7 +166,7 @@ impl FileCheck {
         matches!(&self.0, FileCheckKind::Segment(check) if check.has_new_times)
     }
 
-    fn read(&mut self) -> Result<Step, LogError> {
+    fn read(&mut self) -> Result<FileCheckStepOutcome, LogError> {
         match &mut self.0 {
             FileCheckKind::Segment(check) => check.step(),
             FileCheckKind::Cold(check) => check.step(),
@@ -173,7 +177,7 @@ impl FileCheck {
 /// Returns the file's name and a description of the damage, if the error indicates damage.
 fn damage_in(error: &LogError) -> Option<(&str, String)> {
     // File systems with their own checksums report a mismatch with one of these errors.
-    const OF_MEDIUM: &[Errno] = &[
+    const MEDIA_ERRORS: &[Errno] = &[
         Errno::IO,
         Errno::BADMSG,
         #[cfg(target_os = "linux")]
@@ -185,7 +189,8 @@ fn damage_in(error: &LogError) -> Option<(&str, String)> {
         }
         LogError::FileMissing { file } => Some((file, "the file does not exist".into())),
         LogError::ReadFailed { file, position_bytes, source } => {
-            let is_damage = Errno::from_io_error(source).is_some_and(|it| OF_MEDIUM.contains(&it));
+            let is_damage =
+                Errno::from_io_error(source).is_some_and(|it| MEDIA_ERRORS.contains(&it));
             is_damage
                 .then(|| (&**file, format!("the read at byte {position_bytes} failed: {source}")))
         }

@@ -1,7 +1,7 @@
 //! Verifies the frames of a segment, and checks that the segment's indexes match those frames.
 
 use super::uncached::UncachedFile;
-use super::{STEP_BYTES, Step, Verdict, damage_in};
+use super::{FileCheckOutcome, FileCheckStepOutcome, STEP_BYTES, damage_in};
 use crate::log::buffer::PooledReadBuffer;
 use crate::log::disk::DiskFile;
 use crate::log::frame::{self, FrameFault, FrameHeader};
@@ -56,9 +56,9 @@ impl SegmentCheck {
     }
 
     /// Checks the next frames of the segment. A failure leaves the check's position unchanged.
-    pub fn step(&mut self) -> Result<Step, LogError> {
+    pub fn step(&mut self) -> Result<FileCheckStepOutcome, LogError> {
         if self.position_bytes == self.extent.bytes {
-            return Ok(Step::Ended(self.finish()));
+            return Ok(FileCheckStepOutcome::Ended(self.finish()));
         }
         let start = self.position_bytes;
         let first = self.frames;
@@ -76,14 +76,17 @@ impl SegmentCheck {
             };
             // Offsets relative to a segment's base fit into 32 bits: see `Log::append`.
             let relative = (header.base.0 - self.segment.base.0) as u32;
-            index.extend(IndexEntry { relative, position_bytes: self.position_bytes }.encode());
+            index.extend(
+                IndexEntry { relative_offset: relative, position_bytes: self.position_bytes }
+                    .encode(),
+            );
             at += header.frame_bytes as usize;
             self.position_bytes += header.frame_bytes;
             self.frames += 1;
             self.next = header.next_offset();
         }
         self.has_wrong_index = self.has_wrong_index || self.index_differs(first, &index);
-        Ok(Step::Read(at as u64))
+        Ok(FileCheckStepOutcome::Read(at as u64))
     }
 
     fn check_continuity(&self, header: FrameHeader) -> Result<FrameHeader, FrameFault> {
@@ -144,16 +147,16 @@ impl SegmentCheck {
     }
 
     /// Completes the check and returns its verdict. Flags any index that was wrong, so that the log rewrites it.
-    fn finish(&mut self) -> Verdict {
+    fn finish(&mut self) -> FileCheckOutcome {
         let LogView { disk, directory, .. } = &*self.log;
         self.has_new_times =
             self.has_invalid_times() && seek::times_of(&**disk, &self.segment, directory).is_ok();
-        self.segment.has_new_times.fetch_or(self.has_new_times, Ordering::Relaxed);
-        self.segment.suspect.fetch_or(self.has_wrong_index, Ordering::Relaxed);
+        self.segment.has_unsaved_time_index.fetch_or(self.has_new_times, Ordering::Relaxed);
+        self.segment.is_index_suspect.fetch_or(self.has_wrong_index, Ordering::Relaxed);
         if self.has_wrong_index && self.is_current() {
-            Verdict::IndexDamaged
+            FileCheckOutcome::IndexDamaged
         } else {
-            Verdict::Intact
+            FileCheckOutcome::Intact
         }
     }
 }

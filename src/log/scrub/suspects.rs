@@ -15,25 +15,25 @@ const SUSPECTS_MAX: usize = 256;
 
 /// The files that are suspected to be damaged. Each node has one such set.
 #[derive(Debug, Default)]
-pub struct Suspects(Mutex<SuspectFileQueue>);
+pub struct SuspectFiles(Mutex<SuspectFileQueue>);
 
 #[derive(Debug, Default)]
 struct SuspectFileQueue {
     files: BTreeSet<PathBuf>,
-    taker: Option<Waker>,
+    waker: Option<Waker>,
 }
 
 /// The sink to which the readers of one replica report damage. It does nothing until it is connected.
 #[derive(Debug, Default)]
-pub struct DamageSink(OnceLock<Arc<Suspects>>);
+pub struct DamageSink(OnceLock<Arc<SuspectFiles>>);
 
-impl Suspects {
+impl SuspectFiles {
     /// Waits until there are suspect files, and takes them all. Only one caller may wait at a time.
     pub async fn take(&self) -> BTreeSet<PathBuf> {
         std::future::poll_fn(|context| {
             let mut waiting = self.0.lock();
             if waiting.files.is_empty() {
-                waiting.taker = Some(context.waker().clone());
+                waiting.waker = Some(context.waker().clone());
                 return Poll::Pending;
             }
             Poll::Ready(std::mem::take(&mut waiting.files))
@@ -44,7 +44,7 @@ impl Suspects {
 
 impl DamageSink {
     /// Sends all further reports to `suspects`.
-    pub fn connect(&self, suspects: &Arc<Suspects>) {
+    pub fn connect(&self, suspects: &Arc<SuspectFiles>) {
         self.0.get_or_init(|| Arc::clone(suspects));
     }
 
@@ -69,7 +69,7 @@ impl DamageSink {
         if waiting.files.len() < SUSPECTS_MAX {
             waiting.files.insert(file);
         }
-        let taker = waiting.taker.take();
+        let taker = waiting.waker.take();
         drop(waiting);
         if let Some(taker) = taker {
             taker.wake();

@@ -22,7 +22,7 @@ pub(super) const STEP_BYTES: u64 = 512 << 10;
 pub(super) struct BallastFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    wanted_bytes: u64,
+    target_bytes: u64,
     /// The length of the file. It changes only while `resizing` is held.
     bytes: AtomicU64,
     resizing: Mutex<()>,
@@ -30,13 +30,13 @@ pub(super) struct BallastFile {
 
 impl BallastFile {
     /// Reads the size of the ballast file. A file that is missing or cannot be read counts as empty. Blocks.
-    pub fn open(disk: Arc<dyn Disk>, directory: &Path, wanted_bytes: u64) -> Self {
+    pub fn open(disk: Arc<dyn Disk>, directory: &Path, target_bytes: u64) -> Self {
         let path = directory.join(NAME);
         let bytes = match disk.exists(&path) {
             Ok(true) => disk.open(&path).and_then(|file| file.len()).unwrap_or(0),
             Ok(false) | Err(_) => 0,
         };
-        Self { disk, path, wanted_bytes, bytes: AtomicU64::new(bytes), resizing: Mutex::new(()) }
+        Self { disk, path, target_bytes, bytes: AtomicU64::new(bytes), resizing: Mutex::new(()) }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -44,11 +44,11 @@ impl BallastFile {
     }
 
     pub fn is_whole(&self) -> bool {
-        self.bytes() == self.wanted_bytes
+        self.bytes() == self.target_bytes
     }
 
     pub fn missing_bytes(&self) -> u64 {
-        self.wanted_bytes.saturating_sub(self.bytes())
+        self.target_bytes.saturating_sub(self.bytes())
     }
 
     /// Frees space for a write that found the disk full, by shrinking the ballast file one step but not below
@@ -82,7 +82,7 @@ impl BallastFile {
     pub fn restore(&self) -> Result<(), LogError> {
         let _resizing = self.resizing.lock();
         match self.resize() {
-            Ok(()) => self.bytes.store(self.wanted_bytes, Ordering::Release),
+            Ok(()) => self.bytes.store(self.target_bytes, Ordering::Release),
             Err(error) if is_full(&error) => {}
             Err(error) => return Err(write_failed("write", &self.path, error)),
         }
@@ -91,15 +91,15 @@ impl BallastFile {
 
     fn resize(&self) -> io::Result<()> {
         let exists = self.disk.exists(&self.path)?;
-        if self.wanted_bytes == 0 {
+        if self.target_bytes == 0 {
             return if exists { self.disk.remove(&self.path) } else { Ok(()) };
         }
         let file =
             if exists { self.disk.open(&self.path)? } else { self.disk.create_new(&self.path)? };
-        if self.bytes() > self.wanted_bytes {
-            return file.set_len(self.wanted_bytes);
+        if self.bytes() > self.target_bytes {
+            return file.set_len(self.target_bytes);
         }
         // The old length is restored after a failure, because the call may have allocated some of the blocks.
-        file.allocate(self.wanted_bytes).or_else(|error| file.set_len(self.bytes()).and(Err(error)))
+        file.allocate(self.target_bytes).or_else(|error| file.set_len(self.bytes()).and(Err(error)))
     }
 }

@@ -66,7 +66,7 @@ struct DiskSpaceLedger {
     /// The total size of all claims so far.
     claimed_bytes: u64,
     /// The total size of the claims whose writes have completed.
-    settled_bytes: u64,
+    completed_bytes: u64,
     measurement: Option<FreeSpaceMeasurement>,
     /// Whether the next claim must measure the free space again.
     is_stale: bool,
@@ -78,9 +78,9 @@ struct DiskSpaceLedger {
 #[derive(Debug, Clone, Copy)]
 struct FreeSpaceMeasurement {
     free_bytes: u64,
-    /// The value of [`DiskSpaceLedger::settled_bytes`] just before the measurement. Claims beyond this total must be
+    /// The value of [`DiskSpaceLedger::completed_bytes`] just before the measurement. Claims beyond this total must be
     /// subtracted from `free_bytes`, because the measurement may have missed their writes.
-    settled_bytes: u64,
+    completed_bytes: u64,
 }
 
 /// Space that is set aside for one write. Drop it after the write.
@@ -103,11 +103,11 @@ impl FreeSpaceWaiter {
     /// because the wait would then be over at once.
     pub fn new(account: &Arc<SpaceAccount>, free_bytes: u64) -> Option<Self> {
         let wait = Self { account: Arc::clone(account), free_bytes };
-        (!wait.is_over()).then_some(wait)
+        (!wait.is_satisfied()).then_some(wait)
     }
 
     /// Returns whether the last measurement found the awaited amount of free space. Does not block.
-    pub fn is_over(&self) -> bool {
+    pub fn is_satisfied(&self) -> bool {
         let measurement = self.account.ledger.lock().measurement;
         measurement.is_none_or(|last| last.free_bytes >= self.free_bytes)
     }
@@ -115,20 +115,20 @@ impl FreeSpaceWaiter {
 
 impl Drop for SpaceClaim {
     fn drop(&mut self) {
-        self.account.ledger.lock().settled_bytes += self.bytes;
+        self.account.ledger.lock().completed_bytes += self.bytes;
     }
 }
 
 impl DiskSpaceLedger {
     /// Estimates the free space after all claimed writes have completed. Returns `None` before the first measurement.
     fn free_bytes(&self) -> Option<u64> {
-        let FreeSpaceMeasurement { free_bytes, settled_bytes } = self.measurement?;
-        Some(free_bytes.saturating_sub(self.claimed_bytes - settled_bytes))
+        let FreeSpaceMeasurement { free_bytes, completed_bytes } = self.measurement?;
+        Some(free_bytes.saturating_sub(self.claimed_bytes - completed_bytes))
     }
 
     fn is_fresh(&self) -> bool {
         let is_recent =
-            |last: FreeSpaceMeasurement| self.claimed_bytes - last.settled_bytes < REFRESH_BYTES;
+            |last: FreeSpaceMeasurement| self.claimed_bytes - last.completed_bytes < REFRESH_BYTES;
         !self.is_stale && self.measurement.is_some_and(is_recent)
     }
 }
@@ -271,15 +271,15 @@ impl SpaceAccount {
     }
 
     fn measure(&self) -> Result<(), LogError> {
-        let settled_bytes = self.ledger.lock().settled_bytes;
+        let completed_bytes = self.ledger.lock().completed_bytes;
         let free_bytes = self.disk.free_bytes(&self.directory).map_err(|source| {
             let file = self.directory.display().to_string();
             LogError::ReadFailed { file, position_bytes: 0, source }
         })?;
         let mut ledger = self.ledger.lock();
         // Do not overwrite a newer measurement that another thread has stored in the meantime.
-        if ledger.measurement.is_none_or(|last| last.settled_bytes <= settled_bytes) {
-            ledger.measurement = Some(FreeSpaceMeasurement { free_bytes, settled_bytes });
+        if ledger.measurement.is_none_or(|last| last.completed_bytes <= completed_bytes) {
+            ledger.measurement = Some(FreeSpaceMeasurement { free_bytes, completed_bytes });
         }
         ledger.is_stale = false;
         ledger.is_refusing &= free_bytes < self.reserve_bytes.saturating_add(RESUME_BYTES);

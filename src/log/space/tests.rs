@@ -76,10 +76,10 @@ fn a_removal_ends_the_wait_for_space_at_once() {
     assert!(FreeSpaceWaiter::new(&account, RESERVE).is_none());
     let wait = FreeSpaceWaiter::new(&account, RESERVE + RESUME_BYTES).unwrap();
     account.note_removal();
-    assert!(!wait.is_over());
+    assert!(!wait.is_satisfied());
     disk.set_capacity(RESERVE + RESUME_BYTES);
     account.note_removal();
-    assert!(wait.is_over());
+    assert!(wait.is_satisfied());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::log::{Log, LogError, LogOptions};
 use duramen_model::{Chance, Offset, RaftIndex};
 
 /// The result of a workload, which is an error if the machine stopped.
-pub type Ended = Result<(), LogError>;
+pub type WorkloadResult = Result<(), LogError>;
 
 /// When the test's writer acknowledges an entry. Acknowledging before the sync is a deliberate bug that the test must
 /// detect.
@@ -19,18 +19,23 @@ pub enum AckPolicy {
 }
 
 /// Runs a seeded mix of appends, internal entries, rolls, checkpoints, truncations at both ends and idle work.
-pub fn workload(log: &mut Log, model: &mut Model, seed: u64, ack_policy: AckPolicy) -> Ended {
-    let mut dice = Chance::new(seed);
+pub fn workload(
+    log: &mut Log,
+    model: &mut ExpectedLogModel,
+    seed: u64,
+    ack_policy: AckPolicy,
+) -> WorkloadResult {
+    let mut rng = Chance::new(seed);
     model.term += 1;
     for _ in 0..40 {
-        match dice.below(20) {
+        match rng.below(20) {
             0 => {
                 let entry = model.propose_internal();
                 log.append(&[entry])?;
             }
             1 => {
                 // Truncate some entries, as after a conflict, but not below the log's start.
-                let back = dice.below(6);
+                let back = rng.below(6);
                 let floor = model.start.1.max(1);
                 let to = model.last().saturating_sub(back);
                 if to > 0 && model.next_after(to) > floor && to >= log.first_index().0 {
@@ -55,20 +60,20 @@ pub fn workload(log: &mut Log, model: &mut Model, seed: u64, ack_policy: AckPoli
             3 => log.checkpoint()?,
             4 => drop(log.zero_ahead(512)?),
             5..9 => {
-                let entries: Vec<_> = (0..1 + dice.below(6))
-                    .map(|_| model.propose(1 + dice.below(3) as usize, dice.below(400) as usize))
+                let entries: Vec<_> = (0..1 + rng.below(6))
+                    .map(|_| model.propose(1 + rng.below(3) as usize, rng.below(400) as usize))
                     .collect();
                 log.append(&entries)?;
             }
             _ => {
-                let entry = model.propose(1, dice.below(900) as usize);
+                let entry = model.propose(1, rng.below(900) as usize);
                 log.append(&[entry])?;
             }
         }
         if ack_policy == AckPolicy::AcknowledgesAfterWrite {
             model.durable = model.last();
         }
-        if dice.below(3) > 0 {
+        if rng.below(3) > 0 {
             model.durable = log.sync()?.upto().0.max(model.durable);
         }
     }
@@ -85,7 +90,7 @@ fn one_crash(
 ) -> Result<(), String> {
     let disk = SimDisk::new();
     disk.stop_after(stop);
-    let mut model = Model::default();
+    let mut model = ExpectedLogModel::default();
     if let Ok((mut log, _)) = open(&disk, options) {
         let ended = workload(&mut log, &mut model, seed, ack_policy);
         if ended.is_ok() {
@@ -114,7 +119,7 @@ fn one_crash(
 fn mutations_of(options: &LogOptions, seed: u64) -> u64 {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, options).unwrap();
-    let mut model = Model::default();
+    let mut model = ExpectedLogModel::default();
     workload(&mut log, &mut model, seed, AckPolicy::AcknowledgesAfterSync).unwrap();
     model.check(&log).unwrap();
     log.close().unwrap();
@@ -140,9 +145,9 @@ fn torn_crashes_at_random_points_of_many_workloads_lose_nothing() {
     let options = LogOptions { segment_bytes_max: 6000, ..small() };
     for seed in 100..200 {
         let mutations = mutations_of(&options, seed);
-        let mut dice = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         for _ in 0..8 {
-            let stop = 1 + dice.below(mutations);
+            let stop = 1 + rng.below(mutations);
             let mode = CrashMode::Torn;
             one_crash(&options, seed, stop, mode, AckPolicy::AcknowledgesAfterSync)
                 .unwrap_or_else(|error| panic!("seed {seed}, stop {stop}, {mode:?}: {error}"));
@@ -167,7 +172,7 @@ fn a_writer_that_acknowledges_before_the_sync_is_caught() {
 fn what_a_failed_sync_left_in_the_page_cache_is_written_again_at_the_next_open() {
     let disk = SimDisk::new();
     let options = small();
-    let mut model = Model { term: 1, ..Model::default() };
+    let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
     let (mut log, _) = open(&disk, &options).unwrap();
     log.append(&[model.propose(2, 100)]).unwrap();
     let _ = log.sync().unwrap();

@@ -124,7 +124,7 @@ pub struct ExpectedEntry {
 
 /// A model of the entries that a log must hold, and of those that it may hold.
 #[derive(Debug, Clone, Default)]
-pub struct Model {
+pub struct ExpectedLogModel {
     /// All entries that were appended or tried, in order. Entry 1 is at position 0.
     pub entries: Vec<ExpectedEntry>,
     /// The last entry that was acknowledged as durable.
@@ -135,7 +135,7 @@ pub struct Model {
     pub numbers: u64,
 }
 
-impl Model {
+impl ExpectedLogModel {
     pub fn last(&self) -> u64 {
         self.entries.len() as u64
     }
@@ -311,7 +311,7 @@ pub enum OpenOutcome {
 /// Opens tampered files and returns what became of the log. Fails when a read returned wrong data.
 pub fn outcome_of_open(
     files: &Files,
-    model: &Model,
+    model: &ExpectedLogModel,
     options: &LogOptions,
 ) -> Result<OpenOutcome, String> {
     let disk = disk_of(files);
@@ -351,7 +351,7 @@ pub fn outcome_of_open(
 }
 
 /// Reads each data entry, and describes the first one whose records differ from the model's.
-fn first_wrong(log: &Log, model: &Model) -> Result<Option<String>, String> {
+fn first_wrong(log: &Log, model: &ExpectedLogModel) -> Result<Option<String>, String> {
     let view = log.view();
     for entry in model.entries.iter().take(log.last_index().0 as usize) {
         let Some(values) = &entry.values else { continue };

@@ -35,7 +35,7 @@ enum JournalTestAction {
     Restart(u64),
     /// Expires the journal files that have reached [`AGE_MAX`] at this time, given in seconds. The open logs that need
     /// those files then sync their segments.
-    Look(u64),
+    Expire(u64),
 }
 
 /// Returns the actions of the test workload. Log 3 is created half-way, log 2 is deleted, and log 1 is truncated before
@@ -50,7 +50,18 @@ fn script() -> Vec<JournalTestAction> {
     steps.extend([Round(&[0]); 12]);
     // First erase old journal files while a new one is being written, and then erase all journal files.
     let two = Round(&[0, 1]);
-    steps.extend([two, Look(0), Look(5), two, Look(6), two, two, Look(11), Look(12), two]);
+    steps.extend([
+        two,
+        Expire(0),
+        Expire(5),
+        two,
+        Expire(6),
+        two,
+        two,
+        Expire(11),
+        Expire(12),
+        two,
+    ]);
     steps
 }
 
@@ -178,7 +189,7 @@ impl JournalTestMachine {
                 self.journal.release(key(number));
             }
             JournalTestAction::Restart(number) => drop(self.logs.remove(&number)),
-            JournalTestAction::Look(second)
+            JournalTestAction::Expire(second)
                 if self.journal.expire(Duration::from_secs(second), AGE_MAX) =>
             {
                 let _tried_again = self.journal.erase_expired();
@@ -186,7 +197,7 @@ impl JournalTestMachine {
                 let mut told = self.logs.iter_mut().filter(|it| holders.contains(&key(*it.0)));
                 told.try_for_each(|(_, log)| log.release_copies())?;
             }
-            JournalTestAction::Look(_) => {}
+            JournalTestAction::Expire(_) => {}
         }
         Ok(())
     }
@@ -359,7 +370,7 @@ fn power_cut_after_an_unsynced_truncation() -> Result<JournalTestMachine, String
     let kept_bytes = machine.log(0).unwrap().view().size_bytes();
     machine.take(JournalTestAction::Alone(0)).unwrap();
     // Perform all steps of a truncation except its final sync.
-    machine.logs.remove(&0).unwrap().count_cut().unwrap();
+    machine.logs.remove(&0).unwrap().record_truncation().unwrap();
     let store = directory(0).join("00000000000000000000.store");
     machine.disk.open(&store).unwrap().set_len(kept_bytes).unwrap();
     machine.expected.get_mut(&0).unwrap().term += 1;
@@ -427,18 +438,18 @@ fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
     for step in [
         JournalTestAction::Round(&[0, 1]),
         JournalTestAction::Restart(1),
-        JournalTestAction::Look(0),
-        JournalTestAction::Look(4),
+        JournalTestAction::Expire(0),
+        JournalTestAction::Expire(4),
     ] {
         machine.take(step).unwrap();
     }
     assert_eq!(machine.journal.holders_of_expired(), []);
-    (5..8).for_each(|second| machine.take(JournalTestAction::Look(second)).unwrap());
+    (5..8).for_each(|second| machine.take(JournalTestAction::Expire(second)).unwrap());
     assert_eq!((machine.journal.holders_of_expired(), has_copy(&machine, 1)), (vec![key(1)], true));
 
     // After a restart, the age of the files is unknown.
     let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();
-    machine.take(JournalTestAction::Look(0)).unwrap();
+    machine.take(JournalTestAction::Expire(0)).unwrap();
     assert!(files(&machine).is_empty());
     assert!(!machine.journal.expire(Duration::MAX, AGE_MAX), "nothing is left to do");
     machine.after_crash(0, CrashMode::Lost).unwrap();
@@ -450,7 +461,7 @@ fn a_busy_journal_erases_its_files_too() {
     for second in 0..40 {
         machine.take(JournalTestAction::Round(&[0])).unwrap();
         assert!(has_copy(&machine, machine.values));
-        machine.take(JournalTestAction::Look(second)).unwrap();
+        machine.take(JournalTestAction::Expire(second)).unwrap();
         // One value is written per second, so a value's number gives its age.
         let old = machine.values.saturating_sub(AGE_MAX.as_secs() + 1);
         assert!(!has_copy(&machine, old), "at {second} s");

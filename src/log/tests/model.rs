@@ -54,7 +54,7 @@ fn options() -> impl Strategy<Value = LogOptions> {
     })
 }
 
-fn take(step: &LogModelAction, log: &mut Log, model: &mut Model) {
+fn take(step: &LogModelAction, log: &mut Log, model: &mut ExpectedLogModel) {
     match step {
         LogModelAction::Append(sizes) => {
             let entries: Vec<_> = sizes
@@ -104,7 +104,7 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..60),
     ) {
         let mut disk = SimDisk::new();
-        let mut model = Model { term: 1, ..Model::default() };
+        let mut model = ExpectedLogModel { term: 1, ..ExpectedLogModel::default() };
         let (mut log, _) = open(&disk, &options).unwrap();
         for step in &steps {
             match step {

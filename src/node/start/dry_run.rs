@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::ports::dns;
 use crate::replicas::partition::log_options;
 use crate::security;
-use crate::security::certificates::Certificates;
+use crate::security::certificates::NodeCertificates;
 use crate::tree::NodeError;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
@@ -39,7 +39,8 @@ impl Node {
         }
         check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        let refused = Certificates::dry_run(settings, &clock, logger.new(o!("actor" => "node")))?;
+        let refused =
+            NodeCertificates::dry_run(settings, &clock, logger.new(o!("actor" => "node")))?;
         let denied = security::dry_run(settings, &logger.new(o!("actor" => "node/access")));
         Ok(refused.into_iter().chain(denied).collect())
     }

@@ -3,7 +3,7 @@
 use super::NodeStartContext;
 use crate::clustering::ClusterComponents;
 use crate::clustering::membership::advertised_rpc;
-use crate::clustering::usage::UsageMeter;
+use crate::clustering::usage::PartitionUsageMeter;
 use crate::diagnosis::health::HealthCheck;
 use crate::integrity::NodeIntegrityService;
 use crate::metrics::NodeMetrics;
@@ -20,7 +20,7 @@ use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
 use duramen_frontends::grpc::{PeerService, PeerServiceDeps};
 use duramen_frontends::net::quota::Quotas;
-use duramen_frontends::peers::forward::Forwarder;
+use duramen_frontends::peers::forward::ProduceForwarder;
 use duramen_frontends::route::PartitionRouter;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
@@ -37,7 +37,7 @@ impl NodeStartContext {
     /// Returns the router through which the node appends its own records to partitions.
     pub(super) fn route(&self, topics: &NodeTopics) -> PartitionRouter {
         let request_max = self.settings.rpc.message_bytes_max.len();
-        let forwarder = Forwarder::new(request_max, self.links.clone());
+        let forwarder = ProduceForwarder::new(request_max, self.links.clone());
         let forwarder = self.settings.rpc.forward.then_some(forwarder);
         PartitionRouter {
             topics: Topics::new(topics.clone()),
@@ -55,9 +55,9 @@ impl NodeStartContext {
     ) -> Arc<dyn EndOffsetsApi> {
         let ends: Arc<dyn EndOffsetsApi> =
             Arc::new(PartitionOffsetLookup::new(topics.clone(), self.links.clone()));
-        cluster.meter.get_or_init(|| UsageMeter {
+        cluster.usage_meter.get_or_init(|| PartitionUsageMeter {
             control: Arc::downgrade(&cluster.control),
-            ends: Arc::downgrade(&ends),
+            end_offsets: Arc::downgrade(&ends),
             partitions: topics.partitions.clone(),
             clock: Arc::clone(&self.clock),
         });
@@ -94,7 +94,7 @@ impl NodeStartContext {
             leadership: Arc::clone(&self.partition_context.leadership),
             addresses: Arc::clone(&cluster.addresses),
             control: Arc::clone(&cluster.control),
-            ends: Arc::clone(&groups.ends),
+            end_offsets: Arc::clone(&groups.end_offsets),
             groups: Some(Arc::clone(&groups.groups)),
             transactions: Some(Arc::new(transactions.clone())),
             compaction: Some(Arc::clone(compaction)),
@@ -116,8 +116,8 @@ impl NodeStartContext {
         AdminService {
             view: health.groups.view.clone(),
             health: Arc::clone(health) as _,
-            acts: Arc::clone(&cluster.acts),
-            anyone_may_act: self.settings.insecure_listen,
+            replica_control: Arc::clone(&cluster.replica_control),
+            allows_anonymous_admin: self.settings.insecure_listen,
             wait_max: self.settings.rpc.request_deadline,
             replication_default: self.settings.cluster.replication_factor,
             setting_to_store: match self.settings.store.url {

@@ -12,12 +12,12 @@ use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
 use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
-use crate::backup::restore::uploads::Uploads;
-use crate::clustering::handover::ShutdownHandOver;
+use crate::backup::restore::uploads::RestoreUploads;
+use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::{ClusterComponents, advertise, peer_proof};
-use crate::diagnosis::alerts::Alerter;
-use crate::diagnosis::condition::ConditionMonitor;
+use crate::diagnosis::alerts::AlertEvaluator;
+use crate::diagnosis::condition::NodeConditionMonitor;
 use crate::diagnosis::explainer::{NodeExplainer, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObserver;
@@ -42,7 +42,7 @@ use crate::replicas::topics::NodeTopics;
 use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile};
 use crate::security::NodeAccessControl;
 use crate::security::audit::{AuditLogCopier, report_truncated_log};
-use crate::security::certificates::Certificates;
+use crate::security::certificates::NodeCertificates;
 use crate::tree::{NodeError, supervisor};
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
@@ -50,7 +50,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::observe::{LogLevelControl, ObserveApi};
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::kafka::KafkaFaults;
-use duramen_frontends::peers::links::NodeLinks;
+use duramen_frontends::peers::links::PeerConnectionPool;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
 use duramen_model::Clock;
@@ -75,7 +75,7 @@ struct NodeStartContext {
     clock: Arc<dyn Clock>,
     logger: Logger,
     log_control: Option<LogControl>,
-    certificates: Option<Arc<Certificates>>,
+    certificates: Option<Arc<NodeCertificates>>,
     instruments: Instruments,
     telemetry: Option<Telemetry>,
     hub: Arc<Hub>,
@@ -84,7 +84,7 @@ struct NodeStartContext {
     /// The supervisor of the actors that host replicated services, such as the work queue. It is created on first use.
     services: std::sync::OnceLock<Supervisor>,
     peers: Arc<Peers>,
-    links: NodeLinks,
+    links: PeerConnectionPool,
     partition_context: SharedReplicaContext,
     pending_writes: Arc<PendingWrites>,
     ports: Ports,
@@ -164,7 +164,7 @@ impl Node {
             tls: base.tls().cloned(),
             links: base.links.clone(),
             kafka_advertised: Arc::clone(&base.kafka_advertised),
-            loaded: Arc::default(),
+            loaded_settings: Arc::default(),
         };
         base.listen(&context, sockets);
         Ok(Self {
@@ -175,11 +175,11 @@ impl Node {
             rpc_addr: base.rpc_addr,
             http_addr: base.ports.addr("http").unwrap_or(settings.http.addr),
             view,
-            home: cluster.home,
+            formation_host: cluster.formation_host,
             hand_over: base.hand_over(),
             ports: base.ports,
             kafka_advertised: base.kafka_advertised,
-            loaded: context.loaded,
+            loaded_settings: context.loaded_settings,
             audit,
             shard_threads: base.partition_context.shards.view.threads.clone(),
             hub: base.hub,
@@ -206,7 +206,7 @@ impl NodeStartContext {
         mirror::check(&data_dir, mirrored)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
-        let certificates = Certificates::open(settings, &surroundings.clock, actor_logger)?;
+        let certificates = NodeCertificates::open(settings, &surroundings.clock, actor_logger)?;
         let files = Arc::new(OpenFiles::new(open_files::usage));
         let (ports, sockets) = Ports::open(settings, more, &files)?;
         Ok((Self::new(settings, surroundings, data_dir, certificates, ports, files)?, sockets))
@@ -216,7 +216,7 @@ impl NodeStartContext {
         settings: &Settings,
         surroundings: Surroundings,
         data_dir: Arc<DataDir>,
-        certificates: Option<Arc<Certificates>>,
+        certificates: Option<Arc<NodeCertificates>>,
         ports: Ports,
         files: Arc<OpenFiles>,
     ) -> Result<Self, NodeError> {
@@ -248,7 +248,11 @@ impl NodeStartContext {
         let compactor = Compactor::spawn(&root);
         let partition_context = SharedReplicaContext {
             settings: Arc::clone(&settings),
-            uploads: Arc::new(Uploads::new(Arc::clone(&disk), Arc::clone(&space), &settings)),
+            uploads: Arc::new(RestoreUploads::new(
+                Arc::clone(&disk),
+                Arc::clone(&space),
+                &settings,
+            )),
             space,
             disk,
             clock: Arc::clone(&clock),
@@ -260,10 +264,10 @@ impl NodeStartContext {
             history: Arc::new(HistoryContext::new(leadership.names().clone(), compactor)),
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
-            suspects: Arc::default(),
+            suspect_files: Arc::default(),
             groups: Arc::<Groups>::default(),
             leadership,
-            post: Arc::clone(&peers) as Arc<dyn PeerPost>,
+            peer_sender: Arc::clone(&peers) as Arc<dyn PeerPost>,
             plugins: plugins::spawn(&root, &settings, &logger),
             tls: certificates.as_ref().map(|it| it.tls.client().expecting(ExpectedServer::Node)),
             seed,
@@ -335,11 +339,16 @@ impl NodeStartContext {
         partitions: &Partitions,
         cluster: &ClusterComponents,
         store: Option<duramen_store::Store>,
-        alerter: Alerter,
+        alerter: AlertEvaluator,
     ) {
         self.spawn_tiering(store, partitions.registry(), &cluster.control);
         let space = Arc::clone(&self.partition_context.space);
-        housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone(), space);
+        housekeeping::spawn(
+            &self.root,
+            partitions.registry().clone(),
+            cluster.formation_host.clone(),
+            space,
+        );
         let control = Arc::clone(&cluster.control);
         let actor_logger = self.named_logger("node/planter");
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
@@ -347,7 +356,7 @@ impl NodeStartContext {
     }
 
     fn spawn_condition_monitor(&self, cluster: &ClusterComponents, metrics: &Arc<NodeMetrics>) {
-        let monitor = ConditionMonitor {
+        let monitor = NodeConditionMonitor {
             context: self.partition_context.clone(),
             pending_writes: Arc::clone(&self.pending_writes),
             metrics: Arc::clone(metrics),
@@ -379,7 +388,7 @@ impl NodeStartContext {
         let cluster = ClusterComponents::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
         let mirror = Mirror::new(plan, context.clone(), data_dir, registry.clone(), control);
-        let copies = Arc::clone(&mirror.copies);
+        let copies = Arc::clone(&mirror.progress);
         mirror.spawn(&self.root);
         (cluster, Some(copies))
     }
@@ -444,8 +453,8 @@ impl NodeStartContext {
         metrics: &Arc<NodeMetrics>,
         explainer: &Arc<NodeExplainer>,
         health: &Arc<HealthCheck>,
-    ) -> Alerter {
-        Alerter {
+    ) -> AlertEvaluator {
+        AlertEvaluator {
             health: Arc::clone(health),
             explainer: Arc::clone(explainer),
             settings: self.settings.alerts.clone(),
@@ -460,8 +469,8 @@ impl NodeStartContext {
         InvalidRequestLog::new(Arc::clone(&self.clock), self.named_logger("node/frontends"))
     }
 
-    fn hand_over(&self) -> ShutdownHandOver {
-        ShutdownHandOver {
+    fn hand_over(&self) -> ShutdownLeadershipTransfer {
+        ShutdownLeadershipTransfer {
             groups: Arc::clone(&self.partition_context.groups),
             leadership: Arc::clone(&self.partition_context.leadership),
             kafka_connections: self.ports.connections("kafka"),
@@ -495,7 +504,7 @@ impl NodeStartContext {
             io_pool: Arc::clone(&self.partition_context.io_pool),
             crashes: Arc::clone(&self.crashes),
             peers: Arc::clone(&self.peers),
-            copies,
+            mirror_progress: copies,
             names: context.leadership.names().clone(),
             cluster: self.view(cluster, access),
             tree: OnceLock::new(),
@@ -530,7 +539,7 @@ impl NodeStartContext {
             history: Arc::clone(&self.partition_context.history),
             store: self.partition_context.store.clone(),
             checker: Arc::clone(&metrics.checker),
-            results: Arc::clone(&metrics.queue.failures),
+            result_failures: Arc::clone(&metrics.queue.failures),
             transactions: Arc::clone(&metrics.transactions),
             invalid_requests: Arc::clone(invalid_requests),
             settings: Arc::clone(&self.settings),
@@ -559,7 +568,7 @@ impl NodeStartContext {
             explainer,
             alerts: Arc::clone(&metrics.alerts),
             plugins: Arc::clone(&self.partition_context.plugins),
-            entrance: self.root.path().child("frontends").child("grpc"),
+            operator_frontend: self.root.path().child("frontends").child("grpc"),
             logger: self.named_logger("node"),
         })
     }
@@ -575,8 +584,10 @@ impl NodeStartContext {
     }
 }
 
-fn node_links(SharedReplicaContext { tls, settings, .. }: &SharedReplicaContext) -> NodeLinks {
-    NodeLinks::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
+fn node_links(
+    SharedReplicaContext { tls, settings, .. }: &SharedReplicaContext,
+) -> PeerConnectionPool {
+    PeerConnectionPool::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
 }
 
 fn environment(

@@ -25,7 +25,7 @@ use duramen_api::queue::QueueApi;
 use duramen_frontends::grpc::GroupsServiceDeps;
 use duramen_model::with_causes;
 use duramen_ops::settings::Settings;
-use duramen_services::groups::Options;
+use duramen_services::groups::GroupCoordinatorOptions;
 use duramen_store::{Location, Store};
 use duramen_supervision::{ActorThread, Exhausted, Order, Shard, Strategy, SupervisorSpec};
 use std::sync::Arc;
@@ -55,11 +55,11 @@ impl NodeStartContext {
         let context = TieringContext {
             store,
             is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
-            candidate: Arc::default(),
+            proposed_marker: Arc::default(),
             access: Arc::clone(&access),
             replicas: Arc::new(replicas),
             control: Arc::clone(control),
-            holds: history.holds.clone(),
+            backup_holds: history.backup_holds.clone(),
             clock: Arc::clone(&self.clock),
             logger: self.named_logger("node/tiering"),
         };
@@ -121,7 +121,11 @@ impl NodeStartContext {
         let metrics = Arc::clone(&metrics.groups);
         let session_timeout = self.settings.kafka.group_session_timeout;
         let gather = self.settings.kafka.group_initial_rebalance_delay;
-        let options = Options { gather, session_timeout, ..Options::default() };
+        let options = GroupCoordinatorOptions {
+            initial_rebalance_delay: gather,
+            session_timeout,
+            ..GroupCoordinatorOptions::default()
+        };
         let groups = NodeGroupCoordinators::new(
             topics.clone(),
             self.links.clone(),
@@ -136,7 +140,7 @@ impl NodeStartContext {
         if topics.read_only.is_none() {
             groups.spawn(&self.root, self.host_placement(&ActorThread::Control), Arc::clone(&ends));
         }
-        GroupsServiceDeps { groups: Arc::new(groups), ends, histories: metrics }
+        GroupsServiceDeps { groups: Arc::new(groups), end_offsets: ends, histories: metrics }
     }
 
     /// Creates the transaction coordinators, and starts them unless the node is a mirror.

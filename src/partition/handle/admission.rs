@@ -58,7 +58,7 @@ impl PartitionHandle {
             }
             refused => refused,
         };
-        self.inner.refused.fetch_add(1, Ordering::Relaxed);
+        self.inner.rejected_requests.fetch_add(1, Ordering::Relaxed);
         self.inner.instruments.metrics.refused(rejection_reason(&refused)).one();
         let message = refused.to_string();
         match refused {

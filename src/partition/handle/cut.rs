@@ -34,8 +34,8 @@ impl PartitionHandle {
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {
         self.readable()?;
-        let settled = Settled { stable: end, ..self.inner.published.settled() };
-        let chunk = self.read_stored(from, settled.high_watermark, max_bytes).await?;
-        filter_visible_batches(chunk, from, &settled, false, open)
+        let bounds = Settled { stable: end, ..self.inner.published.settled() };
+        let chunk = self.read_stored(from, bounds.high_watermark, max_bytes).await?;
+        filter_visible_batches(chunk, from, &bounds, false, open)
     }
 }

@@ -25,7 +25,7 @@ use check::{check_batches, check_records, check_request};
 use decode::decode;
 use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::current_topic::{CurrentTopic, TopicToRead};
-use duramen_api::keys::{KeyError, KeyWrite, Written};
+use duramen_api::keys::{KeyError, KeyWrite, KeyWriteOutcome};
 use duramen_api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
     ProduceError, ReadError, RecordFault,
@@ -53,25 +53,25 @@ const COLD_READS_MAX: usize = 4;
 /// A handle for producing to and reading from a partition. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PartitionHandle {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<PartitionHandleInner>,
     /// The reason why this handle is read-only, if it is.
     read_only: Option<Arc<str>>,
     shows_deleted: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Inner {
+pub(crate) struct PartitionHandleInner {
     pub(crate) raft: ActorRef<RaftActor>,
     pub(crate) published: Arc<Published>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) limits: BatchLimits,
     durability: Durability,
     cold_reads: Semaphore,
-    refused: AtomicU64,
+    rejected_requests: AtomicU64,
     service_failures: ServiceFailures,
     overload: Mutex<OverloadRejectionLog>,
     /// The times of the first and the last error in the latest series of reads that hit damaged data.
-    damage_met: Mutex<Option<(Duration, Duration)>>,
+    damage_seen_at: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
@@ -102,17 +102,17 @@ impl PartitionHandle {
         let cold_reads = Semaphore::new(COLD_READS_MAX);
         let refused = AtomicU64::new(0);
         let overload = Mutex::default();
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(PartitionHandleInner {
             raft,
             published,
             clock,
             limits,
             durability,
             cold_reads,
-            refused,
+            rejected_requests: refused,
             service_failures: ServiceFailures::default(),
             overload,
-            damage_met: Mutex::default(),
+            damage_seen_at: Mutex::default(),
             logger,
             instruments,
             plugins: OnceLock::new(),
@@ -170,7 +170,7 @@ impl PartitionHandle {
 
     /// Returns the number of requests refused since the replica was started.
     pub fn refused(&self) -> u64 {
-        self.inner.refused.load(Ordering::Relaxed)
+        self.inner.rejected_requests.load(Ordering::Relaxed)
     }
 
     /// Returns the number of restarts since the replica was started.
@@ -221,8 +221,8 @@ impl PartitionHandle {
         }
         let body = self.apply_record_rules(body)?;
         let permit = self.admit(bytes)?;
-        let (answer, pending) = PendingAck::channel();
-        self.send_proposal(Propose { body, bytes, answer, permit })?;
+        let (reply, pending) = PendingAck::channel();
+        self.send_proposal(Propose { body, bytes, answer: reply, permit })?;
         Ok(pending)
     }
 
@@ -231,7 +231,7 @@ impl PartitionHandle {
     pub(crate) fn propose_transformed(
         &self,
         body: ProposalBody,
-        answer: AckSender,
+        reply: AckSender,
     ) -> Result<(), ProduceError> {
         let (bytes, raw) = match &body {
             ProposalBody::Records(records) => {
@@ -251,14 +251,14 @@ impl PartitionHandle {
             .and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?)))
         {
             Ok((body, bytes, permit)) => {
-                self.send_proposal(Propose { body, bytes, answer, permit })
+                self.send_proposal(Propose { body, bytes, answer: reply, permit })
             }
             Err(error) => {
                 let released = ProduceError::from(error.clone());
                 let is_invalid = matches!(released, ProduceError::Invalid { .. });
                 let faults =
                     if is_invalid { self.find_invalid_records(&raw, true) } else { Vec::new() };
-                answer.fail(error, faults);
+                reply.fail(error, faults);
                 Err(released)
             }
         }
@@ -266,7 +266,7 @@ impl PartitionHandle {
 
     /// Returns the partition's state, with the reason if the partition is not serving.
     pub fn state(&self) -> (PartitionState, String) {
-        let Inner { raft, published, .. } = &*self.inner;
+        let PartitionHandleInner { raft, published, .. } = &*self.inner;
         match raft.state() {
             State::Quarantined { reason, .. } => (PartitionState::Quarantined, reason),
             State::Stopping | State::Stopped => (PartitionState::Stopped, String::new()),
@@ -293,7 +293,7 @@ impl PartitionHandle {
 
     /// Collects the data from which `duramen explain` diagnoses the partition's state.
     pub fn facts(&self) -> PartitionFacts {
-        let Inner { raft, published, overload, .. } = &*self.inner;
+        let PartitionHandleInner { raft, published, overload, .. } = &*self.inner;
         PartitionFacts {
             raft: raft.path().to_string(),
             group: GroupFacts::default(), // filled in by code that knows which nodes are reachable
@@ -325,7 +325,7 @@ impl PartitionApi for PartitionHandle {
             AppendRequest::Records(records) => self.propose_decoded(records),
             AppendRequest::Batches(raw) => self.propose_raw(raw, ProposalBody::Batches),
             AppendRequest::Resumed(raw) => self.propose_raw(raw, ProposalBody::Resumed),
-            AppendRequest::Transactional { raw, number, may_resume } => {
+            AppendRequest::Transactional { raw, transaction_number: number, may_resume } => {
                 self.propose_claimed(raw, BatchTransactionContext { number, may_resume })
             }
         }
@@ -349,7 +349,11 @@ impl PartitionApi for PartitionHandle {
         number: Option<u32>,
         may_resume: bool,
     ) -> Result<PendingAck, ProduceError> {
-        Ok(self.propose_append(AppendRequest::Transactional { raw, number, may_resume })?)
+        Ok(self.propose_append(AppendRequest::Transactional {
+            raw,
+            transaction_number: number,
+            may_resume,
+        })?)
     }
 
     fn propose_marker(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
@@ -403,9 +407,9 @@ impl PartitionApi for PartitionHandle {
 
     fn stable_offset(&self) -> Offset {
         let published = &self.inner.published;
-        let settled = published.settled();
+        let bounds = published.settled();
         // A client may have deleted the first records of an open transaction.
-        settled.stable.max(published.deleted_before().min(settled.high_watermark))
+        bounds.stable.max(published.deleted_before().min(bounds.high_watermark))
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {
@@ -460,7 +464,11 @@ impl PartitionApi for PartitionHandle {
         self.newest_of(keys, matches!(topic, TopicToRead::Stale(_))).await
     }
 
-    async fn write_key(&self, write: KeyWrite, _: CurrentTopic) -> Result<Written, KeyError> {
+    async fn write_key(
+        &self,
+        write: KeyWrite,
+        _: CurrentTopic,
+    ) -> Result<KeyWriteOutcome, KeyError> {
         self.write(write).await
     }
 
@@ -478,12 +486,12 @@ impl PartitionApi for PartitionHandle {
             return Ok(self.high_watermark());
         }
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
-        let (answer, answered) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.inner
             .raft
-            .tell(ReadIndex { answer })
+            .tell(ReadIndex { answer: reply })
             .map_err(|refused| unavailable(refused.to_string()))?;
-        answered.await.unwrap_or_else(|_| {
+        response.await.unwrap_or_else(|_| {
             Err(unavailable("the partition stopped before it confirmed the read index".into()))
         })
     }
@@ -508,7 +516,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn service_failed(&self, reason: Option<&str>) {
-        let Inner { service_failures, clock, logger, .. } = &*self.inner;
+        let PartitionHandleInner { service_failures, clock, logger, .. } = &*self.inner;
         match reason {
             Some(reason) => service_failures.add(reason, clock.monotonic(), logger),
             None => service_failures.clear(),
@@ -520,7 +528,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn describe(&self) -> PartitionStatus {
-        let Inner { raft, published, .. } = &*self.inner;
+        let PartitionHandleInner { raft, published, .. } = &*self.inner;
         let view = published.view();
         let replica = published.replica();
         let (state, reason) = self.state();

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// How long a leader with damaged data returns a retriable error to readers, so that another replica can take over.
 /// Most clients would treat the corruption error itself as fatal.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(20);
-/// If no read has hit damaged data for this long, the next such read starts a new `HAND_OVER_PATIENCE` period, during
+const DAMAGE_RETRY_PERIOD: Duration = Duration::from_secs(20);
+/// If no read has hit damaged data for this long, the next such read starts a new `DAMAGE_RETRY_PERIOD` period, during
 /// which readers are told to retry.
 const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 
@@ -69,7 +69,7 @@ impl PartitionHandle {
         &self,
         read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let _turn = self.inner.cold_reads.acquire().await;
+        let _permit = self.inner.cold_reads.acquire().await;
         match tokio::task::spawn_blocking(read).await {
             Ok(outcome) => outcome.map_err(|error| self.to_read_error(error)),
             Err(error) => Err(ReadError::Io { message: format!("the read was aborted: {error}") }),
@@ -83,11 +83,11 @@ impl PartitionHandle {
             return false;
         }
         let now = self.inner.clock.monotonic();
-        let mut met = self.inner.damage_met.lock();
+        let mut met = self.inner.damage_seen_at.lock();
         let series = met.filter(|(_, last)| now.saturating_sub(*last) < DAMAGE_SERIES_GAP);
         let first = series.map_or(now, |(first, _)| first);
         *met = Some((first, now));
-        now.saturating_sub(first) < HAND_OVER_PATIENCE
+        now.saturating_sub(first) < DAMAGE_RETRY_PERIOD
     }
 
     pub(crate) fn to_read_error(&self, error: LogError) -> ReadError {

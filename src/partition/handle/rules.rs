@@ -4,7 +4,7 @@ use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::ProposalBody;
 use crate::log::batch::{
-    self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
+    self, BatchBuilder, BatchError, BatchLimits, DecompressedBatch, RecordShape, ValidBatches,
 };
 use crate::partition::table::Placement;
 use bytes::Bytes;
@@ -199,7 +199,7 @@ fn find_misplaced_keys(
     let mut index = 0;
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
-        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+        DecompressedBatch::new(&header, &bytes)?.each(&mut |record| {
             let other = record.key.and_then(|key| placement.elsewhere(key));
             if let Some(other) = other
                 && found.len() < RECORD_FAULTS_MAX
@@ -285,11 +285,11 @@ fn exceeded_limit(
 
 fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), AppendError> {
     let Some((side, max)) = exceeded_limit(rules, time, now) else { return Ok(()) };
-    let why = format!(
+    let reason = format!(
         "{time} is more than {max} ms {side} the node's time {now} (the topic's \
          message.timestamp.{side}.max.ms); give milliseconds since 1970, and check the clocks"
     );
-    Err(AppendError::InvalidTimestamp { why })
+    Err(AppendError::InvalidTimestamp { reason })
 }
 
 fn into_batches(

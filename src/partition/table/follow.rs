@@ -19,7 +19,7 @@ const UNAVAILABLE_BACKOFF: Backoff =
 /// The backoff after a read error. It is long, because each retry rebuilds the index from the first record.
 const ERROR_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(300));
 /// The interval at which an evicted index checks for free memory.
-const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff between attempts to rebuild an evicted index even though no memory has been freed. The index may fit
 /// by then, because keys may have been deleted since the eviction.
 const NO_ROOM_BACKOFF: Backoff =
@@ -94,7 +94,7 @@ fn wake_index_waiters(table: &Table, partition: &PartitionHandle) {
 /// Waits until the index memory budget has `bytes` free, which is the size that the index had when it was evicted.
 async fn wait_for_index_memory(table: &Table, bytes: usize) {
     loop {
-        sleep(ROOM_INTERVAL).await;
+        sleep(MEMORY_POLL_INTERVAL).await;
         if table.memory.free_bytes() >= bytes {
             return;
         }
@@ -110,29 +110,29 @@ async fn step(
     // This check must come after the index's generation was read. If a snapshot install begins after the check, it then
     // changes the generation, and the records that are read here are discarded.
     partition.check_whole_history()?;
-    let settled = partition.published().settled();
+    let bounds = partition.published().settled();
     let start = partition.start_offset();
-    let end_of = |part| table.indexed.read().index.end_of(part).max(start);
-    let (part, isolation) = if end_of(KeyIndexSection::Stable) < settled.stable {
+    let end_of = |section| table.indexed.read().index.end_of(section).max(start);
+    let (section, isolation) = if end_of(KeyIndexSection::Stable) < bounds.stable {
         (KeyIndexSection::Stable, Isolation::Committed)
     } else {
         (KeyIndexSection::Unstable, Isolation::Everything)
     };
-    let from = end_of(part);
+    let from = end_of(section);
     let mut end = from;
-    if from < settled.high_watermark {
-        let step = TaskStep::begin("IndexKeys", || format!("IndexKeys({part:?}, from {from})"));
-        let read = read(table, partition, generation, part, isolation, from).await;
+    if from < bounds.high_watermark {
+        let step = TaskStep::begin("IndexKeys", || format!("IndexKeys({section:?}, from {from})"));
+        let read = read(table, partition, generation, section, isolation, from).await;
         step.end(read.is_ok());
         end = read?;
     } else if table.indexed.read().index.end_of(KeyIndexSection::Stable) < start {
         table.add(generation, KeyIndexSection::Stable, &[], start);
     }
-    let is_at_end = end_of(KeyIndexSection::Unstable) >= settled.high_watermark;
-    let is_stable = part == KeyIndexSection::Unstable || end >= settled.stable;
-    if is_stable && (part == KeyIndexSection::Stable || is_at_end) {
+    let is_at_end = end_of(KeyIndexSection::Unstable) >= bounds.high_watermark;
+    let is_stable = section == KeyIndexSection::Unstable || end >= bounds.stable;
+    if is_stable && (section == KeyIndexSection::Stable || is_at_end) {
         table.change(generation, |indexed| {
-            if part == KeyIndexSection::Stable {
+            if section == KeyIndexSection::Stable {
                 indexed.index.prune();
                 table.recount(indexed);
             }
@@ -149,7 +149,7 @@ async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
-    part: KeyIndexSection,
+    section: KeyIndexSection,
     isolation: Isolation,
     from: Offset,
 ) -> Result<Offset, ReadError> {
@@ -157,7 +157,7 @@ async fn read(
     let table = Arc::clone(table);
     let end = chunk.next;
     let add = move |batches: &_| {
-        table.add(generation, part, &keyed_records(batches, from)?, end);
+        table.add(generation, section, &keyed_records(batches, from)?, end);
         Ok(end)
     };
     partition.run_decoder(chunk, add).await

@@ -4,7 +4,7 @@
 //! unstable section covers all later records. With this split, an open transaction delays only the lookups of keys
 //! that were written in transactions.
 
-use crate::log::batch::{self, BatchError, Unpacked};
+use crate::log::batch::{self, BatchError, DecompressedBatch};
 use crate::log::compact::key_hash;
 use bytes::Bytes;
 use duramen_model::Offset;
@@ -49,7 +49,7 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
         if header.is_control() {
             continue;
         }
-        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+        DecompressedBatch::new(&header, &bytes)?.each(&mut |record| {
             if let Some(key) = record.key
                 && record.offset >= from
             {
@@ -95,16 +95,16 @@ pub struct KeyIndex {
 
 impl KeyIndex {
     /// Returns the offset up to which a section has been indexed.
-    pub fn end_of(&self, part: KeyIndexSection) -> Offset {
-        match part {
+    pub fn end_of(&self, section: KeyIndexSection) -> Offset {
+        match section {
             KeyIndexSection::Stable => self.stable_end,
             KeyIndexSection::Unstable => self.unstable_end.max(self.stable_end),
         }
     }
 
     /// Adds the next records of a section. [`KeyIndex::advance`] must be called afterwards.
-    pub fn add(&mut self, part: KeyIndexSection, records: &[KeyedRecord]) {
-        if part == KeyIndexSection::Unstable {
+    pub fn add(&mut self, section: KeyIndexSection, records: &[KeyedRecord]) {
+        if section == KeyIndexSection::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
         }
         for record in records {
@@ -119,8 +119,8 @@ impl KeyIndex {
     }
 
     /// Records that all records of a section below `end` have been added.
-    pub fn advance(&mut self, part: KeyIndexSection, end: Offset) {
-        match part {
+    pub fn advance(&mut self, section: KeyIndexSection, end: Offset) {
+        match section {
             KeyIndexSection::Stable => self.stable_end = end,
             KeyIndexSection::Unstable => self.unstable_end = end,
         }
@@ -132,16 +132,16 @@ impl KeyIndex {
         self.unstable.shrink_to(4 * self.unstable.len());
     }
 
-    /// Returns a key's state as of offset `wanted` or later.
-    pub fn look_up(&self, key: KeyHash, wanted: Offset) -> KeyLookupResult {
-        if self.end_of(KeyIndexSection::Unstable) < wanted {
+    /// Returns a key's state as of offset `min_offset` or later.
+    pub fn look_up(&self, key: KeyHash, min_offset: Offset) -> KeyLookupResult {
+        if self.end_of(KeyIndexSection::Unstable) < min_offset {
             return KeyLookupResult::Behind;
         }
         match self.unstable.get(&key).filter(|record| record.offset >= self.stable_end) {
             Some(record) if !record.is_transactional => {
                 KeyLookupResult::Known((!record.is_tombstone).then_some(record.offset))
             }
-            Some(_) if self.stable_end < wanted => KeyLookupResult::InTransaction,
+            Some(_) if self.stable_end < min_offset => KeyLookupResult::InTransaction,
             _ => KeyLookupResult::Known(
                 self.stable.get(map_of(key)).and_then(|map| map.get(&key)).copied(),
             ),
@@ -209,25 +209,25 @@ mod tests {
             };
             let mut index = KeyIndex::default();
             while index.end_of(KeyIndexSection::Stable) < Offset(60) {
-                let part =
+                let section =
                     if chance.coin() { KeyIndexSection::Stable } else { KeyIndexSection::Unstable };
-                let from = index.end_of(part).0 as usize;
+                let from = index.end_of(section).0 as usize;
                 let end = (from + chance.below(6) as usize).min(60);
                 let read = log[from..end]
                     .iter()
-                    .filter(|(_, is_aborted)| part == KeyIndexSection::Unstable || !is_aborted);
-                index.add(part, &read.map(|(it, _)| *it).collect::<Vec<_>>());
-                index.advance(part, Offset(end as u64));
+                    .filter(|(_, is_aborted)| section == KeyIndexSection::Unstable || !is_aborted);
+                index.add(section, &read.map(|(it, _)| *it).collect::<Vec<_>>());
+                index.advance(section, Offset(end as u64));
                 if chance.coin() {
                     index.prune();
                 }
                 let last = index.end_of(KeyIndexSection::Unstable).0;
                 let key = record(chance.below(4), 0).key;
-                let wanted = last + 1 - chance.below(last + 2).min(4);
-                match index.look_up(key, Offset(wanted)) {
+                let min_offset = last + 1 - chance.below(last + 2).min(4);
+                match index.look_up(key, Offset(min_offset)) {
                     KeyLookupResult::Known(found) => {
                         assert!(
-                            (wanted..=last).any(|end| state_at(key, end as usize) == found),
+                            (min_offset..=last).any(|end| state_at(key, end as usize) == found),
                             "seed {seed}"
                         );
                         seen[0] += 1;

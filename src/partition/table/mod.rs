@@ -62,8 +62,8 @@ impl IndexState {
                 ),
                 "raise tables.index_bytes_max to 64 bytes for each key on the node, and restart the node".into(),
             )),
-            Self::Failed(why) => Some((
-                format!("the index of its keys cannot be built: {why}"),
+            Self::Failed(reason) => Some((
+                format!("the index of its keys cannot be built: {reason}"),
                 "`duramen partition check` shows whether the replica is damaged".into(),
             )),
         }
@@ -112,16 +112,16 @@ impl Table {
         table
     }
 
-    /// Returns a key's state as of offset `wanted` or later, treating records below `start` as deleted. Returns `None`
+    /// Returns a key's state as of offset `min_offset` or later, treating records below `start` as deleted. Returns `None`
     /// unless the index is ready.
     pub(crate) fn look_up(
         &self,
         key: KeyHash,
-        wanted: Offset,
+        min_offset: Offset,
         start: Offset,
     ) -> Option<KeyLookupResult> {
         let indexed = self.indexed.read();
-        (indexed.state == IndexState::Ready).then(|| match indexed.index.look_up(key, wanted) {
+        (indexed.state == IndexState::Ready).then(|| match indexed.index.look_up(key, min_offset) {
             KeyLookupResult::Known(offset) => {
                 KeyLookupResult::Known(offset.filter(|offset| *offset >= start))
             }
@@ -222,12 +222,12 @@ impl Table {
     }
 
     /// Adds the records up to `end` to the stable or unstable section of the index.
-    fn add(&self, generation: u64, part: KeyIndexSection, records: &[KeyedRecord], end: Offset) {
+    fn add(&self, generation: u64, section: KeyIndexSection, records: &[KeyedRecord], end: Offset) {
         for some in records.chunks(RECORDS_AT_ONCE) {
-            self.change(generation, |indexed| indexed.index.add(part, some));
+            self.change(generation, |indexed| indexed.index.add(section, some));
         }
         self.change(generation, |indexed| {
-            indexed.index.advance(part, end);
+            indexed.index.advance(section, end);
             self.recount(indexed);
         });
         self.memory.enforce();

@@ -110,7 +110,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
 }
 
 #[derive(Debug, Clone)]
-enum Event {
+enum RaftFuzzEvent {
     Message(Box<PeerMessage>),
     Tick(u8),
     Steps,
@@ -123,18 +123,18 @@ enum Event {
     Unreachable(u32),
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event() -> impl Strategy<Value = RaftFuzzEvent> {
     prop_oneof![
-        20 => any_message().prop_map(|message| Event::Message(Box::new(message))),
-        2 => (0..25u8).prop_map(Event::Tick),
-        6 => Just(Event::Steps),
-        4 => Just(Event::Persisted),
-        1 => Just(Event::Campaign),
-        1 => Just(Event::Propose),
-        1 => (1..5u32).prop_map(Event::Change),
-        1 => (1..9u64).prop_map(Event::Compact),
-        1 => Just(Event::Read),
-        1 => (1..5u32).prop_map(Event::Unreachable),
+        20 => any_message().prop_map(|message| RaftFuzzEvent::Message(Box::new(message))),
+        2 => (0..25u8).prop_map(RaftFuzzEvent::Tick),
+        6 => Just(RaftFuzzEvent::Steps),
+        4 => Just(RaftFuzzEvent::Persisted),
+        1 => Just(RaftFuzzEvent::Campaign),
+        1 => Just(RaftFuzzEvent::Propose),
+        1 => (1..5u32).prop_map(RaftFuzzEvent::Change),
+        1 => (1..9u64).prop_map(RaftFuzzEvent::Compact),
+        1 => Just(RaftFuzzEvent::Read),
+        1 => (1..5u32).prop_map(RaftFuzzEvent::Unreachable),
     ]
 }
 
@@ -151,19 +151,19 @@ proptest! {
         let mut number = 0;
         for event in events {
             match event {
-                Event::Message(message) => drop(raft.receive(&message)),
-                Event::Tick(count) => (0..count).for_each(|_| raft.tick()),
-                Event::Steps => number = steps(&mut raft).last().map_or(number, |e| e.number),
-                Event::Persisted => raft.persisted(number),
-                Event::Campaign => raft.campaign().expect("the engine accepts it"),
-                Event::Propose => drop(raft.propose(PayloadPlaceholder { records: 1, bytes: 8 })),
-                Event::Change(node) => {
+                RaftFuzzEvent::Message(message) => drop(raft.receive(&message)),
+                RaftFuzzEvent::Tick(count) => (0..count).for_each(|_| raft.tick()),
+                RaftFuzzEvent::Steps => number = steps(&mut raft).last().map_or(number, |e| e.number),
+                RaftFuzzEvent::Persisted => raft.persisted(number),
+                RaftFuzzEvent::Campaign => raft.campaign().expect("the engine accepts it"),
+                RaftFuzzEvent::Propose => drop(raft.propose(PayloadPlaceholder { records: 1, bytes: 8 })),
+                RaftFuzzEvent::Change(node) => {
                     let step = MemberStep::AddVoter(replica(node));
                     drop(raft.change(&MembershipChange::one(step)));
                 }
-                Event::Compact(first) => raft.compact(RaftIndex(first)),
-                Event::Read => raft.read_index(1),
-                Event::Unreachable(node) => raft.report_unreachable(replica(node)),
+                RaftFuzzEvent::Compact(first) => raft.compact(RaftIndex(first)),
+                RaftFuzzEvent::Read => raft.read_index(1),
+                RaftFuzzEvent::Unreachable(node) => raft.report_unreachable(replica(node)),
             }
             raft.progress();
             raft.is_idle();

@@ -26,7 +26,7 @@ pub fn replica(node: u32) -> ReplicaId {
 pub struct ThreeEntriesPerMessage;
 
 impl EntrySizes for ThreeEntriesPerMessage {
-    fn fit(&self, low: RaftIndex, high: RaftIndex, _: u64) -> u64 {
+    fn count_fitting(&self, low: RaftIndex, high: RaftIndex, _: u64) -> u64 {
         (high.0 - low.0).clamp(1, 3)
     }
 }

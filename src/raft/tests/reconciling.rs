@@ -42,11 +42,11 @@ proptest! {
             let progress: Vec<ReplicaProgress> = membership.members().into_iter().map(progress).collect();
             match reconcile(me, &membership, &progress, last, &wanted) {
                 Some(MembershipReconcileAction::Change(change)) => {
-                    membership = membership.after(&change).expect("a change that fits");
+                    membership = membership.with_change(&change).expect("a change that fits");
                     prop_assert!(has_majority(&membership.voters, &active), "{:?}", membership);
                     if membership.is_joint() {
                         prop_assert!(has_majority(&membership.outgoing, &active));
-                        membership = membership.after(&MembershipChange::default()).expect("left");
+                        membership = membership.with_change(&MembershipChange::default()).expect("left");
                     }
                     prop_assert!(membership.is_voter(me), "a leader removes itself");
                 }

@@ -28,7 +28,7 @@ struct SimulatedRaftReplica {
     applied: u64,
     starts: u64,
     /// The highest term in the replica's messages, not counting pre-votes.
-    spoke: u64,
+    highest_sent_term: u64,
     reads: BTreeMap<u64, u64>,
 }
 
@@ -86,7 +86,7 @@ impl SimulatedRaftGroup {
             proposed: BTreeMap::new(),
             applied: 0,
             starts: 0,
-            spoke: 0,
+            highest_sent_term: 0,
             reads: BTreeMap::new(),
         };
         let mut world = Self {
@@ -150,7 +150,11 @@ impl SimulatedRaftGroup {
             &silent(),
         );
         let raft = raft.expect("what was written can be started from");
-        assert!(raft.term().0 >= node.spoke, "{id} forgot term {}: {raft:?}", node.spoke);
+        assert!(
+            raft.term().0 >= node.highest_sent_term,
+            "{id} forgot term {}: {raft:?}",
+            node.highest_sent_term
+        );
         node.payloads.clear();
         for (index, (term, payload)) in (node.disk.before.0 + 1..).zip(&node.disk.log) {
             node.payloads.insert((index, *term), payload.clone());
@@ -280,7 +284,7 @@ impl SimulatedRaftGroup {
     fn send(&mut self, from: ReplicaId, mut message: PeerMessage) {
         let node = self.nodes.get_mut(&from).expect("a node");
         if !matches!(message.kind, PeerKind::PreVote | PeerKind::PreVoteAnswer) {
-            node.spoke = node.spoke.max(message.term.0);
+            node.highest_sent_term = node.highest_sent_term.max(message.term.0);
         }
         if message.kind == PeerKind::VoteAnswer && !message.reject {
             let before = self.votes.insert((from, message.term.0), message.to);
@@ -320,7 +324,7 @@ impl SimulatedRaftGroup {
         match raft.receive(&message) {
             Ok(())
             | Err(RaftError::Peer {
-                fault: InvalidPeerMessage::Stranger | InvalidPeerMessage::Unasked,
+                fault: InvalidPeerMessage::NotMember | InvalidPeerMessage::Unsolicited,
                 ..
             }) => {}
             Err(error) => panic!("{to} refuses {message:?}: {error}"),

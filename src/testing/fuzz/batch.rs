@@ -15,7 +15,7 @@ const LIMITS: BatchLimits = BatchLimits {
     decompressed_bytes_max: 256 << 10,
 };
 /// Limits that are large enough to re-encode anything that was accepted under [`LIMITS`].
-const WIDE: BatchLimits =
+const WIDE_LIMITS: BatchLimits =
     BatchLimits { batch_bytes_max: MIB, record_bytes_max: MIB, decompressed_bytes_max: MIB };
 
 pub(super) fn run(bytes: &[u8]) {
@@ -41,14 +41,14 @@ fn sealed(bytes: &[u8]) -> Option<Bytes> {
 }
 
 fn check_raw_batches(bytes: Bytes) {
-    let taken = validate(bytes.clone(), &LIMITS);
-    assert_eq!(taken, validate(bytes.clone(), &LIMITS), "results differ for the same bytes");
+    let accepted = validate(bytes.clone(), &LIMITS);
+    assert_eq!(accepted, validate(bytes.clone(), &LIMITS), "results differ for the same bytes");
     // Splitting and reading also work on invalid bytes, up to the first error.
     let read: Result<Vec<(Offset, Record)>, BatchError> = records(bytes.clone(), LIMITS).collect();
     let split = batches(&bytes).filter_map(Result::ok);
     let whole: usize = split.map(|(_, batch)| batch.len()).sum();
     assert!(whole <= bytes.len(), "no byte is in two batches");
-    let Ok(valid) = taken else { return };
+    let Ok(valid) = accepted else { return };
     let received = receive(valid.bytes().clone(), &LIMITS);
     assert_eq!(received.as_ref(), Ok(&valid), "followers accept what a leader accepted");
     assert_eq!(validate(valid.bytes().clone(), &LIMITS).as_ref(), Ok(&valid), "corrected once");
@@ -81,7 +81,7 @@ fn check_stamping(valid: &ValidBatches, read: &[(Offset, Record)]) {
 fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
     let first = valid.batches().next().expect("there is one").0;
     let compression = first.compression().expect("it was accepted");
-    let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE);
+    let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE_LIMITS);
     for (_, record) in read {
         match builder.push(record) {
             Ok(()) => {}
@@ -92,7 +92,10 @@ fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
         }
     }
     let built = builder.finish().expect("at least one record");
-    let again = records(validate(built.into_bytes(), &WIDE).expect("built").into_bytes(), WIDE);
+    let again = records(
+        validate(built.into_bytes(), &WIDE_LIMITS).expect("built").into_bytes(),
+        WIDE_LIMITS,
+    );
     let again: Vec<Record> = again.map(|record| record.expect("built").1).collect();
     assert!(again.iter().eq(read.iter().map(|(_, record)| record)), "the same records");
 }
@@ -101,7 +104,7 @@ fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
 fn check_built_records(bytes: &[u8]) {
     let Some((codec, rest)) = super::choice(bytes, Compression::ALL.len() as u8) else { return };
     let compression = Compression::ALL[usize::from(codec)];
-    let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE);
+    let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE_LIMITS);
     let mut pushed = Vec::new();
     for (at, piece) in rest.chunks(23).take(64).enumerate() {
         let at_byte = |at: usize| piece.get(at).copied().unwrap_or(0);
@@ -118,9 +121,9 @@ fn check_built_records(bytes: &[u8]) {
         pushed.push(record);
     }
     let Some(built) = builder.finish() else { return };
-    let bytes = validate(built.clone().into_bytes(), &WIDE);
+    let bytes = validate(built.clone().into_bytes(), &WIDE_LIMITS);
     assert_eq!(bytes.as_ref(), Ok(&built), "what is built is valid");
-    let read = records(built.into_bytes(), WIDE).map(|record| record.expect("built").1);
+    let read = records(built.into_bytes(), WIDE_LIMITS).map(|record| record.expect("built").1);
     assert!(read.eq(pushed), "the same records");
 }
 
@@ -140,7 +143,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         }
         seeds.push(builder.finish().expect("three records").into_bytes().to_vec());
         // A decompression bomb, which expands from a few bytes to more than the limit.
-        let mut bomb = BatchBuilder::new().with_compression(compression).with_limits(WIDE);
+        let mut bomb = BatchBuilder::new().with_compression(compression).with_limits(WIDE_LIMITS);
         let record = Record::of_value(vec![0; 300 << 10], Timestamp(0));
         bomb.push(&record).expect("it fits");
         let bomb = bomb.finish().expect("a record").into_bytes();

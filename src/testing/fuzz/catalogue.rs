@@ -14,10 +14,10 @@ pub(super) fn run(bytes: &[u8]) {
     let mut one = CatalogueReplay::from(Offset(0));
     let mut other = CatalogueReplay::from(Offset(0));
     for line in bytes.split(|byte| *byte == b'\n') {
-        if let Some(answer) = ForwardedCommandResponse::decode(line) {
+        if let Some(response) = ForwardedCommandResponse::decode(line) {
             assert_eq!(
-                ForwardedCommandResponse::decode(&answer.encode()),
-                Some(answer),
+                ForwardedCommandResponse::decode(&response.encode()),
+                Some(response),
                 "encoding must round-trip"
             );
         }
@@ -227,11 +227,11 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         let on = Command::Access(AccessChange::Switch { on: true });
         seeds.push([line(founding_command()), line(load), line(on)].join(&b'\n'));
     }
-    let answer = ForwardedCommandResponse {
+    let response = ForwardedCommandResponse {
         offset: Offset(9),
         outcome: Ok(duramen_metadata::cluster::Outcome::Node(NodeId(3))),
     };
-    seeds.push(answer.encode().to_vec());
+    seeds.push(response.encode().to_vec());
     seeds.push(br#"{"v":2,"command":{}}"#.to_vec());
     seeds
 }

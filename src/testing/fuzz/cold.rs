@@ -1,6 +1,6 @@
 //! Fuzzes the reading of cold files, in both the batch and the row format, and of the list of cold files.
 
-use crate::log::batch::{self, BatchBuilder, Unpacked};
+use crate::log::batch::{self, BatchBuilder, DecompressedBatch};
 use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{LogError, ReadMode, ReadOutcome};
@@ -90,7 +90,7 @@ fn rebuild(bytes: Bytes) {
     if header.compression() != Ok(batch::Compression::None) {
         return;
     }
-    let unpacked = Unpacked::new(&header, &batch).expect("nothing to decompress");
+    let unpacked = DecompressedBatch::new(&header, &batch).expect("nothing to decompress");
     let mut target = Vec::new();
     let mut kept = Vec::new();
     let mut keeps = false;
@@ -106,7 +106,7 @@ fn rebuild(bytes: Bytes) {
     }
     let header = batch::verify_crc(&target).expect("it was sealed");
     let mut found = Vec::new();
-    let again = Unpacked::new(&header, &target.into()).expect("nothing to decompress");
+    let again = DecompressedBatch::new(&header, &target.into()).expect("nothing to decompress");
     again.each(&mut |record| found.push((record.offset, record.timestamp))).expect("written by us");
     assert_eq!(found, kept);
 }

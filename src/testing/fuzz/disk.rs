@@ -118,13 +118,14 @@ pub(super) struct EditedLogFiles {
     pub files: FilesByName,
     /// Whether an edit has corrected checksums. If so, the log cannot detect the damage, and reads may return data that
     /// was never written.
-    pub is_sealed: bool,
+    pub has_fixed_checksums: bool,
 }
 
 /// Applies the edits in `script` to those files of the reference log that `takes` selects. Each edit is encoded as an
 /// operation, a file, a position, a length and that many bytes. Out-of-range values are brought into range.
 pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> EditedLogFiles {
-    let mut edited = EditedLogFiles { files: reference_log().files.clone(), is_sealed: false };
+    let mut edited =
+        EditedLogFiles { files: reference_log().files.clone(), has_fixed_checksums: false };
     for _ in 0..EDITS_MAX {
         let Some((&[operation, file, high, low, length], rest)) = script.split_first_chunk() else {
             break;
@@ -154,11 +155,11 @@ pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> Ed
             // The last two operations correct checksums, either of a whole small file or of the frame at `place`.
             7 => {
                 reseal_small(bytes);
-                edited.is_sealed = true;
+                edited.has_fixed_checksums = true;
             }
             _ => {
                 reseal_frame(bytes, place);
-                edited.is_sealed = true;
+                edited.has_fixed_checksums = true;
             }
         }
         if let Some(bytes) = edited.files.get_mut(&name) {

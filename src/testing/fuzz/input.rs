@@ -1,7 +1,8 @@
 //! Fuzzes the file readers of `duramen produce --input`: CSV, JSON Lines and exported records.
 
 use duramen_data_commands::input::{
-    Escapes, Format, InputError, InputRecord, Options, Quote, Reader, Sink,
+    CsvEscapes, CsvQuote, InputError, InputFileReader, InputFormat, InputOptions, InputRecord,
+    InputRecordSink,
 };
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ struct ParsedInputFile {
     error: Option<InputError>,
 }
 
-impl Sink for ParsedInputFile {
+impl InputRecordSink for ParsedInputFile {
     type Error = InputError;
 
     fn record(&mut self, entry: InputRecord<'_>) -> Result<(), InputError> {
@@ -34,19 +35,25 @@ impl Sink for ParsedInputFile {
 
 pub(super) fn run(bytes: &[u8]) {
     let Some((kind, bytes)) = super::choice(bytes, KINDS) else { return };
-    let plain = Options::default();
+    let plain = InputOptions::default();
     let (format, options) = match kind {
-        0 => (Format::Csv, plain),
-        1 => (Format::Csv, Options { key_field: Some("id".into()), pads_rows: true, ..plain }),
-        2 => (Format::Csv, Options { columns: Some(vec!["a".into(), "b".into()]), ..plain }),
-        3 => (Format::Jsonl, Options { key_field: Some("a.b[0]".into()), ..plain }),
-        4 => (Format::Records, plain),
-        5 => (Format::Csv, Options { quote: Some(Quote::None), ..plain }),
-        6 => (Format::Csv, Options { escapes: Some(Escapes::Spark), ..plain }),
+        0 => (InputFormat::Csv, plain),
+        1 => (
+            InputFormat::Csv,
+            InputOptions { key_field: Some("id".into()), pads_rows: true, ..plain },
+        ),
+        2 => (
+            InputFormat::Csv,
+            InputOptions { columns: Some(vec!["a".into(), "b".into()]), ..plain },
+        ),
+        3 => (InputFormat::Jsonl, InputOptions { key_field: Some("a.b[0]".into()), ..plain }),
+        4 => (InputFormat::Records, plain),
+        5 => (InputFormat::Csv, InputOptions { quote: Some(CsvQuote::None), ..plain }),
+        6 => (InputFormat::Csv, InputOptions { escapes: Some(CsvEscapes::Spark), ..plain }),
         _ => {
-            let quote = Some(Quote::Character(b'\''));
-            let escapes = Some(Escapes::Mysql);
-            (Format::Csv, Options { quote, escapes, ..plain })
+            let quote = Some(CsvQuote::Character(b'\''));
+            let escapes = Some(CsvEscapes::Mysql);
+            (InputFormat::Csv, InputOptions { quote, escapes, ..plain })
         }
     };
     let found = read(format, &options, bytes, usize::MAX);
@@ -55,18 +62,23 @@ pub(super) fn run(bytes: &[u8]) {
         match format {
             // Skip the round-trip check for MySQL's dialect, which can contain nulls and carriage returns that other
             // CSV files cannot.
-            Format::Csv if options.escapes == Some(Escapes::Mysql) => {
+            InputFormat::Csv if options.escapes == Some(CsvEscapes::Mysql) => {
                 serde_json::from_slice::<IgnoredAny>(value).expect("JSON");
             }
-            Format::Csv => check_csv_round_trip(value),
-            Format::Jsonl => drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON")),
-            Format::Records => {}
+            InputFormat::Csv => check_csv_round_trip(value),
+            InputFormat::Jsonl => drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON")),
+            InputFormat::Records => {}
         }
     }
 }
 
-fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> ParsedInputFile {
-    let mut reader = Reader::new(format, options);
+fn read(
+    format: InputFormat,
+    options: &InputOptions,
+    bytes: &[u8],
+    piece_bytes: usize,
+) -> ParsedInputFile {
+    let mut reader = InputFileReader::new(format, options);
     let mut found = ParsedInputFile::default();
     let outcome =
         bytes.chunks(piece_bytes).try_for_each(|piece| reader.push_bytes(piece, &mut found));
@@ -85,9 +97,9 @@ fn check_csv_round_trip(value: &[u8]) {
     let cells: Vec<_> =
         row.values().map(|cell| format!("\"{}\"", cell.replace('"', "\"\""))).collect();
     let columns = Some(row.keys().cloned().collect());
-    let options = Options { columns, separator: Some(b','), ..Options::default() };
+    let options = InputOptions { columns, separator: Some(b','), ..InputOptions::default() };
     let again =
-        read(Format::Csv, &options, format!("\n{}", cells.join(",")).as_bytes(), usize::MAX);
+        read(InputFormat::Csv, &options, format!("\n{}", cells.join(",")).as_bytes(), usize::MAX);
     assert_eq!(again.values.first().map(|json| object(json)), Some(row), "written and read again");
 }
 

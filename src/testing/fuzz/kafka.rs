@@ -14,7 +14,8 @@ use duramen_api::partition::{
     ReadError,
 };
 use duramen_api::topics::{
-    ClusterView, Found, NodeAt, PartitionView, TopicError, TopicView, Topics, TopicsApi,
+    ClusterTopology, NodeEndpoint, PartitionLookup, PartitionView, TopicError, TopicView, Topics,
+    TopicsApi,
 };
 use duramen_frontends::kafka::fuzz::serve_stream;
 use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
@@ -36,8 +37,8 @@ thread_local! {
 }
 
 pub(super) fn run(bytes: &[u8]) {
-    let mut answers = Vec::new();
-    let stream = tokio::io::join(bytes, &mut answers);
+    let mut responses = Vec::new();
+    let stream = tokio::io::join(bytes, &mut responses);
     let control = Arc::new(IdleServices);
     let groups = Arc::new(IdleServices);
     let limits = port_limits::kafka(&Settings::default());
@@ -52,10 +53,13 @@ pub(super) fn run(bytes: &[u8]) {
             stream,
         ))
     });
-    let asked = correlation_ids(bytes, PREFIX_BYTES);
-    let mut asked = asked.into_iter();
-    for answered in correlation_ids(&answers, 0) {
-        assert!(asked.any(|number| number == answered), "responses must be in request order");
+    let request_ids = correlation_ids(bytes, PREFIX_BYTES);
+    let mut request_ids = request_ids.into_iter();
+    for response_id in correlation_ids(&responses, 0) {
+        assert!(
+            request_ids.any(|number| number == response_id),
+            "responses must be in request order"
+        );
     }
 }
 
@@ -124,14 +128,14 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
 struct EmptyTopicNode;
 
 impl TopicsApi for EmptyTopicNode {
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
+    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError> {
         match (topic, partition) {
-            (TOPIC, 0) => Ok(Found::Here(Partition::new(self.clone()))),
+            (TOPIC, 0) => Ok(PartitionLookup::Here(Partition::new(self.clone()))),
             _ => Err(TopicError::unknown_topic(topic, [TOPIC].into_iter())),
         }
     }
 
-    fn here(&self, _: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
+    fn local_partitions(&self, _: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
         Ok(Vec::new())
     }
 
@@ -143,15 +147,15 @@ impl TopicsApi for EmptyTopicNode {
         String::new()
     }
 
-    fn cluster(&self) -> ClusterView {
+    fn cluster(&self) -> ClusterTopology {
         let id = NodeId(1);
         let name = "n".to_owned();
         let rpc_addr = "127.0.0.1:8400".to_owned();
         let partition =
             PartitionView { partition: 0, leader: Some(id), term: Term(1), replicas: vec![id] };
-        ClusterView {
+        ClusterTopology {
             cluster_id: "c".into(),
-            nodes: vec![NodeAt { id, name, rpc_addr, is_there: true }],
+            nodes: vec![NodeEndpoint { id, name, rpc_addr, is_there: true }],
             topics: vec![TopicView { name: TOPIC.into(), id: 1, partitions: vec![partition] }],
             controller_leader: Some(id),
         }
@@ -161,7 +165,7 @@ impl TopicsApi for EmptyTopicNode {
         None
     }
 
-    fn until_elected(&self, _: &str, _: u32) -> BoxFuture<'_, ()> {
+    fn wait_for_election(&self, _: &str, _: u32) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 
@@ -175,7 +179,7 @@ impl TopicsApi for EmptyTopicNode {
         false
     }
 
-    fn absent_for(&self, _: NodeId) -> Option<Duration> {
+    fn unreachable_for(&self, _: NodeId) -> Option<Duration> {
         None
     }
 
@@ -183,7 +187,7 @@ impl TopicsApi for EmptyTopicNode {
         Arc::default()
     }
 
-    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic> {
         let topic = self.topic(name)?;
         Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
     }
@@ -192,7 +196,7 @@ impl TopicsApi for EmptyTopicNode {
         true
     }
 
-    fn may_lack(&self, _: &str, _: u32) -> bool {
+    fn may_be_stale_for(&self, _: &str, _: u32) -> bool {
         false
     }
 
@@ -207,12 +211,12 @@ impl PartitionApi for EmptyTopicNode {
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        let (answer, pending) = PendingAck::channel();
+        let (response, pending) = PendingAck::channel();
         let base_offset = Offset(0);
         let records = raw.len() as u32;
         let timestamp = Timestamp(0);
         let durability = Durability::Fsync;
-        answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
+        response.send(Ok(Ack { base_offset, records, timestamp, durability }));
         Ok(pending)
     }
 
@@ -302,7 +306,7 @@ impl ControlApi for IdleServices {
 }
 
 impl GroupsApi for IdleServices {
-    fn ask(
+    fn send_group_request(
         &self,
         _: &str,
         _: GroupRequest,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Edits or removes `.index` and `.time` files. The log must still open and return every record, because those files
 /// can be rebuilt from the segments.
 pub(super) fn index(bytes: &[u8]) {
-    let EditedLogFiles { files, is_sealed } =
+    let EditedLogFiles { files, has_fixed_checksums: is_sealed } =
         apply_edits(bytes, |name| name.ends_with(".index") || name.ends_with(".time"));
     let disk = disk_of(&files);
     let (log, recovered) = open(&disk).expect("an index is rebuilt");
@@ -47,7 +47,7 @@ pub(super) fn index(bytes: &[u8]) {
 /// truncate entries that were proven durable, or return data that was not written. Opening it again must give the same
 /// result.
 pub(super) fn recovery(bytes: &[u8]) {
-    let EditedLogFiles { files, is_sealed } = apply_edits(bytes, |_| true);
+    let EditedLogFiles { files, has_fixed_checksums: is_sealed } = apply_edits(bytes, |_| true);
     let proven = last_proven_durable_index(&files);
     check_open(&files, |log, disk| {
         if is_sealed {

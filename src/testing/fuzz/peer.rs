@@ -8,7 +8,8 @@ use crate::log::producers::{ProducerTable, read_snapshot_state, snapshot_state};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
-    Bounded, Unbounded, commit_from_pb, commit_to_pb, message_from_pb, message_to_pb, wire_bytes,
+    BoundedMessage, MessageBoundsError, commit_from_pb, commit_to_pb, message_from_pb,
+    message_to_pb, wire_bytes,
 };
 use duramen_model::{
     GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,
@@ -31,21 +32,24 @@ pub(super) fn run(bytes: &[u8]) {
     }
 }
 
-fn check_message<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+fn check_message<M: BoundedMessage + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     drop(decoded::<M>(bytes, false));
 }
 
 /// Checks that the bounds check can parse every message that the decoder can. Returns the decoded message if it is
 /// within the bounds.
-fn decoded<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8], first: bool) -> Option<M> {
-    let look = M::check(bytes, first);
+fn decoded<M: BoundedMessage + PartialEq + std::fmt::Debug>(
+    bytes: &[u8],
+    first: bool,
+) -> Option<M> {
+    let bounds_check = M::check(bytes, first);
     let decoded = M::decode(bytes);
     if let Ok(message) = &decoded {
-        assert_ne!(look, Err(Unbounded::Unreadable), "the two read alike");
+        assert_ne!(bounds_check, Err(MessageBoundsError::Unreadable), "the two read alike");
         let again = M::decode(message.encode_to_vec().as_slice());
         assert_eq!(again.as_ref(), Ok(message), "encoding must round-trip");
     }
-    if look.is_ok() { decoded.ok() } else { None }
+    if bounds_check.is_ok() { decoded.ok() } else { None }
 }
 
 fn frame(bytes: &[u8], first: bool) {

@@ -9,7 +9,7 @@ const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition
     p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\
     m = r.sub == p.sub && r.obj == p.obj && r.act == p.act\n";
 /// Names that must not be permitted by accident.
-const ODD: [&str; 5] = ["mallory", "", "*", "role:w", "a,b"];
+const UNAUTHORIZED_NAMES: [&str; 5] = ["mallory", "", "*", "role:w", "a,b"];
 const OBJECTS_MAX: usize = 3;
 
 /// Parses a policy in duramen's own format, and checks the decisions that follow from it.
@@ -17,22 +17,22 @@ pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(policy) = text.parse::<Policy>() else { return };
     assert_eq!(policy.to_string().parse::<Policy>().as_ref(), Ok(&policy), "written and read");
-    let judge = Evaluator::of(&policy).expect("a parsed policy can be evaluated");
+    let evaluator = Evaluator::of(&policy).expect("a parsed policy can be evaluated");
     let cluster = PolicyState::InForce(Evaluator::of(&policy).expect("as before"));
     let gate = Gate::new(Policies { cluster, ..Policies::default() });
     let named = policy.rules.iter().map(|rule| rule.subject.as_str());
     let played = policy.members.iter().map(|member| member.subject.as_str());
-    let subjects: Vec<&str> = named.chain(played).take(4).chain(ODD).collect();
+    let subjects: Vec<&str> = named.chain(played).take(4).chain(UNAUTHORIZED_NAMES).collect();
     let objects = policy.rules.iter().map(|rule| rule.object.as_str());
     let objects: Vec<&str> = objects.take(OBJECTS_MAX).chain(["log", "*"]).collect();
     let at = bytes.len();
     for (n, subject) in subjects.iter().enumerate() {
         for (m, object) in objects.iter().enumerate() {
             let action = Action::ALL[(at + n + m) % Action::ALL.len()];
-            let speaking = policy.speaking(subject, action, object);
-            let gives = speaking.iter().any(|rule| rule.effect == Effect::Allow)
-                && !speaking.iter().any(|rule| rule.effect == Effect::Deny);
-            let is_permitted = judge.permits(subject, action, object);
+            let matching_acls = policy.speaking(subject, action, object);
+            let gives = matching_acls.iter().any(|rule| rule.effect == Effect::Allow)
+                && !matching_acls.iter().any(|rule| rule.effect == Effect::Deny);
+            let is_permitted = evaluator.permits(subject, action, object);
             assert_eq!(is_permitted, gives, "{subject:?} {action} {object:?}");
             assert!(!is_permitted || is_subject(subject), "{subject:?} is not a valid subject");
             let subject = Some((*subject).into());
@@ -50,19 +50,21 @@ pub(super) fn run(bytes: &[u8]) {
 pub(super) fn model(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (model, policy) = text.split_once('\0').unwrap_or(("", text));
-    let of_the_book = model.is_empty();
-    let model = if of_the_book { MODEL } else { model };
+    let is_proglog_model = model.is_empty();
+    let model = if is_proglog_model { MODEL } else { model };
     if let Ok(empty) = Evaluator::of_files(model, "") {
-        for subject in ["alice", "root"].into_iter().chain(ODD) {
+        for subject in ["alice", "root"].into_iter().chain(UNAUTHORIZED_NAMES) {
             assert!(!empty.permits(subject, Action::Produce, "log"), "by no ACL: {subject:?}");
         }
     }
-    let Ok(judge) = Evaluator::of_files(model, policy) else { return };
+    let Ok(evaluator) = Evaluator::of_files(model, policy) else { return };
     // Skip names with a comma, which can be valid in quotes.
-    for subject in ["alice", "root"].into_iter().chain(ODD).filter(|name| !name.contains(',')) {
+    for subject in
+        ["alice", "root"].into_iter().chain(UNAUTHORIZED_NAMES).filter(|name| !name.contains(','))
+    {
         for action in [Action::Produce, Action::Peer] {
-            let is_permitted = judge.permits(subject, action, "log");
-            assert_eq!(is_permitted, judge.permits(subject, action, "log"), "asked twice");
+            let is_permitted = evaluator.permits(subject, action, "log");
+            assert_eq!(is_permitted, evaluator.permits(subject, action, "log"), "asked twice");
             assert!(!is_permitted || is_subject(subject), "{subject:?} is not a valid subject");
             let is_named = || {
                 let fields = |line: &str| {
@@ -72,7 +74,7 @@ pub(super) fn model(bytes: &[u8]) {
                 };
                 lines_of(policy).any(|line| fields(line) == ["p", subject, "*", action.name()])
             };
-            assert!(!is_permitted || !of_the_book || is_named(), "{subject} {action}: no ACL");
+            assert!(!is_permitted || !is_proglog_model || is_named(), "{subject} {action}: no ACL");
         }
     }
 }

@@ -20,8 +20,8 @@ pub(super) fn run(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (first, last) = text.split_once('\n').unwrap_or((&text, ""));
     let finished = ClientFirstMessage::read(first).and_then(|read| {
-        let (exchange, answer) = read.challenge(KEYS.clone(), SERVER_NONCE);
-        assert_eq!(answer.matches(',').count(), 2, "a client adds no field to the challenge");
+        let (exchange, response) = read.challenge(KEYS.clone(), SERVER_NONCE);
+        assert_eq!(response.matches(',').count(), 2, "a client adds no field to the challenge");
         exchange.finish(last)
     });
     assert_eq!(finished.is_ok(), first.strip_prefix("n,,") == Some(BARE) && last == LAST);

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_metadata::access::{
-    SigningKeys, TokenError, TokenKeys, TokenTerms, VerifiedToken, is_subject, new_token,
+    RequiredTokenClaims, SigningKeys, TokenError, TokenKeys, VerifiedToken, is_subject, new_token,
 };
 use duramen_model::Timestamp;
 use ring::hmac;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const KINDS: u8 = 3;
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
-const LIFE: Duration = Duration::from_secs(3600);
+const LIFETIME: Duration = Duration::from_secs(3600);
 const SECRET: [u8; 32] = *b"a secret that only this file has";
 const SIGNED_FOR: &str = "alice";
 
@@ -37,7 +37,8 @@ fn keys_text() -> String {
 fn keys() -> &'static TokenKeys {
     static KEYS: OnceLock<TokenKeys> = OnceLock::new();
     KEYS.get_or_init(|| {
-        TokenKeys::read(&secret().for_nodes(), TokenTerms::default()).expect("a set of keys")
+        TokenKeys::read(&secret().for_nodes(), RequiredTokenClaims::default())
+            .expect("a set of keys")
     })
 }
 
@@ -89,7 +90,7 @@ fn check_signed_claims(bytes: &[u8]) {
     let token = format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes()).as_ref()));
     let Ok(VerifiedToken { subject, until, .. }) = verified(&token) else { return };
     let Claims { sub, iss, aud, exp } = serde_json::from_slice(bytes).expect("they are claims");
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     assert_eq!(sub.as_str(), Some(&*subject), "the name that it has");
     assert_eq!(iss.as_str(), Some(terms.issuer.as_str()), "of the issuer");
     let is_for_us = |one: &Value| one.as_str() == Some(terms.audience.as_str());
@@ -101,8 +102,8 @@ fn check_signed_claims(bytes: &[u8]) {
 
 fn keys_file(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let read = TokenKeys::read(text, TokenTerms::default());
-    let again = TokenKeys::read(text, TokenTerms::default());
+    let read = TokenKeys::read(text, RequiredTokenClaims::default());
+    let again = TokenKeys::read(text, RequiredTokenClaims::default());
     let summary = |read: Result<TokenKeys, _>| {
         read.map(|keys| format!("{keys:?}")).map_err(|error| format!("{error}"))
     };
@@ -114,14 +115,14 @@ fn keys_file(bytes: &[u8]) {
         // Nodes must never receive the private half of a key.
         let private = |text: &str| text.contains("\"d\":");
         assert!(!private(&secret.for_nodes()), "nodes have public halves only");
-        let _ = new_token(&secret, SIGNED_FOR, &TokenTerms::default(), NOW, LIFE);
+        let _ = new_token(&secret, SIGNED_FOR, &RequiredTokenClaims::default(), NOW, LIFETIME);
     }
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let token = |keys: &SigningKeys| {
-        new_token(keys, SIGNED_FOR, &terms, NOW, LIFE).expect("a key and a name")
+        new_token(keys, SIGNED_FOR, &terms, NOW, LIFETIME).expect("a key and a name")
     };
     let set: Value = serde_json::from_str(&keys_text()).expect("JSON");
     let edwards = serde_json::json!({ "keys": [set["keys"][0]] }).to_string();

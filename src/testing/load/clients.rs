@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The response timeout, after which the outcome counts as unknown.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a retry, unless the node's error specifies one.
 const PAUSE: Duration = Duration::from_millis(2);
 /// The longest retry delay, even if the node asks for a longer one.
@@ -23,12 +23,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The state shared by the test, the load's clients, and the thread that runs those clients.
 pub(super) struct SharedLoadState {
-    aim: LoadTarget,
+    target: LoadTarget,
     /// A connection counter, used to rotate through the nodes.
-    turn: AtomicUsize,
+    connection_count: AtomicUsize,
     plan: LoadPlan,
     /// Distinguishes this load's records from those of others.
-    run: u64,
+    run_id: u64,
     pub(super) stop: AtomicBool,
     /// Whether the test has dropped the load without calling `finish`, in which case no ledger is needed.
     pub(super) is_abandoned: AtomicBool,
@@ -39,13 +39,13 @@ pub(super) struct SharedLoadState {
 }
 
 impl SharedLoadState {
-    pub(super) fn new(aim: LoadTarget, plan: LoadPlan) -> Self {
+    pub(super) fn new(target: LoadTarget, plan: LoadPlan) -> Self {
         static RUNS: AtomicU64 = AtomicU64::new(1);
         Self {
-            aim,
-            turn: AtomicUsize::new(0),
+            target,
+            connection_count: AtomicUsize::new(0),
             plan,
-            run: RUNS.fetch_add(1, Ordering::Relaxed),
+            run_id: RUNS.fetch_add(1, Ordering::Relaxed),
             stop: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
@@ -75,14 +75,14 @@ impl SharedLoadState {
 
     /// Whether there is another node to connect to.
     fn has_other_nodes(&self) -> bool {
-        self.aim.addresses.read().unwrap_or_else(PoisonError::into_inner).len() > 1
+        self.target.addresses.read().unwrap_or_else(PoisonError::into_inner).len() > 1
     }
 
     async fn connect(&self) -> Result<Client, ClientError> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let connection_number = self.connection_count.fetch_add(1, Ordering::Relaxed);
         let address = {
-            let addresses = self.aim.addresses.read().unwrap_or_else(PoisonError::into_inner);
-            addresses[turn % addresses.len()].clone()
+            let addresses = self.target.addresses.read().unwrap_or_else(PoisonError::into_inner);
+            addresses[connection_number % addresses.len()].clone()
         };
         Client::connect(&address, ClientOptions::default()).await
     }
@@ -90,11 +90,11 @@ impl SharedLoadState {
 
 /// Runs all clients to completion, and then reads everything back.
 #[allow(clippy::disallowed_methods, reason = "a client of a test, which is awaited")]
-pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Ledger {
+pub(super) async fn run(shared: Arc<SharedLoadState>, wait_timeout: Duration) -> Ledger {
     let (goal, goals) = watch::channel(None);
-    let Ok(begin) = tokio::time::timeout(patience, end_of_log(&shared)).await else {
+    let Ok(begin) = tokio::time::timeout(wait_timeout, end_of_log(&shared)).await else {
         panic!(
-            "the log's end was not reported within {patience:?}: {:?}",
+            "the log's end was not reported within {wait_timeout:?}: {:?}",
             shared.ledger().consumer_errors
         )
     };
@@ -126,12 +126,12 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Led
         }
         (found, all, misread)
     };
-    let read = tokio::time::timeout(2 * patience, read).await;
+    let read = tokio::time::timeout(2 * wait_timeout, read).await;
     let mut ledger = std::mem::take(&mut *shared.ledger());
     let Ok((found, all, misread)) = read else {
         panic!(
             "the log was not read to its end in {:?}: {:?}",
-            2 * patience,
+            2 * wait_timeout,
             ledger.consumer_errors
         )
     };
@@ -145,7 +145,7 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Led
 /// The current end of the log. Retries until it is known.
 async fn end_of_log(shared: &SharedLoadState) -> u64 {
     loop {
-        let described = async { shared.connect().await?.describe(&shared.aim.topic).await };
+        let described = async { shared.connect().await?.describe(&shared.target.topic).await };
         match described.await {
             Ok(status) => match status.partitions.first() {
                 Some(partition) => return partition.high_watermark,
@@ -158,7 +158,7 @@ async fn end_of_log(shared: &SharedLoadState) -> u64 {
 }
 
 async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
-    let target = Target::topic(&shared.aim.topic);
+    let target = Target::topic(&shared.target.topic);
     let mut builder = BatchBuilder::new();
     let now = SystemClock::new().wall();
     let mut client = None;
@@ -166,7 +166,7 @@ async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
     while !shared.is_stopping() {
         let names: Vec<LoadRecordId> =
             (number..number + u64::from(shared.plan.records)).map(|n| (producer, n)).collect();
-        let body = encode(&mut builder, shared.run, &names, shared.plan.value_bytes, now);
+        let body = encode(&mut builder, shared.run_id, &names, shared.plan.value_bytes, now);
         let sent = async {
             let client = match &mut client {
                 Some(client) => client,
@@ -174,7 +174,7 @@ async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
             };
             client.produce_once(&target, body).await
         };
-        let pause = match tokio::time::timeout(ANSWER_MAX, sent).await {
+        let pause = match tokio::time::timeout(RESPONSE_TIMEOUT, sent).await {
             Ok(Ok(ack)) => {
                 let base = ack.base_offset.0;
                 let placed = names.iter().enumerate();
@@ -200,7 +200,8 @@ async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
             Err(_) => {
                 let mut ledger = shared.ledger();
                 ledger.unknown += names.len() as u64;
-                *ledger.errors.entry(format!("no answer in {ANSWER_MAX:?}")).or_default() += 1;
+                *ledger.errors.entry(format!("no answer in {RESPONSE_TIMEOUT:?}")).or_default() +=
+                    1;
                 client = None;
                 Some(PAUSE)
             }
@@ -250,7 +251,7 @@ async fn follow(
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
     let options = fetch_from(reader.next, true);
-    let mut chunks = client.fetch(&Target::topic(&shared.aim.topic), options).await?;
+    let mut chunks = client.fetch(&Target::topic(&shared.target.topic), options).await?;
     loop {
         let next = reader.next;
         tokio::select! {
@@ -293,10 +294,10 @@ async fn read_on(
     let mut options = fetch_from(reader.next, false);
     // Read linearizably, because this node may lag behind the node that acknowledged the records.
     options.consistency = Consistency::Linearizable;
-    let mut chunks = client.fetch(&Target::topic(&shared.aim.topic), options).await?;
+    let mut chunks = client.fetch(&Target::topic(&shared.target.topic), options).await?;
     while let Some(chunk) = chunks.next().await? {
         reader.take(chunk.batches, |offset, value| {
-            found.extend(name_of(value, shared.run).map(|name| (offset, name)));
+            found.extend(name_of(value, shared.run_id).map(|name| (offset, name)));
         });
     }
     Ok(())

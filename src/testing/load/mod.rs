@@ -56,25 +56,25 @@ impl LoadTarget {
 pub struct Load {
     shared: Arc<SharedLoadState>,
     thread: Option<JoinHandle<Ledger>>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Load {
-    pub(super) fn start(aim: LoadTarget, plan: LoadPlan, patience: Duration) -> Self {
-        let shared = Arc::new(SharedLoadState::new(aim, plan));
+    pub(super) fn start(target: LoadTarget, plan: LoadPlan, timeout: Duration) -> Self {
+        let shared = Arc::new(SharedLoadState::new(target, plan));
         let mine = Arc::clone(&shared);
         let body = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
                 .expect("a test process can have a runtime");
-            runtime.block_on(clients::run(mine, patience))
+            runtime.block_on(clients::run(mine, timeout))
         };
         let thread = std::thread::Builder::new()
             .name("test-load".into())
             .spawn(body)
             .expect("a test process can have a thread");
-        Self { shared, thread: Some(thread), patience }
+        Self { shared, thread: Some(thread), timeout }
     }
 
     /// Records acknowledged so far.
@@ -99,7 +99,7 @@ impl Load {
     pub fn await_acknowledged(&self, more: u64) {
         let goal = self.acknowledged() + more;
         let reached = || (self.acknowledged() >= goal).then_some(());
-        until_or(self.patience, reached, || {
+        until_or(self.timeout, reached, || {
             format!(
                 "{goal} records acknowledged, there are {}; errors: {:?}",
                 self.acknowledged(),

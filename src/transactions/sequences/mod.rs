@@ -39,7 +39,7 @@ struct UncommittedEntry {
     index: RaftIndex,
     /// The entry's base offset, which is known once the entry is in the log.
     base: Option<Offset>,
-    facts: Vec<ProducerBatch>,
+    batches: Vec<ProducerBatch>,
 }
 
 /// The transaction information that a front end supplies with a batch.
@@ -60,7 +60,7 @@ pub(crate) enum BatchAdmissionDecision {
     /// The batch is a duplicate of one that is stored at this base offset.
     Stored(Offset),
     /// The same batch is already in flight.
-    UnderWay,
+    InFlight,
     /// The marker's transaction has already ended in this partition. The marker is acknowledged but not stored, so that
     /// it cannot end the producer's next transaction.
     Superseded,
@@ -71,15 +71,15 @@ pub(crate) enum BatchAdmissionDecision {
 pub(crate) struct ProducerSequenceTracker {
     committed: ProducerTable,
     /// The index of the last applied entry.
-    upto: RaftIndex,
+    applied_index: RaftIndex,
     uncommitted: VecDeque<UncommittedEntry>,
     /// The in-flight batches of each producer, oldest first. The limit on pending proposals bounds their number.
-    under_way: BTreeMap<i64, VecDeque<ProducerBatch>>,
+    in_flight: BTreeMap<i64, VecDeque<ProducerBatch>>,
     /// The log's last index when this replica became the leader. The producer table is complete once that entry is
     /// applied.
-    leads_from: RaftIndex,
+    complete_at_index: RaftIndex,
     /// The last entry that the producer table covered when it was last handed out for saving.
-    saved: RaftIndex,
+    saved_index: RaftIndex,
     /// Whether the producer table must be saved again, even if no further entry is applied.
     is_unsaved: bool,
     /// Whether the open or aborted transactions have changed since they were last published to readers.
@@ -122,11 +122,18 @@ impl ProducerSequenceTracker {
         let uncommitted = behind.into_iter().map(|(index, base, facts)| UncommittedEntry {
             index,
             base: Some(base),
-            facts,
+            batches: facts,
         });
         let uncommitted = uncommitted.collect();
         let is_unpublished = table.has_transactions();
-        Self { committed: table, upto, uncommitted, saved: upto, is_unpublished, ..Self::default() }
+        Self {
+            committed: table,
+            applied_index: upto,
+            uncommitted,
+            saved_index: upto,
+            is_unpublished,
+            ..Self::default()
+        }
     }
 
     /// Returns the producer table of the committed batches.
@@ -136,7 +143,8 @@ impl ProducerSequenceTracker {
 
     /// Replaces the state with the producer table from the leader's snapshot at `index`. Called when the log is reset.
     pub fn reset_to_snapshot(&mut self, index: RaftIndex, table: ProducerTable) {
-        *self = Self { committed: table, upto: index, saved: index, ..Self::default() };
+        *self =
+            Self { committed: table, applied_index: index, saved_index: index, ..Self::default() };
     }
 
     /// Records an entry that is being written. It replaces all entries from its index on.
@@ -144,7 +152,7 @@ impl ProducerSequenceTracker {
         self.forget_from(index);
         let facts = facts_of(payload);
         if !facts.is_empty() {
-            self.uncommitted.push_back(UncommittedEntry { index, base: None, facts });
+            self.uncommitted.push_back(UncommittedEntry { index, base: None, batches: facts });
         }
     }
 
@@ -173,7 +181,7 @@ impl ProducerSequenceTracker {
             self.uncommitted.pop_front_if(|uncommitted| uncommitted.index <= index)
         {
             let base = uncommitted.base.expect("what is committed here is in the log");
-            for batch in &uncommitted.facts {
+            for batch in &uncommitted.batches {
                 let is_new =
                     self.committed.apply_batch(batch, base.plus(batch.facts.relative_offset));
                 self.is_unpublished |= batch.kind != BatchKind::Plain;
@@ -185,7 +193,7 @@ impl ProducerSequenceTracker {
                 self.arrived(batch);
             }
         }
-        self.upto = self.upto.max(index);
+        self.applied_index = self.applied_index.max(index);
         (commits, aborts)
     }
 
@@ -217,30 +225,30 @@ impl ProducerSequenceTracker {
 
     fn arrived(&mut self, batch: &ProducerBatch) {
         let id = batch.facts.producer_id;
-        let Some(under_way) = self.under_way.get_mut(&id) else { return };
+        let Some(under_way) = self.in_flight.get_mut(&id) else { return };
         if under_way.front().is_some_and(|first| is_duplicate_of(batch, first)) {
             under_way.pop_front();
         }
         if under_way.is_empty() {
-            self.under_way.remove(&id);
+            self.in_flight.remove(&id);
         }
     }
 
     /// Records that this replica has become the leader. `last` is the newest entry of its log.
     pub fn become_leader(&mut self, last: RaftIndex) {
-        self.under_way.clear();
-        self.leads_from = last;
+        self.in_flight.clear();
+        self.complete_at_index = last;
     }
 
     /// Forgets the in-flight batches, which may or may not end up being stored.
     pub fn forget_in_flight(&mut self) {
-        self.under_way.clear();
+        self.in_flight.clear();
     }
 
     /// Returns whether the producer table includes all batches that earlier leaders stored. Until it does, a new leader
     /// cannot check batches for duplicates.
     pub fn is_complete(&self) -> bool {
-        self.upto >= self.leads_from
+        self.applied_index >= self.complete_at_index
     }
 
     /// Decides whether to store a batch or a transaction marker. Only the leader decides. Every replica applies all
@@ -251,12 +259,12 @@ impl ProducerSequenceTracker {
         claim: BatchTransactionContext,
     ) -> BatchAdmissionDecision {
         let id = batch.facts.producer_id;
-        let under_way = self.under_way.get(&id).into_iter().flatten();
+        let under_way = self.in_flight.get(&id).into_iter().flatten();
         if under_way.clone().any(|other| is_duplicate_of(other, batch)) {
-            return BatchAdmissionDecision::UnderWay;
+            return BatchAdmissionDecision::InFlight;
         }
         let state = under_way.fold(self.committed.transaction_state(id), TransactionState::after);
-        let judged = match batch.kind {
+        let decision = match batch.kind {
             BatchKind::Marker { number, .. }
                 if number <= state.last_marker && !is_injected(InjectedBug::StoreLateMarkers) =>
             {
@@ -268,10 +276,10 @@ impl ProducerSequenceTracker {
                 self.decide_records_admission(batch, claim, state)
             }
         };
-        if judged == BatchAdmissionDecision::New {
-            self.under_way.entry(id).or_default().push_back(*batch);
+        if decision == BatchAdmissionDecision::New {
+            self.in_flight.entry(id).or_default().push_back(*batch);
         }
-        judged
+        decision
     }
 
     fn decide_records_admission(
@@ -281,7 +289,7 @@ impl ProducerSequenceTracker {
         state: TransactionState,
     ) -> BatchAdmissionDecision {
         let facts = &batch.facts;
-        let under_way = self.under_way.get(&facts.producer_id).into_iter().flatten();
+        let under_way = self.in_flight.get(&facts.producer_id).into_iter().flatten();
         let newest = under_way.rev().find(|other| !matches!(other.kind, BatchKind::Marker { .. }));
         let verdict = match (state.epoch, newest) {
             (Some(epoch), _) if facts.epoch < epoch => Verdict::Fenced { epoch },
@@ -337,14 +345,14 @@ impl ProducerSequenceTracker {
     /// Returns the producer table and the index of the last entry that it covers, so that the caller can save the table
     /// before retention removes entries. Returns `None` if the saved table is recent enough.
     pub fn take_unsaved(&mut self) -> Option<(RaftIndex, ProducerTable)> {
-        let since = self.upto.0.saturating_sub(self.saved.0);
+        let since = self.applied_index.0.saturating_sub(self.saved_index.0);
         let is_empty = self.committed.is_empty() && !self.committed.has_transactions();
         let is_recent = since == 0 || is_empty && since < SAVE_EMPTY_AFTER;
         if !std::mem::take(&mut self.is_unsaved) && is_recent {
             return None;
         }
-        self.saved = self.upto;
-        Some((self.upto, self.committed.clone()))
+        self.saved_index = self.applied_index;
+        Some((self.applied_index, self.committed.clone()))
     }
 }
 

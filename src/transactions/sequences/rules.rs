@@ -31,10 +31,10 @@ pub(super) fn admit(
         // Only the coordinator may raise a transactional producer's epoch. Otherwise any client could fence that
         // producer.
         if state.open_epoch.is_some() || state.epoch.is_some_and(|known| epoch > known) {
-            let why = format!(
+            let reason = format!(
                 "producer {id} uses transactions, and the batch is in none; send it inside one"
             );
-            return Err(AppendError::Transaction { fault: TransactionFault::Conflict, why });
+            return Err(AppendError::Transaction { fault: TransactionFault::Conflict, reason });
         }
         return Ok(());
     }
@@ -44,23 +44,23 @@ pub(super) fn admit(
         (Some(number), _)
             if number <= state.last_marker && !is_injected(InjectedBug::StoreLateBatches) =>
         {
-            let why = format!(
+            let reason = format!(
                 "the batch of producer {id} came after the marker; send it in a new transaction"
             );
-            Err(AppendError::Transaction { fault: TransactionFault::Ended, why })
+            Err(AppendError::Transaction { fault: TransactionFault::Ended, reason })
         }
         (_, Some(open_epoch)) if open_epoch == epoch => Ok(()),
         (None, _) => {
-            let why = format!(
+            let reason = format!(
                 "producer {id} has nothing open here in epoch {epoch}; send the batch again"
             );
-            Err(AppendError::Transaction { fault: TransactionFault::NotEnlisted, why })
+            Err(AppendError::Transaction { fault: TransactionFault::NotEnlisted, reason })
         }
         (Some(_), Some(other)) => {
-            let why = format!(
+            let reason = format!(
                 "one of producer {id} from epoch {other} is still open; see `duramen transaction list`"
             );
-            Err(AppendError::Transaction { fault: TransactionFault::Conflict, why })
+            Err(AppendError::Transaction { fault: TransactionFault::Conflict, reason })
         }
         (Some(_), None) if open >= OPEN_MAX || aborted >= ABORTED_MAX => {
             let message = format!(

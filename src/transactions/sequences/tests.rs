@@ -49,7 +49,7 @@ fn a_batch_is_new_then_under_way_then_stored() {
     let mut sequences = ProducerSequenceTracker::default();
     let first = facts(7, 0, 0, 3);
     assert_eq!(sequences.plain(&first), BatchAdmissionDecision::New);
-    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::UnderWay);
+    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::InFlight);
     assert_eq!(
         sequences.plain(&facts(7, 0, 3, 2)),
         BatchAdmissionDecision::New,
@@ -59,12 +59,12 @@ fn a_batch_is_new_then_under_way_then_stored() {
     store(&mut sequences, 1, 100, vec![batch(9, 0, 0, 4), batch(7, 0, 0, 3)]);
     assert_eq!(
         sequences.plain(&first),
-        BatchAdmissionDecision::UnderWay,
+        BatchAdmissionDecision::InFlight,
         "in the log is not committed"
     );
     sequences.commit(RaftIndex(1));
     assert_eq!(sequences.plain(&first), BatchAdmissionDecision::Stored(Offset(104)));
-    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), BatchAdmissionDecision::UnderWay);
+    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), BatchAdmissionDecision::InFlight);
     assert_eq!(sequences.plain(&facts(9, 0, 0, 4)), BatchAdmissionDecision::Stored(Offset(100)));
 }
 
@@ -90,7 +90,7 @@ fn an_unknown_producer_resumes_at_any_sequence_and_a_follower_gets_the_same_tabl
     let mut leader = ProducerSequenceTracker::default();
     let mut follower = ProducerSequenceTracker::default();
     assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::New);
-    assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::UnderWay);
+    assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::InFlight);
     assert!(refused(&leader.resumed(&facts(7, 0, 50, 1)), "where 42 comes next"));
     for replica in [&mut leader, &mut follower] {
         store(replica, 1, 0, vec![batch(7, 0, 40, 2)]);

@@ -32,15 +32,15 @@ struct ModelPartitionLeader {
 
 impl ModelPartitionLeader {
     fn propose(&mut self, batch: ValidBatches, number: Option<u32>) -> BatchAdmissionDecision {
-        let judged = self
+        let decision = self
             .sequences
             .decide_admission(&facts(&batch), BatchTransactionContext { number, may_resume: true });
-        if judged == BatchAdmissionDecision::New {
+        if decision == BatchAdmissionDecision::New {
             let offset = self.log.len() as u64;
             store(&mut self.sequences, offset + 1, offset, vec![batch.clone()]);
             self.log.push(batch.stamped(Offset(offset), 1));
         }
-        judged
+        decision
     }
 
     fn fault(&mut self, batch: ValidBatches, number: Option<u32>) -> Option<TransactionFault> {
@@ -77,7 +77,7 @@ fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
         let again = if commits {
             BatchAdmissionDecision::Stored(Offset(2))
         } else {
-            BatchAdmissionDecision::UnderWay
+            BatchAdmissionDecision::InFlight
         };
         assert_eq!(leader.propose(records(7, 0, 1), None), again, "a retry is no late batch");
     }
@@ -94,7 +94,7 @@ fn a_late_marker_does_not_end_the_next_transaction() {
             let expected = if commits {
                 BatchAdmissionDecision::Superseded
             } else {
-                BatchAdmissionDecision::UnderWay
+                BatchAdmissionDecision::InFlight
             };
             assert_eq!(leader.propose(marker(7, 0, number, true), None), expected);
         }
@@ -276,9 +276,9 @@ impl TransactionRulesSimulation {
 #[test]
 fn outcomes_hold_through_late_requests_truncations_restarts_and_snapshots() {
     for seed in 0..20 {
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let mut world = TransactionRulesSimulation::default();
-        let mut below = |bound: usize| chance.below(bound as u64) as usize;
+        let mut below = |bound: usize| rng.below(bound as u64) as usize;
         for _ in 0..400 {
             let some_entry = world.committed + below(world.leader.log.len() - world.committed + 1);
             match below(20) {

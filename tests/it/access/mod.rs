@@ -23,7 +23,7 @@ mod transactions;
 mod unknown_policy;
 mod without_rules;
 
-use duramen::access::{KeyKind, SigningKeys, TokenTerms, new_token};
+use duramen::access::{KeyKind, RequiredTokenClaims, SigningKeys, new_token};
 use duramen::model::{Clock, SystemClock};
 use duramen::ops::settings::Settings;
 use duramen::testing::{block_on, until};
@@ -67,7 +67,7 @@ impl Issuer {
 
     pub fn token_for(&self, subject: &str, lifetime: Duration) -> String {
         let now = SystemClock::new().wall();
-        new_token(&self.secret, subject, &TokenTerms::default(), now, lifetime).unwrap()
+        new_token(&self.secret, subject, &RequiredTokenClaims::default(), now, lifetime).unwrap()
     }
 
     pub fn token(&self, subject: &str) -> String {

@@ -177,11 +177,11 @@ fn streams_of_a_token_go_on_when_another_key_comes_beside_its_own() {
     let both = serde_json::json!({ "keys": [key(&before), key(&another.for_nodes())] });
     std::fs::write(issuer.keys_file(), both.to_string()).unwrap();
     let issued = {
-        use duramen::access::{TokenTerms, new_token};
+        use duramen::access::{RequiredTokenClaims, new_token};
         use duramen::model::{Clock, SystemClock};
         let now = SystemClock::new().wall();
         let hour = Duration::from_secs(3600);
-        new_token(&another, "alice", &TokenTerms::default(), now, hour).unwrap()
+        new_token(&another, "alice", &RequiredTokenClaims::default(), now, hour).unwrap()
     };
     until("the new key counts", || {
         let described = block_on(async {

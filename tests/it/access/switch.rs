@@ -29,7 +29,10 @@ fn a_client_cannot_enable_a_policy_that_locks_it_out() {
     until("there is a cluster", || acl(None, &["add", "root", "*", "*"]).0 == 0);
     let (status, told) = acl(None, &["on"]);
     assert_eq!(status, 1, "{told}");
-    assert!(told.contains("your connection is not authenticated") && told.contains("--token-file"), "{told}");
+    assert!(
+        told.contains("your connection is not authenticated") && told.contains("--token-file"),
+        "{told}"
+    );
     let (status, told) = acl(Some("mallory"), &["on"]);
     assert_eq!(status, 1, "{told}");
     assert!(told.contains("mallory would be locked out"), "{told}");
@@ -94,9 +97,7 @@ fn a_node_reports_its_rules_also_while_the_policy_is_not_in_force() {
         status == 0 && told.contains("the policy")
     });
     assert!(
-        told.contains(
-            "not in force; at this node the policy decides anyway (access.enabled)"
-        ),
+        told.contains("not in force; at this node the policy decides anyway (access.enabled)"),
         "{told}"
     );
 

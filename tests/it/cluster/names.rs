@@ -64,7 +64,11 @@ fn a_dead_node_is_reported_by_its_name() {
     until_printed(&cluster, "cluster health --table", &format!("n3 (node 2, {second})"));
     until_printed(&cluster, "partition check log --table", "log/0 on n3 (node 2) was not checked");
     until_printed(&cluster, "partition repair log/0 --node n3", "`duramen node replace n3`");
-    until_printed(&cluster, "node remove n2 --yes", "without n2 (node 3) these Raft groups are left");
+    until_printed(
+        &cluster,
+        "node remove n2 --yes",
+        "without n2 (node 3) these Raft groups are left",
+    );
     cluster.crash(3);
     until_printed(&cluster, "explain partition log/0 --table", &format!("n2 (node 3, {third})"));
 }

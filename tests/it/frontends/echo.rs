@@ -4,12 +4,12 @@
 use crate::harness::{self, binary::http, on_a_system, silent};
 use duramen::access::Action;
 use duramen::api::partition::PartitionApi;
-use duramen::api::topics::Found;
+use duramen::api::topics::PartitionLookup;
 use duramen::model::Record;
 use duramen::net::authenticator::Credentials;
 use duramen::net::counted::with_byte_counts;
-use duramen::net::drain::Drain;
-use duramen::net::listener::Admitted;
+use duramen::net::drain::DrainWatch;
+use duramen::net::listener::AcceptedConnection;
 use duramen::node::{Node, Surroundings};
 use duramen::observe::metrics::{Outcome, Protocol};
 use duramen::ports::{NodeBackend, Port, Socket};
@@ -38,8 +38,8 @@ static PORT: Port = Port {
     },
 };
 
-async fn serve(backend: NodeBackend, socket: TcpListener, drain: Drain) -> io::Result<()> {
-    let secured = backend.secured("", WAIT_MAX, WAIT_MAX);
+async fn serve(backend: NodeBackend, socket: TcpListener, drain: DrainWatch) -> io::Result<()> {
+    let secured = backend.tls_config("", WAIT_MAX, WAIT_MAX);
     let listener = backend.listener(socket, secured, CONNECTIONS_MAX as usize, &drain, WAIT_MAX);
     let converse = |admitted| {
         let conversation = converse(backend.clone(), admitted);
@@ -49,10 +49,11 @@ async fn serve(backend: NodeBackend, socket: TcpListener, drain: Drain) -> io::R
 }
 
 /// Serves one connection until its client has no more lines.
-async fn converse(backend: NodeBackend, admitted: Admitted) -> io::Result<()> {
+async fn converse(backend: NodeBackend, admitted: AcceptedConnection) -> io::Result<()> {
     let NodeBackend { topics, instruments, authenticator, clock, .. } = backend;
-    let Admitted { stream, slot, caller, peer, .. } = admitted;
-    let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "line"));
+    let AcceptedConnection { stream, slot, caller, peer, .. } = admitted;
+    let auth =
+        authenticator.authenticate(Credentials::default(), &caller, peer, (&PROTOCOL, "line"));
     let auth = auth.map_err(io::Error::other)?;
     let metrics = instruments.metrics.protocol(&PROTOCOL);
     let stream = with_byte_counts(stream, Arc::clone(&metrics), slot.clone());
@@ -64,7 +65,7 @@ async fn converse(backend: NodeBackend, admitted: Admitted) -> io::Result<()> {
         }
         let _call = slot.call().authorized();
         let begun = instruments.begin(PROTOCOL.method("line"), None);
-        let Ok(Found::Here(partition)) = topics.partition("log", 0) else {
+        let Ok(PartitionLookup::Here(partition)) = topics.partition("log", 0) else {
             return writing.write_all(b"not here\n").await;
         };
         let record = Record::of_value(line.clone().into_bytes(), clock.wall());

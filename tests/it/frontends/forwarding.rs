@@ -197,7 +197,8 @@ async fn a_node_without_a_replica_refers_a_reader_to_one_that_has_it() {
     let request = pb::FetchRequest { topic: "orders".into(), ..Default::default() };
     let status = server.duramen().await.fetch_once(request).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    let told = "this node has no replica of orders/0: send the request to two (node 2, 10.0.0.2:8400)";
+    let told =
+        "this node has no replica of orders/0: send the request to two (node 2, 10.0.0.2:8400)";
     assert_eq!(status.message(), told);
     let described = pb::DescribeRequest { topic: "orders".into() };
     let described = server.duramen().await.describe(described).await.unwrap().into_inner();

@@ -2,7 +2,7 @@
 
 use super::limits::rpc_limits;
 use super::server::Server;
-use duramen::api::readiness::Condition;
+use duramen::api::readiness::SubsystemCondition;
 use duramen::frontends::grpc::RpcLimits;
 use duramen::testing::{PATIENCE, until_async};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -23,7 +23,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 #[tokio::test]
 async fn health_knows_the_node_and_both_services_and_follows_their_readiness() {
     let server = Server::start().await;
-    server.readiness.report("partitions/log/0", Condition::Degraded, "it is quarantined");
+    server.readiness.report("partitions/log/0", SubsystemCondition::Degraded, "it is quarantined");
     let mut client = HealthClient::new(server.channel().await);
     let request = |service: &str| HealthCheckRequest { service: service.into() };
     for service in ["", "log.v1.Log", "duramen.v1.Log"] {
@@ -34,7 +34,11 @@ async fn health_knows_the_node_and_both_services_and_follows_their_readiness() {
     let mut watching = client.watch(request("duramen.v1.Log")).await.unwrap().into_inner();
     let told = watching.message().await.unwrap().unwrap().status();
     assert_eq!(told, ServingStatus::Serving);
-    server.readiness.report("partitions/log/0", Condition::NotReady, "it is being recovered");
+    server.readiness.report(
+        "partitions/log/0",
+        SubsystemCondition::NotReady,
+        "it is being recovered",
+    );
     let told = watching.message().await.unwrap().unwrap().status();
     assert_eq!(told, ServingStatus::NotServing);
 }
@@ -170,7 +174,7 @@ async fn connections_without_calls_lock_no_client_out() {
     assert!(watched.message().await.is_err(), "the probe gave way");
     first.describe(describe()).await.unwrap();
     assert_eq!((server.counters.refused(), server.counters.open()), (0, 4));
-    assert_eq!(server.counters.crowded.get(), 21);
+    assert_eq!(server.counters.evicted.get(), 21);
 }
 
 fn describe() -> pb::DescribeRequest {

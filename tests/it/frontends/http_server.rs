@@ -4,10 +4,10 @@ use super::limits::http_limits;
 use super::memory::MemoryPartition;
 use super::server::backend;
 use super::topics::MemoryTopics;
-use duramen::api::readiness::{Condition, Readiness, SubsystemStatus};
+use duramen::api::readiness::{Readiness, SubsystemCondition, SubsystemStatus};
 use duramen::frontends::backend::Backend;
 use duramen::frontends::http::{HttpFrontend, HttpLimits, PROTOCOL};
-use duramen::net::drain::{Drain, DrainSwitch};
+use duramen::net::drain::{DrainSwitch, DrainWatch};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Metrics, Outcome, ProtocolMetrics};
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 pub struct ReportedReadiness(Mutex<Vec<SubsystemStatus>>);
 
 impl ReportedReadiness {
-    pub fn report(&self, subsystem: &str, condition: Condition, reason: &str) {
+    pub fn report(&self, subsystem: &str, condition: SubsystemCondition, reason: &str) {
         let subsystem = subsystem.to_owned();
         let reason = reason.to_owned();
         self.0.lock().unwrap().push(SubsystemStatus { subsystem, condition, reason });
@@ -91,12 +91,12 @@ impl HttpServer {
         let readiness = Arc::<ReportedReadiness>::default();
         let reported = Arc::clone(&readiness) as Arc<dyn Readiness>;
         let backend = Backend { readiness: reported, quotas, ..backend };
-        let (drain_switch, drain) = Drain::channel();
+        let (drain_switch, drain) = DrainWatch::channel();
         let measure = Arc::<Metrics>::default();
         let frontend = HttpFrontend {
             backend,
             limits,
-            measure,
+            metrics_source: measure,
             queue: None,
             grpc: None,
             admin: Arc::new(HttpRoutes::default()),

@@ -13,7 +13,7 @@ use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen::frontends::backend::Backend;
 use duramen::frontends::kafka::{KafkaFrontend, KafkaLimits};
 use duramen::model::{ManualClock, NodeId, Record, Timestamp};
-use duramen::net::drain::{Drain, DrainSwitch};
+use duramen::net::drain::{DrainSwitch, DrainWatch};
 use duramen::net::quota::{QuotaLimits, Quotas};
 use duramen::observe::InvalidRequestLog;
 use duramen::testing::{PATIENCE, until_async};
@@ -44,7 +44,12 @@ use tokio::net::TcpStream;
 struct NoGroups(AtomicU32);
 
 impl GroupsApi for NoGroups {
-    fn ask(&self, _: &str, _: GroupRequest, _: CallerPermissions) -> GroupFuture<GroupResponse> {
+    fn send_group_request(
+        &self,
+        _: &str,
+        _: GroupRequest,
+        _: CallerPermissions,
+    ) -> GroupFuture<GroupResponse> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 
@@ -85,12 +90,12 @@ impl Server {
             admin: duramen_admin::kafka::serve,
             control: Arc::new(Controller::of_nodes(&[N1])),
             groups: Arc::new(NoGroups::default()),
-            ends: None,
+            end_offsets: None,
             transactions: None,
             limits: KafkaLimits { request_bytes_max: 10_000, ..limits },
             listeners: Vec::new(),
         };
-        let (switch, drain) = Drain::channel();
+        let (switch, drain) = DrainWatch::channel();
         tokio::spawn(frontend.serve(socket, drain));
         Self { partition, topics, address, invalid_requests, drain: switch }
     }

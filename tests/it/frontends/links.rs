@@ -2,7 +2,7 @@
 
 use super::server::Server;
 use crate::harness::{PATIENCE, one_record};
-use duramen::frontends::peers::links::{CallError, NodeLinks, OWN};
+use duramen::frontends::peers::links::{ON_OWN_BEHALF, PeerCallError, PeerConnectionPool};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::PeerProof;
 use pb::log_client::LogClient;
@@ -60,9 +60,12 @@ async fn metadata(
 async fn a_question_survives_a_stale_connection() {
     let server = Server::start().await;
     let (address, switch) = proxy(server.address).await;
-    let links = NodeLinks::new(None, PeerProof::default(), 128);
+    let links = PeerConnectionPool::new(None, PeerProof::default(), 128);
     for _ in 0..3 {
-        links.ask(&address, PATIENCE, OWN, Default::default(), metadata).await.unwrap();
+        links
+            .call_idempotent(&address, PATIENCE, ON_OWN_BEHALF, Default::default(), metadata)
+            .await
+            .unwrap();
         switch.send(Trouble::Forgotten).unwrap();
     }
     assert_eq!(server.counters.accepted(), 3);
@@ -72,12 +75,12 @@ async fn a_question_survives_a_stale_connection() {
 async fn a_call_ends_at_its_time_limit_and_the_next_one_has_a_new_connection() {
     let server = Server::start().await;
     let (address, switch) = proxy(server.address).await;
-    let links = NodeLinks::new(None, PeerProof::default(), 128);
-    let call = |time| links.call(&address, time, OWN, Default::default(), metadata);
+    let links = PeerConnectionPool::new(None, PeerProof::default(), 128);
+    let call = |time| links.call(&address, time, ON_OWN_BEHALF, Default::default(), metadata);
     call(PATIENCE).await.unwrap();
     switch.send(Trouble::Silent).unwrap();
     let error = call(Duration::from_millis(50)).await.unwrap_err();
-    assert!(matches!(error, CallError::Unanswered { .. }), "{error}");
+    assert!(matches!(error, PeerCallError::NoResponse { .. }), "{error}");
     call(PATIENCE).await.unwrap();
     assert_eq!(server.counters.accepted(), 2);
 }

@@ -180,12 +180,12 @@ impl Unreachable {
 struct Nowhere;
 
 impl EndOffsetsApi for Nowhere {
-    fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
+    fn local_end_offsets(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
         vec![None; partitions.len()]
     }
 
-    fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
-        Box::pin(ready(self.here(&partitions)))
+    fn end_offsets(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
+        Box::pin(ready(self.local_end_offsets(&partitions)))
     }
 }
 
@@ -213,7 +213,7 @@ impl Receiver {
             leadership: Arc::clone(&leadership),
             addresses: Arc::new(Addresses::new(Arc::clone(&control), PresenceBoard::default())),
             control,
-            ends: Arc::new(Nowhere),
+            end_offsets: Arc::new(Nowhere),
             transactions: None,
             groups: None,
             compaction: None,

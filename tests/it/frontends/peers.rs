@@ -23,7 +23,7 @@ use duramen::supervision::Fault;
 use duramen::testing::{PATIENCE, until_async};
 use duramen::wire::client::ClientError;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::peer::{Denial, PeerClient};
+use duramen::wire::peer::{PeerClient, PeerRequestRejection};
 use duramen_sim::simulate;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -193,7 +193,7 @@ fn introduction() -> pb::Introduction {
 async fn introduce(
     address: SocketAddr,
     introduction: pb::Introduction,
-) -> Result<(mpsc::Sender<pb::PeerFrame>, duramen::wire::peer::Notices), ClientError> {
+) -> Result<(mpsc::Sender<pb::PeerFrame>, duramen::wire::peer::FrameAckStream), ClientError> {
     let mut client = PeerClient::connect(&address.to_string(), PATIENCE, None).await.unwrap();
     let (frames, receiver) = mpsc::channel(1);
     client.exchange(introduction, receiver).await.map(|notices| (frames, notices))
@@ -207,29 +207,33 @@ fn unknown_peers_are_rejected_with_the_reason() {
         let address = receiver.server.address;
         assert!(introduce(address, introduction()).await.is_ok(), "a member is let in");
         type Alter = fn(&mut pb::Introduction);
-        let cases: [(Alter, Denial, &str); 6] = [
+        let cases: [(Alter, PeerRequestRejection, &str); 6] = [
             (
                 |i| i.cluster_id = "oak".into(),
-                Denial::Foreign,
+                PeerRequestRejection::Foreign,
                 "node 1 belongs to another cluster (oak)",
             ),
-            (|i| i.uuid = "wiped".into(), Denial::Foreign, "a wiped directory must not vote"),
+            (
+                |i| i.uuid = "wiped".into(),
+                PeerRequestRejection::Foreign,
+                "a wiped directory must not vote",
+            ),
             (
                 |i| i.to = 3,
-                Denial::NotNow,
+                PeerRequestRejection::NotNow,
                 "1 (node 1) looks for node 3 with the directory uuid-of-2, and this is 2 (node 2)",
             ),
             (
                 |i| i.to_uuid = "old".into(),
-                Denial::NotNow,
+                PeerRequestRejection::NotNow,
                 "with the directory old, and this is 2 (node 2)",
             ),
             (
                 |i| (i.protocol_min, i.protocol_max) = (3, 4),
-                Denial::NotNow,
+                PeerRequestRejection::NotNow,
                 "speaks protocols 3 to 4",
             ),
-            (|i| i.node = 7, Denial::Unavailable, "does not know a node 7 yet"),
+            (|i| i.node = 7, PeerRequestRejection::Unavailable, "does not know a node 7 yet"),
         ];
         for (alter, denial, text) in cases {
             let mut said = introduction();
@@ -238,7 +242,7 @@ fn unknown_peers_are_rejected_with_the_reason() {
                 panic!("let in: {text}")
             };
             assert!(refusal.message.contains(text), "{} is not: {text}", refusal.message);
-            assert_eq!(Denial::of(&refusal), denial, "{text}");
+            assert_eq!(PeerRequestRejection::of(&refusal), denial, "{text}");
         }
         controller.alter(|c| c.nodes.get_mut(&N1).unwrap().state = NodeState::Removed);
         let Err(ClientError::Refused(refusal)) = introduce(address, introduction()).await else {
@@ -519,14 +523,18 @@ fn a_node_asks_to_join_and_to_change_and_learns_the_kind_of_each_refusal() {
         let Err(ClientError::Refused(refusal)) = refused else { panic!("{refused:?}") };
         assert!(refusal.message.contains("does not know a node 9"), "{refusal}");
         for (command, cluster, denial, definite) in [
-            ("no", "birch", Denial::NotNow, true),
-            ("?", "birch", Denial::Unknown, false),
-            ("do", "oak", Denial::Foreign, true),
+            ("no", "birch", PeerRequestRejection::NotNow, true),
+            ("?", "birch", PeerRequestRejection::Unknown, false),
+            ("do", "oak", PeerRequestRejection::Foreign, true),
         ] {
             let Err(ClientError::Refused(refusal)) = change(command, cluster).await else {
                 panic!("{command} was done")
             };
-            assert_eq!((Denial::of(&refusal), refusal.definite), (denial, definite), "{refusal}");
+            assert_eq!(
+                (PeerRequestRejection::of(&refusal), refusal.definite),
+                (denial, definite),
+                "{refusal}"
+            );
         }
     });
 }

@@ -40,7 +40,7 @@ fn rejected(status: &Status) -> (String, Duration) {
 
 fn counted(quotas: &Quotas, protocol: &'static Protocol, quota: &str) -> bool {
     let mut snapshot = Snapshot::default();
-    quotas.read(&mut snapshot, &[protocol]);
+    quotas.collect_metrics(&mut snapshot, &[protocol]);
     let labels = format!("protocol=\"{}\",quota=\"{quota}\"", protocol.name);
     !snapshot.text().contains(&format!("duramen_quota_rejected_total{{{labels}}} 0"))
 }

@@ -8,10 +8,10 @@ use duramen::api::readiness::{NodeInfo, Readiness};
 use duramen::api::topics::Topics;
 use duramen::frontends::backend::Backend;
 use duramen::frontends::grpc::{GrpcFrontend, PROTOCOL, PeerService, RpcLimits};
-use duramen::frontends::peers::links::NodeLinks;
+use duramen::frontends::peers::links::PeerConnectionPool;
 use duramen::model::{ManualClock, Timestamp};
 use duramen::net::authenticator::Authenticator;
-use duramen::net::drain::{Drain, DrainSwitch};
+use duramen::net::drain::{DrainSwitch, DrainWatch};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Outcome, ProtocolMetrics};
@@ -71,7 +71,7 @@ impl Server {
         let readiness = Arc::<ReportedReadiness>::default();
         let reported = Arc::clone(&readiness) as Arc<dyn Readiness>;
         let backend = Backend { readiness: reported, quotas, ..backend };
-        let (drain_switch, drain) = Drain::channel();
+        let (drain_switch, drain) = DrainWatch::channel();
         let frontend = GrpcFrontend {
             backend,
             limits,
@@ -124,7 +124,7 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> (Backend, Me
         quotas: Quotas::default(),
         instruments: Instruments::default(),
         tls: None,
-        links: NodeLinks::new(None, PeerProof::default(), rpc_limits().streams_max),
+        links: PeerConnectionPool::new(None, PeerProof::default(), rpc_limits().streams_max),
         kafka_faults: Default::default(),
         logger,
     };

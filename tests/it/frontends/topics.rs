@@ -7,7 +7,8 @@ use duramen::api::control::Answering;
 use duramen::api::keys::KeyedTopic;
 use duramen::api::partition::{LeaderHint, Partition, PartitionApi, PartitionStatus};
 use duramen::api::topics::{
-    ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
+    ClusterTopology, NodeEndpoint, PartitionLookup, PartitionView, RemotePartitionLocation,
+    TopicError, TopicView, TopicsApi,
 };
 use duramen::model::{NodeId, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
@@ -22,7 +23,7 @@ struct State {
     /// All partitions; `None` for those without a replica on this node.
     partitions: BTreeMap<PartitionKey, Option<MemoryPartition>>,
     leaders: BTreeMap<PartitionKey, LeaderHint>,
-    nodes: Vec<NodeAt>,
+    nodes: Vec<NodeEndpoint>,
 }
 
 /// The test double.
@@ -44,7 +45,7 @@ impl MemoryTopics {
         let id = NodeId(id);
         let name = name.to_owned();
         let rpc_addr = rpc_addr.to_owned();
-        self.0.lock().unwrap().nodes.push(NodeAt { id, name, rpc_addr, is_there: true });
+        self.0.lock().unwrap().nodes.push(NodeEndpoint { id, name, rpc_addr, is_there: true });
     }
 
     /// Adds a partition, with or without a replica on this node.
@@ -68,12 +69,12 @@ impl MemoryTopics {
 }
 
 impl TopicsApi for MemoryTopics {
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
+    fn partition(&self, topic: &str, partition: u32) -> Result<PartitionLookup, TopicError> {
         let place = (topic.to_owned(), partition);
         let state = self.0.lock().unwrap();
         match state.partitions.get(&place) {
-            Some(Some(here)) => Ok(Found::Here(Partition::new(here.clone()))),
-            Some(None) => Ok(Found::Elsewhere(Elsewhere {
+            Some(Some(here)) => Ok(PartitionLookup::Here(Partition::new(here.clone()))),
+            Some(None) => Ok(PartitionLookup::Elsewhere(RemotePartitionLocation {
                 leader: state.leaders.get(&place).cloned(),
                 nodes: state.nodes.iter().filter(|node| node.id.0 != 1).cloned().collect(),
                 place,
@@ -92,7 +93,7 @@ impl TopicsApi for MemoryTopics {
         }
     }
 
-    fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
+    fn local_partitions(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
         self.partition(topic, 0)?;
         let state = self.0.lock().unwrap();
         let of_it = state.partitions.iter().filter(|((name, _), _)| name == topic);
@@ -110,7 +111,7 @@ impl TopicsApi for MemoryTopics {
         found.map(|known| known.rpc_addr.clone()).unwrap_or_default()
     }
 
-    fn cluster(&self) -> ClusterView {
+    fn cluster(&self) -> ClusterTopology {
         let state = self.0.lock().unwrap();
         let mut topics: Vec<TopicView> = Vec::new();
         for ((name, partition), here) in &state.partitions {
@@ -130,14 +131,14 @@ impl TopicsApi for MemoryTopics {
         }
         let cluster_id = "c1".to_owned();
         let nodes = state.nodes.clone();
-        ClusterView { cluster_id, nodes, topics, controller_leader: Some(NodeId(1)) }
+        ClusterTopology { cluster_id, nodes, topics, controller_leader: Some(NodeId(1)) }
     }
 
     fn compaction(&self, _: &str, _: u32) -> Option<CompactionStatus> {
         None
     }
 
-    fn until_elected(&self, _: &str, _: u32) -> BoxFuture<'_, ()> {
+    fn wait_for_election(&self, _: &str, _: u32) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 
@@ -151,7 +152,7 @@ impl TopicsApi for MemoryTopics {
         false
     }
 
-    fn absent_for(&self, _: NodeId) -> Option<Duration> {
+    fn unreachable_for(&self, _: NodeId) -> Option<Duration> {
         None
     }
 
@@ -159,7 +160,7 @@ impl TopicsApi for MemoryTopics {
         Arc::default()
     }
 
-    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+    fn keyed_topic(&self, name: &str) -> Option<KeyedTopic> {
         let topic = self.topic(name)?;
         Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
     }
@@ -168,7 +169,7 @@ impl TopicsApi for MemoryTopics {
         true
     }
 
-    fn may_lack(&self, _: &str, _: u32) -> bool {
+    fn may_be_stale_for(&self, _: &str, _: u32) -> bool {
         false
     }
 

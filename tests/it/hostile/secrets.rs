@@ -8,7 +8,7 @@ use crate::telemetry::collector::Collector;
 use crate::tls::{Pki, issued};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use duramen::access::{TokenKeys, TokenTerms};
+use duramen::access::{RequiredTokenClaims, TokenKeys};
 use duramen::guards::tls::{ClientTls, TlsFiles};
 use duramen::model::SystemClock;
 use duramen::ops::logger::start_on;
@@ -566,7 +566,7 @@ fn crashes_of_all_parts_and_the_debug_forms_of_settings_hold_no_secret() {
     outputs.add("Debug of a client", format!("{:?}", ClientTls::new(&client).unwrap()));
     outputs.add("Debug of a bearer", format!("{:?}", Bearer::new(&secrets.token)));
     let text = fs::read_to_string(secrets.keys_file()).unwrap();
-    let keys = TokenKeys::read(&text, TokenTerms::default()).unwrap();
+    let keys = TokenKeys::read(&text, RequiredTokenClaims::default()).unwrap();
     // The type that signs tokens has no `Debug`.
     outputs.add("Debug of keys", format!("{keys:?}"));
     outputs.add("Debug of what is issued", format!("{:?}", secrets.pki.ca));

@@ -3,7 +3,7 @@
 use super::*;
 use crate::compaction::compact;
 use crate::partition_transactions::end;
-use duramen::wire::client::{Consistency, FetchOptions, Position, Selection, Target};
+use duramen::wire::client::{Consistency, FetchFilter, FetchOptions, Position, Target};
 
 #[test]
 fn a_key_is_found_in_whichever_partition_has_it() {
@@ -128,7 +128,7 @@ fn a_fetch_for_keys_gets_no_other_records() {
             follow: false,
             consistency,
         };
-        let selection = Selection {
+        let selection = FetchFilter {
             keys: vec!["7".into(), "299".into()],
             has_encoded_keys,
             ..Default::default()

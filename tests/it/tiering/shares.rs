@@ -47,7 +47,8 @@ fn a_store_that_is_down_is_named_by_explain_and_costs_no_delivery() {
     faults.set_away(true);
     node.until("explain names the store", |node| {
         assert_eq!(locked(&member.fetch_partitions(1, 500, 100)), []);
-        printed(node, "explain group work", "").contains("t/0 are in the object store, which is failing")
+        printed(node, "explain group work", "")
+            .contains("t/0 are in the object store, which is failing")
     });
     faults.set_away(false);
     assert_eq!(first_delivery(&node, &mut member), (0, 1));

@@ -200,10 +200,10 @@ impl Restores {
                 addresses: self.addresses(),
                 options: client_options(),
                 topics: vec![(TopicName::new(from).unwrap(), TopicName::new(name).unwrap())],
-                ends_retention: false,
-                has_positions: true,
-                has_schemas: true,
-                patience: Duration::from_secs(10),
+                disables_retention: false,
+                restores_offsets: true,
+                restores_schemas: true,
+                retry_timeout: Duration::from_secs(10),
             };
             let is_abandoned = chance.below(3) == 0;
             let time = if is_abandoned { up_to(chance, ABANDON_AFTER_MAX) } else { Duration::MAX };

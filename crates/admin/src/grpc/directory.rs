@@ -17,10 +17,12 @@ pub async fn run_if_authorized<T>(
     metadata: &MetadataMap,
     action: Action,
     wait_max: Duration,
-    answer: impl Future<Output = Result<T, Refusal>>,
+    response: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<Response<T>, Status> {
-    let mut pass = auth.pass(metadata.contains_key(FORWARDED));
-    pass.check_for(&on_behalf_of(metadata), action, DIRECTORY_TOPIC).map_err(Refusal::from)?;
+    let mut permissions = auth.cached_permissions(metadata.contains_key(FORWARDED));
+    permissions
+        .check_for(&on_behalf_of(metadata), action, DIRECTORY_TOPIC)
+        .map_err(Refusal::from)?;
     let time = deadline::at_most(wait_max, metadata);
-    Ok(Response::new(deadline::within(time, answer, Refusal::action_deadline).await?))
+    Ok(Response::new(deadline::within(time, response, Refusal::action_deadline).await?))
 }

@@ -19,7 +19,7 @@ use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServ
 use duramen_frontends::backend::Backend;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{AdminServices, BoxedService, RpcLimits};
-use duramen_frontends::net::drain::Drain;
+use duramen_frontends::net::drain::DrainWatch;
 use observe::ObserveService;
 use schemas::SchemasService;
 use std::sync::Arc;
@@ -36,7 +36,12 @@ pub struct GrpcServices {
 }
 
 impl AdminServices for GrpcServices {
-    fn services(&self, backend: &Backend, limits: &RpcLimits, drain: &Drain) -> Vec<BoxedService> {
+    fn services(
+        &self,
+        backend: &Backend,
+        limits: &RpcLimits,
+        drain: &DrainWatch,
+    ) -> Vec<BoxedService> {
         let restores =
             RestoresService { admin: self.admin.clone(), groups: Arc::clone(&self.groups) };
         let mut services = vec![

@@ -11,8 +11,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use duramen_frontends::kafka::KafkaFaults;
-use duramen_frontends::net::authenticator::{AuthContext, StreamPass};
-use duramen_frontends::net::drain::Drain;
+use duramen_frontends::net::authenticator::{AuthContext, CachedPermissions};
+use duramen_frontends::net::drain::DrainWatch;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action as AclAction};
 use duramen_model::{Clock, Proof};
@@ -31,7 +31,7 @@ const TAP_RESPONSE_MAX: usize = 256;
 /// The maximum number of message types in one tap's filter.
 const TAP_MESSAGES_MAX: usize = 64;
 /// The interval at which an idle tap reports the number of dropped messages.
-const TAP_NEWS_INTERVAL: Duration = Duration::from_secs(1);
+const TAP_DROP_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum length of a string from a client, such as a path, a pattern or a log level specification.
 const TEXT_BYTES_MAX: usize = 4096;
 
@@ -42,7 +42,7 @@ pub struct ObserveService {
     pub clock: Arc<dyn Clock>,
     /// The maximum time that a request waits for an operator's action, such as a restart, to start.
     pub wait_max: Duration,
-    pub drain: Drain,
+    pub drain: DrainWatch,
     /// The faults injected into DNS responses, or `None` if the node has no DNS port.
     pub dns_faults: Option<DnsFaults>,
     pub kafka_faults: KafkaFaults,
@@ -54,17 +54,17 @@ impl ObserveService {
         name: String,
         request: PluginRequest,
     ) -> GrpcResult<pb::PluginText> {
-        let answer = self.observer.plugins().ask(name, request).await;
-        let text = answer.map_err(|error| match error {
+        let response = self.observer.plugins().ask(name, request).await;
+        let text = response.map_err(|error| match error {
             PluginError::Unknown(_) => Refusal::not_found(error.to_string()),
-            PluginError::Failed { .. } => Refusal::not_now(error.to_string()),
+            PluginError::Failed { .. } => Refusal::failed_precondition(error.to_string()),
         })?;
         Ok(Response::new(pb::PluginText { text }))
     }
 
     fn dns_faults(&self) -> Result<&DnsFaults, Refusal> {
         let none = "this node does not serve DNS: start it with --dns-addr, or use another node";
-        self.dns_faults.as_ref().ok_or_else(|| Refusal::not_now(none))
+        self.dns_faults.as_ref().ok_or_else(|| Refusal::failed_precondition(none))
     }
 }
 
@@ -86,11 +86,11 @@ pub(super) fn check_text_length(text: String, what: &str) -> Result<String, Refu
 /// it comes from this process.
 pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal> {
     match extensions.get::<ConnectedClient>() {
-        _ if AuthContext::of(extensions).is_judged() => Ok(()),
+        _ if AuthContext::of(extensions).is_access_control_on() => Ok(()),
         Some(ConnectedClient { peer, caller, .. })
             if caller.proof == Proof::None && !peer.ip().to_canonical().is_loopback() =>
         {
-            Err(Refusal::stranger(peer.ip()))
+            Err(Refusal::unauthenticated_remote(peer.ip()))
         }
         _ => Ok(()),
     }
@@ -109,7 +109,7 @@ fn filter(request: pb::TapRequest) -> Result<TapFilter, Refusal> {
     let names = request.messages.into_iter();
     let queue_len = match request.queue_len {
         0 => TAP_QUEUE_DEFAULT,
-        asked => asked.min(TAP_QUEUE_MAX),
+        requested => requested.min(TAP_QUEUE_MAX),
     };
     Ok(TapFilter {
         pattern: pattern(request.pattern)?,
@@ -132,17 +132,17 @@ impl pb::observe_server::Observe for ObserveService {
     type TapStream = GrpcResponseStream<pb::TapResponse>;
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> GrpcResult<Self::TapStream> {
-        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
         // Check the permission after subscribing to policy changes, so that no change is missed.
-        pass.check(AclAction::Observe, ANYONE).map_err(Refusal::from)?;
+        permissions.check(AclAction::Observe, ANYONE).map_err(Refusal::from)?;
         let opened = self.observer.tap(filter(request.into_inner())?).map_err(Refusal::from)?;
         let clock = Arc::clone(&self.clock);
         let tapping = TapResponses {
             tap: opened.tap,
             clock,
             drain: self.drain.clone(),
-            first: Some(opened.warnings),
-            pass,
+            initial_warnings: Some(opened.warnings),
+            permissions,
             dropped_reported: 0,
         };
         Ok(Response::new(tapping.into_stream()))
@@ -176,7 +176,10 @@ impl pb::observe_server::Observe for ObserveService {
         let acting =
             self.observer.act(action, path, reason).map(|acted| acted.map_err(Refusal::from));
         let acted = deadline::within(time, acting, Refusal::action_deadline).await;
-        auth.acted(what, acted.as_ref().map_or_else(|no| no.message().into(), |_| "done".into()));
+        auth.audit_admin_action(
+            what,
+            acted.as_ref().map_or_else(|error| error.message().into(), |_| "done".into()),
+        );
         Ok(Response::new(convert::action_result_to_pb(acted?)))
     }
 
@@ -195,7 +198,7 @@ impl pb::observe_server::Observe for ObserveService {
         check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let spec = check_text_length(request.into_inner().spec, "specification")?;
-        auth.acted(format!("log levels {spec}"), "asked for".into());
+        auth.audit_admin_action(format!("log levels {spec}"), "asked for".into());
         let levels = self.observer.set_log_levels(&spec).map_err(Refusal::from)?;
         Ok(Response::new(convert::log_levels(levels)))
     }
@@ -230,7 +233,7 @@ impl pb::observe_server::Observe for ObserveService {
         let auth = AuthContext::of(request.extensions());
         let pb::CallPluginRequest { name, arguments } = request.into_inner();
         let name = check_text_length(name, "name")?;
-        auth.acted(format!("call of plugin {name}"), "asked for".into());
+        auth.audit_admin_action(format!("call of plugin {name}"), "asked for".into());
         self.request_plugin(name, PluginRequest::Do(arguments)).await
     }
 
@@ -257,8 +260,8 @@ impl pb::observe_server::Observe for ObserveService {
         let auth = AuthContext::of(request.extensions());
         let fault = convert::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
         let faults = self.dns_faults()?;
-        faults.add(&fault).map_err(|error| Refusal::not_now(error.to_string()))?;
-        auth.acted(format!("DNS fault for {}", fault.name), "done".into());
+        faults.add(&fault).map_err(|error| Refusal::failed_precondition(error.to_string()))?;
+        auth.audit_admin_action(format!("DNS fault for {}", fault.name), "done".into());
         Ok(Response::new(convert::dns_faults(faults)))
     }
 
@@ -269,7 +272,8 @@ impl pb::observe_server::Observe for ObserveService {
         check_local_caller(request.extensions())?;
         let faults = self.dns_faults()?;
         faults.clear();
-        AuthContext::of(request.extensions()).acted("no DNS faults".into(), "done".into());
+        AuthContext::of(request.extensions())
+            .audit_admin_action("no DNS faults".into(), "done".into());
         Ok(Response::new(convert::dns_faults(faults)))
     }
 
@@ -299,11 +303,11 @@ impl pb::observe_server::Observe for ObserveService {
 struct TapResponses {
     tap: Tap,
     clock: Arc<dyn Clock>,
-    drain: Drain,
+    drain: DrainWatch,
     /// The client's permission, checked again when the policy or the client's token changes.
-    pass: StreamPass,
+    permissions: CachedPermissions,
     /// The warnings for the first response. `None` once they have been sent.
-    first: Option<Vec<String>>,
+    initial_warnings: Option<Vec<String>>,
     /// The number of dropped messages last reported to the client.
     dropped_reported: u64,
 }
@@ -316,7 +320,7 @@ impl TapResponses {
     }
 
     async fn next(&mut self) -> Result<Option<pb::TapResponse>, Refusal> {
-        if let Some(warnings) = self.first.take() {
+        if let Some(warnings) = self.initial_warnings.take() {
             return Ok(Some(pb::TapResponse { warnings, ..Default::default() }));
         }
         let mut envelopes = Vec::new();
@@ -324,12 +328,12 @@ impl TapResponses {
             let seen = tokio::select! {
                 biased;
                 () = self.drain.clone().begun() => return Err(Refusal::draining()),
-                () = self.pass.news() => {
-                    self.pass.check(AclAction::Observe, ANYONE)?;
+                () = self.permissions.wait_for_change() => {
+                    self.permissions.check(AclAction::Observe, ANYONE)?;
                     continue;
                 }
                 seen = self.tap.next() => seen,
-                () = tokio::time::sleep(TAP_NEWS_INTERVAL) => {
+                () = tokio::time::sleep(TAP_DROP_REPORT_INTERVAL) => {
                     if self.tap.dropped() > self.dropped_reported {
                         break;
                     }

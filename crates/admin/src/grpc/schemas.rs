@@ -30,7 +30,7 @@ impl pb::schemas_server::Schemas for SchemasService {
         let metadata = request.metadata();
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
-        let client = schemas::RegistryCaller { auth, time, is_forwarded };
+        let client = schemas::RegistryCaller { auth, timeout: time, is_forwarded };
         Ok(Response::new(
             schemas::serve(self.registry.as_deref(), &client, request.into_inner()).await?,
         ))

@@ -8,7 +8,7 @@ use duramen_api::transactions::{
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::{AuthContext, Needed};
+use duramen_frontends::net::authenticator::{AuthContext, RequiredAccess};
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::transactions::{description_to_pb, phase_named};
 use duramen_metadata::access::{ANYONE, Action};
@@ -24,17 +24,17 @@ pub struct TransactionsService {
     transactions: Arc<dyn TransactionsApi>,
     control: Arc<dyn ControlApi>,
     /// Whether unauthenticated clients on other machines may abort transactions (the setting `insecure_listen`).
-    anyone_may_act: bool,
+    allows_anonymous_admin: bool,
     /// The maximum time that a call waits for its result.
     wait_max: Duration,
 }
 
 impl TransactionsService {
     pub fn of(admin: &AdminService) -> Option<Self> {
-        let AdminService { anyone_may_act, wait_max, .. } = *admin;
+        let AdminService { allows_anonymous_admin: anyone_may_act, wait_max, .. } = *admin;
         let transactions = admin.transactions.clone()?;
         let control = Arc::clone(&admin.view.control);
-        Some(Self { transactions, control, anyone_may_act, wait_max })
+        Some(Self { transactions, control, allows_anonymous_admin: anyone_may_act, wait_max })
     }
 }
 
@@ -46,11 +46,11 @@ fn scope(
     action: Action,
 ) -> Result<CoordinatorScope, Refusal> {
     if is_from_node {
-        auth.has(Needed::Node)?;
+        auth.check_required_access(RequiredAccess::Node)?;
         return Ok(CoordinatorScope::Here);
     }
-    auth.is_client()?;
-    auth.has(Needed::Whole(action))?;
+    auth.check_is_client()?;
+    auth.check_required_access(RequiredAccess::Cluster(action))?;
     Ok(CoordinatorScope::Cluster)
 }
 
@@ -84,8 +84,10 @@ impl pb::transactions_server::Transactions for TransactionsService {
         // If the caller is another node, send one entry more than the limit, so that it can detect the truncation.
         found.truncate(LISTED_MAX + usize::from(scope == CoordinatorScope::Here));
         let catalogue = self.control.catalogue();
-        let transactions =
-            found.into_iter().map(|one| description_to_pb(one, &catalogue)).collect();
+        let transactions = found
+            .into_iter()
+            .map(|transaction| description_to_pb(transaction, &catalogue))
+            .collect();
         Ok(Response::new(pb::TransactionList { transactions, more }))
     }
 
@@ -96,7 +98,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;
-        if scope == CoordinatorScope::Cluster && !self.anyone_may_act {
+        if scope == CoordinatorScope::Cluster && !self.allows_anonymous_admin {
             check_local_caller(request.extensions())?;
         }
         let pb::AbortTransactionRequest { id, number, .. } = request.into_inner();

@@ -39,19 +39,20 @@ pub(super) async fn register(
     body: Body,
 ) -> Result<Json<Value>, HttpError> {
     let body = body::read(body, &app.limits).await?;
-    let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
+    let client = auth.cached_permissions(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
     let RegisterServiceBody { name, address, ttl_ms } =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
-    let asked = pb::RegisterServiceRequest { name, address, ttl_ms };
-    let here = directory::register(app.directory.as_deref(), asked.clone()).await;
+    let args = pb::RegisterServiceRequest { name, address, ttl_ms };
+    let here = directory::register(app.directory.as_deref(), args.clone()).await;
     let registered = match here {
         Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
             let links = &app.backend.links;
             let time = app.limits.request_deadline;
-            let answer = links.ask(&leader.rpc_addr, time, &client, asked, |to, request| async {
-                AdminClient::new(to).register_service(request).await
-            });
-            answer.await.map_err(Refusal::from)?
+            let response =
+                links.call_idempotent(&leader.rpc_addr, time, &client, args, |to, request| async {
+                    AdminClient::new(to).register_service(request).await
+                });
+            response.await.map_err(Refusal::from)?
         }
         here => here?,
     };
@@ -65,19 +66,19 @@ pub(super) async fn deregister(
     body: Body,
 ) -> Result<Json<pb::ServiceRegistrations>, HttpError> {
     let body = body::read(body, &app.limits).await?;
-    let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
+    let client = auth.cached_permissions(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
     let DeregisterServiceBody { name, address } =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
-    let asked = pb::DeregisterServiceRequest { name, address };
-    let here = directory::deregister(app.directory.as_deref(), asked.clone()).await;
+    let args = pb::DeregisterServiceRequest { name, address };
+    let here = directory::deregister(app.directory.as_deref(), args.clone()).await;
     Ok(Json(match here {
         Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
             let links = &app.backend.links;
             let time = app.limits.request_deadline;
-            let answer = links.call(&leader.rpc_addr, time, &client, asked, |to, request| async {
+            let response = links.call(&leader.rpc_addr, time, &client, args, |to, request| async {
                 AdminClient::new(to).deregister_service(request).await
             });
-            answer.await.map_err(Refusal::from)?
+            response.await.map_err(Refusal::from)?
         }
         here => here?,
     }))

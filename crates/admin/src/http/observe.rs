@@ -75,5 +75,5 @@ fn observer(app: &AdminHttpState) -> Result<&dyn ObserveApi, HttpError> {
 }
 
 fn invalid_query_error(rejection: QueryRejection) -> HttpError {
-    HttpError { noted: ErrorLogText::Nothing, ..HttpError::query(&rejection) }
+    HttpError { log_text: ErrorLogText::Nothing, ..HttpError::query(&rejection) }
 }

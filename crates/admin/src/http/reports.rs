@@ -43,8 +43,8 @@ pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> R
     let Some((report, reports)) = report.zip(app.reports.clone()) else {
         return no_such_path(&uri);
     };
-    let made = tokio::task::spawn_blocking(move || reports.json(report)).await;
-    let error = match made.unwrap_or_else(|error| Err(error.into())) {
+    let generated = tokio::task::spawn_blocking(move || reports.json(report)).await;
+    let error = match generated.unwrap_or_else(|error| Err(error.into())) {
         Ok(json) => return ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
         Err(error) => error,
     };
@@ -53,5 +53,5 @@ pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> R
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
     };
     let error = HttpError::new(status, code, error.to_string());
-    HttpError { noted: ErrorLogText::Nothing, ..error }.into_response()
+    HttpError { log_text: ErrorLogText::Nothing, ..error }.into_response()
 }

@@ -21,19 +21,19 @@ pub(super) async fn serve_or_reject(
     let Some(target) = head.uri.path_and_query().filter(|it| serves(it.path())) else {
         return no_such_path(&head.uri);
     };
-    let answered = async {
+    let response_result = async {
         let body = body::read(stream, &app.limits).await?;
         let request =
             pb::SchemaRequest { method: head.method.to_string(), target: target.to_string(), body };
         let auth = AuthContext::of(&head.extensions);
         let client =
-            RegistryCaller { auth, time: app.limits.request_deadline, is_forwarded: false };
+            RegistryCaller { auth, timeout: app.limits.request_deadline, is_forwarded: false };
         Ok(schemas::serve(app.schemas.as_deref(), &client, request).await?)
     };
-    match answered.await {
-        Ok(answer) => {
-            let status = u16::try_from(answer.status).ok().and_then(|it| it.try_into().ok());
-            response(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), answer.body)
+    match response_result.await {
+        Ok(reply) => {
+            let status = u16::try_from(reply.status).ok().and_then(|it| it.try_into().ok());
+            response(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), reply.body)
         }
         Err(error) => rejection(&error),
     }

@@ -37,9 +37,9 @@ const USER: &str = "User:";
 /// of the same ACLs.
 const TRIES_MAX: usize = 3;
 /// The maximum time that a response waits for its change to take effect on this node.
-const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn number_of(resource: Resource) -> i8 {
+fn resource_type_code(resource: Resource) -> i8 {
     match resource {
         Resource::Topic => 2,
         Resource::Named(Named::Group) => 3,
@@ -53,35 +53,38 @@ fn invalid(message: &str) -> KafkaError {
 }
 
 /// Converts a Kafka ACL to its stored form. Fails if the ACL cannot be enforced.
-fn acl_from_creation(asked: &AclCreation) -> Result<Rule, KafkaError> {
-    let resource = Resource::ALL.into_iter().find(|one| number_of(*one) == asked.resource_type);
+fn acl_from_creation(creation: &AclCreation) -> Result<Rule, KafkaError> {
+    let resource = Resource::ALL
+        .into_iter()
+        .find(|candidate| resource_type_code(*candidate) == creation.resource_type);
     let resource = resource.ok_or_else(|| {
         invalid("ACLs apply only to topics, groups, transactional ids and the cluster")
     })?;
-    let operation = Operation::ALL.into_iter().find(|(one, _)| *one as i8 == asked.operation);
+    let operation =
+        Operation::ALL.into_iter().find(|(candidate, _)| *candidate as i8 == creation.operation);
     let (operation, _) = operation.ok_or_else(|| {
         invalid(
             "ACLs do not support this operation; nodes need no ACLs, because their certificates \
              authorize them",
         )
     })?;
-    let effect = match asked.permission_type {
+    let effect = match creation.permission_type {
         ALLOW => Effect::Allow,
         DENY => Effect::Deny,
         _ => return Err(invalid("the permission type must be ALLOW or DENY")),
     };
-    if &*asked.host != ANYONE {
+    if &*creation.host != ANYONE {
         return Err(invalid("ACLs cannot depend on the client's address: use the host *"));
     }
-    let subject = asked.principal.strip_prefix(USER);
+    let subject = creation.principal.strip_prefix(USER);
     let subject = subject.ok_or_else(|| invalid("write the principal as User:NAME"))?;
     if subject.starts_with("CN=") {
         return Err(invalid(
             "a certificate's principal is a plain name: write User:NAME without CN=",
         ));
     }
-    let name = &*asked.resource_name;
-    let pattern = match (resource, asked.resource_pattern_type) {
+    let name = &*creation.resource_name;
+    let pattern = match (resource, creation.resource_pattern_type) {
         (Resource::Cluster, LITERAL) if name == CLUSTER_NAME => ANYONE.to_owned(),
         (Resource::Cluster, _) => {
             return Err(invalid("the cluster resource must be the LITERAL name kafka-cluster"));
@@ -110,7 +113,7 @@ fn binding_of(rule: &Rule) -> Option<Binding> {
     };
     let binding = Binding::default()
         .with_error_message(None)
-        .with_resource_type(number_of(resource))
+        .with_resource_type(resource_type_code(resource))
         .with_resource_name(name.to_owned().into())
         .with_pattern_type(pattern_type)
         .with_principal(format!("{USER}{}", rule.subject).into())
@@ -130,15 +133,17 @@ fn check_filter(filter: &Filter) -> Result<(), KafkaError> {
 
 /// Returns whether a filter matches a binding. Fields are compared literally: `User:*` and `All` match only themselves.
 fn matches(filter: &Filter, binding: &Binding) -> bool {
-    let number = |asked: i8, has: i8| asked == ANY || asked == has;
-    let text = |asked: &Option<StrBytes>, has: &StrBytes| asked.as_ref().is_none_or(|a| a == has);
+    let number = |expected: i8, has: i8| expected == ANY || expected == has;
+    let text =
+        |expected: &Option<StrBytes>, has: &StrBytes| expected.as_ref().is_none_or(|a| a == has);
     let name = &*binding.resource_name;
     let is_named = match (filter.pattern_type_filter, filter.resource_name_filter.as_deref()) {
         (MATCH, None) => true,
-        (MATCH, Some(asked)) if binding.pattern_type == PREFIXED => asked.starts_with(name),
-        (MATCH, Some(asked)) => asked == name || name == ANYONE,
-        (pattern, asked) => {
-            number(pattern, binding.pattern_type) && asked.is_none_or(|asked| asked == name)
+        (MATCH, Some(expected)) if binding.pattern_type == PREFIXED => expected.starts_with(name),
+        (MATCH, Some(expected)) => expected == name || name == ANYONE,
+        (pattern, expected) => {
+            number(pattern, binding.pattern_type)
+                && expected.is_none_or(|expected| expected == name)
         }
     };
     is_named
@@ -168,7 +173,7 @@ fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
 async fn change_policy(session: &KafkaSession, change: AccessChange) -> Result<(), ControlError> {
     session.change(Command::Access(change)).await?;
     let generation = session.app.control.catalogue().access.generation;
-    session.auth.until_in_force(generation, IN_FORCE_MAX).await;
+    session.auth.wait_for_policy(generation, APPLY_TIMEOUT).await;
     Ok(())
 }
 
@@ -191,7 +196,8 @@ async fn delete_matching_acls(
             return Ok(found);
         }
         match change_policy(session, AccessChange::Remove(rules)).await {
-            Err(ControlError::Rejected(no)) if no.kind == RejectionKind::NotFound => {}
+            Err(ControlError::Rejected(rejection)) if rejection.kind == RejectionKind::NotFound => {
+            }
             changed => {
                 return changed.map(|()| found).map_err(|error| cluster_error_to_kafka(&error));
             }
@@ -201,17 +207,19 @@ async fn delete_matching_acls(
 }
 
 /// Atomically adds all valid ACLs of a request.
-pub async fn create(session: &mut KafkaSession, asked: CreateAclsRequest) -> CreateAclsResponse {
+pub async fn create(session: &mut KafkaSession, request: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
-    let rules =
-        asked.creations.iter().map(|one| allowed.clone().and_then(|()| acl_from_creation(one)));
+    let rules = request
+        .creations
+        .iter()
+        .map(|creation| allowed.clone().and_then(|()| acl_from_creation(creation)));
     let rules: Vec<_> = rules.collect();
     let more = Policy { rules: rules.iter().flatten().cloned().collect(), ..Policy::default() };
     let added = match more.check() {
         Ok(()) if more.is_empty() => Ok(()),
         Ok(()) => change_policy(session, AccessChange::Add(more))
             .await
-            .map_err(|no| cluster_error_to_kafka(&no)),
+            .map_err(|rejection| cluster_error_to_kafka(&rejection)),
         Err(error) => Err((Code::InvalidRequest, error.to_string())),
     };
     let results = rules.into_iter().map(|rule| {
@@ -224,16 +232,16 @@ pub async fn create(session: &mut KafkaSession, asked: CreateAclsRequest) -> Cre
 /// Lists the ACLs that a filter matches, even while access control is off.
 pub async fn describe(
     session: &mut KafkaSession,
-    asked: DescribeAclsRequest,
+    request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
     let filter = Filter::default()
-        .with_resource_type_filter(asked.resource_type_filter)
-        .with_resource_name_filter(asked.resource_name_filter)
-        .with_pattern_type_filter(asked.pattern_type_filter)
-        .with_principal_filter(asked.principal_filter)
-        .with_host_filter(asked.host_filter)
-        .with_operation(asked.operation)
-        .with_permission_type(asked.permission_type);
+        .with_resource_type_filter(request.resource_type_filter)
+        .with_resource_name_filter(request.resource_name_filter)
+        .with_pattern_type_filter(request.pattern_type_filter)
+        .with_principal_filter(request.principal_filter)
+        .with_host_filter(request.host_filter)
+        .with_operation(request.operation)
+        .with_permission_type(request.permission_type);
     let found = find_acls(session, filter).await;
     let (code, message) = code_and_text(&found);
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
@@ -263,11 +271,11 @@ pub async fn describe(
 }
 
 /// Atomically deletes the ACLs that the filters match.
-pub async fn delete(session: &mut KafkaSession, asked: DeleteAclsRequest) -> DeleteAclsResponse {
-    let deleted = delete_matching_acls(session, &asked.filters).await;
+pub async fn delete(session: &mut KafkaSession, request: DeleteAclsRequest) -> DeleteAclsResponse {
+    let deleted = delete_matching_acls(session, &request.filters).await;
     let failure = code_and_text(&deleted);
     let mut deleted = deleted.unwrap_or_default().into_iter();
-    let results = asked.filters.iter().map(|filter| {
+    let results = request.filters.iter().map(|filter| {
         let (code, message) =
             if failure.0 == OK { code_and_text(&check_filter(filter)) } else { failure.clone() };
         DeleteAclsFilterResult::default()

@@ -59,7 +59,7 @@ fn nodes_of(brokers: &[BrokerId]) -> Result<Vec<NodeId>, KafkaError> {
 
 impl RequestedTopicLayout {
     fn from_counts(
-        asked: &CreatableTopic,
+        request: &CreatableTopic,
         default_partitions: u32,
         default_replicas: u32,
     ) -> Result<Self, KafkaError> {
@@ -73,22 +73,26 @@ impl RequestedTopicLayout {
                 format!("{count} {what} are not possible: give 1 or more, or -1 for the default"),
             )
         };
-        let factor = i32::from(asked.replication_factor);
+        let factor = i32::from(request.replication_factor);
         let replicas = or_default(factor, default_replicas)
             .ok_or_else(|| wrong(Code::InvalidReplicationFactor, "replicas", factor))?;
-        let partitions = or_default(asked.num_partitions, default_partitions)
-            .ok_or_else(|| wrong(Code::InvalidPartitions, "partitions", asked.num_partitions))?;
-        check_replication(replicas).map_err(|no| (Code::InvalidReplicationFactor, no.message))?;
+        let partitions = or_default(request.num_partitions, default_partitions)
+            .ok_or_else(|| wrong(Code::InvalidPartitions, "partitions", request.num_partitions))?;
+        check_replication(replicas)
+            .map_err(|error| (Code::InvalidReplicationFactor, error.message))?;
         Ok(Self { partitions, replicas, nodes: None })
     }
 
-    fn from_assignments(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, KafkaError> {
-        if asked.num_partitions != DEFAULT || i32::from(asked.replication_factor) != DEFAULT {
+    fn from_assignments(
+        request: &CreatableTopic,
+        catalogue: &Catalogue,
+    ) -> Result<Self, KafkaError> {
+        if request.num_partitions != DEFAULT || i32::from(request.replication_factor) != DEFAULT {
             let message = "the request has both a replica assignment and counts: use -1 as the \
                  number of partitions and as the replication factor";
             return Err((Code::InvalidRequest, message.into()));
         }
-        let mut lists: Vec<_> = asked.assignments.iter().collect();
+        let mut lists: Vec<_> = request.assignments.iter().collect();
         lists.sort_unstable_by_key(|list| list.partition_index);
         if !lists.iter().zip(0..).all(|(list, number)| list.partition_index == number) {
             return Err(wrong_assignment(
@@ -98,7 +102,9 @@ impl RequestedTopicLayout {
         let nodes = lists.iter().map(|list| nodes_of(&list.broker_ids));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         let replicas = nodes.first().map_or(0, Vec::len);
-        catalogue.check_named(&nodes, replicas, &[]).map_err(|no| wrong_assignment(no.message))?;
+        catalogue
+            .check_named(&nodes, replicas, &[])
+            .map_err(|error| wrong_assignment(error.message))?;
         Ok(Self { partitions: nodes.len() as u32, replicas: replicas as u32, nodes: Some(nodes) })
     }
 }
@@ -123,29 +129,29 @@ async fn until_current_within(
 
 async fn create_one(
     session: &KafkaSession,
-    asked: &CreatableTopic,
+    request: &CreatableTopic,
     is_trial: bool,
     deadline: Deadline,
 ) -> Result<NewTopicSummary, KafkaError> {
-    let name = check_may_change(session, Action::Create, &asked.name)?;
+    let name = check_may_change(session, Action::Create, &request.name)?;
     until_current_within(session, deadline).await?;
     let catalogue = session.app.control.catalogue_with_restoring();
     let limits = &session.app.limits;
     let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
-    unused.map_err(|no| (Code::TopicAlreadyExists, no.message))?;
+    unused.map_err(|error| (Code::TopicAlreadyExists, error.message))?;
     if catalogue.topics.contains_key(&name) {
         return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
     }
-    let RequestedTopicLayout { partitions, replicas, nodes } = if asked.assignments.is_empty() {
-        RequestedTopicLayout::from_counts(asked, limits.partitions, limits.replication_factor)?
+    let RequestedTopicLayout { partitions, replicas, nodes } = if request.assignments.is_empty() {
+        RequestedTopicLayout::from_counts(request, limits.partitions, limits.replication_factor)?
     } else {
-        RequestedTopicLayout::from_assignments(asked, &catalogue)?
+        RequestedTopicLayout::from_assignments(request, &catalogue)?
     };
-    let edits = asked.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
+    let edits = request.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
     let none = TopicSettings::default();
     let settings =
         configs_with(session, &none, replicas as usize).create(&edits.collect::<Vec<_>>())?;
-    catalogue.check_room(partitions).map_err(|no| (Code::InvalidPartitions, no.message))?;
+    catalogue.check_room(partitions).map_err(|error| (Code::InvalidPartitions, error.message))?;
     let created = NewTopicSummary {
         partitions,
         replicas: catalogue.active_nodes().count().min(replicas as usize),
@@ -161,31 +167,31 @@ async fn create_one(
 
 async fn add_topic_partitions(
     session: &KafkaSession,
-    asked: &CreatePartitionsTopic,
+    request: &CreatePartitionsTopic,
     is_trial: bool,
     deadline: Deadline,
 ) -> Result<(), KafkaError> {
-    let name = check_may_change(session, Action::Alter, &asked.name)?;
+    let name = check_may_change(session, Action::Alter, &request.name)?;
     until_current_within(session, deadline).await?;
     let catalogue = session.app.control.catalogue();
     let unknown = (Code::UnknownTopicOrPartition, format!("there is no topic {name}"));
     let topic = catalogue.topics.get(&name).ok_or(unknown)?;
     let has = topic.partitions.len() as u32;
-    let Some(partitions) = u32::try_from(asked.count).ok().filter(|count| *count > has) else {
+    let Some(partitions) = u32::try_from(request.count).ok().filter(|count| *count > has) else {
         let message =
             format!("the topic has {has} partitions, and the count can only be increased");
         return Err((Code::InvalidPartitions, message));
     };
     // Some clients send an empty list when they assign no replicas.
-    let lists = asked.assignments.as_ref().filter(|lists| !lists.is_empty());
+    let lists = request.assignments.as_ref().filter(|lists| !lists.is_empty());
     let nodes = lists.map(|lists| lists.iter().map(|list| nodes_of(&list.broker_ids)).collect());
     let nodes: Option<Vec<_>> = nodes.transpose()?;
     if let Some(nodes) = &nodes {
         let checked = catalogue.check_named_more(topic, partitions, nodes, &[]);
-        checked.map_err(|no| wrong_assignment(no.message))?;
+        checked.map_err(|error| wrong_assignment(error.message))?;
     }
     let room = catalogue.check_room(partitions - has);
-    room.map_err(|no| (Code::InvalidPartitions, no.message))?;
+    room.map_err(|error| (Code::InvalidPartitions, error.message))?;
     let command = match assignment_if_multi_node(nodes, &catalogue) {
         Some(nodes) => Command::AddPartitionsOn { name, partitions, nodes },
         None => Command::AlterTopic {
@@ -207,15 +213,18 @@ async fn place_partitions(
     deadline: Deadline,
 ) -> Result<(), KafkaError> {
     let known = session.app.control.catalogue().check_protocol(&command);
-    known.map_err(|no| (Code::PolicyViolation, format!("named replicas are {no}")))?;
+    known
+        .map_err(|rejection| (Code::PolicyViolation, format!("named replicas are {rejection}")))?;
     if is_trial {
         return Ok(());
     }
     let names_nodes =
         matches!(command, Command::CreateTopicOn { .. } | Command::AddPartitionsOn { .. });
     session.change_within(command, deadline.time_remaining()).await.map_err(|error| match error {
-        ControlError::Rejected(no) if names_nodes && no.kind == RejectionKind::Invalid => {
-            wrong_assignment(no.message)
+        ControlError::Rejected(rejection)
+            if names_nodes && rejection.kind == RejectionKind::Invalid =>
+        {
+            wrong_assignment(rejection.message)
         }
         error => topic_error_to_kafka(&error),
     })
@@ -240,19 +249,19 @@ fn describe_new(
     let catalogue = session.app.control.catalogue();
     let topic = if is_trial { None } else { catalogue.topics.get(name) };
     let id = topic.map_or(Uuid::nil(), |topic| Uuid::from_bytes(session.app.id_of(topic.id.0)));
-    let answer = CreatableTopicResult::default().with_topic_id(id);
+    let response = CreatableTopicResult::default().with_topic_id(id);
     if session.auth.permits(&[Action::Describe], name) != Ok(true) {
-        return answer.with_topic_config_error_code(Code::TopicAuthorizationFailed.code());
+        return response.with_topic_config_error_code(Code::TopicAuthorizationFailed.code());
     }
     let configs = configs_with(session, &new.settings, new.replicas).describe().into_iter();
     let configs = configs.map(|config| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(config.name))
             .with_config_source(config.source())
-            .with_read_only(config.is_fixed)
+            .with_read_only(config.is_read_only)
             .with_value(Some(config.value.into()))
     });
-    answer
+    response
         .with_num_partitions(new.partitions as i32)
         .with_replication_factor(new.replicas as i16)
         .with_configs(Some(configs.collect()))
@@ -285,12 +294,12 @@ fn distinct<E>(entries: &[E], name: fn(&E) -> &KafkaTopicName) -> Vec<(&E, bool)
 /// Creates topics concurrently.
 pub async fn create_topics(
     session: &mut KafkaSession,
-    asked: CreateTopicsRequest,
+    request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let session = &*session;
-    let is_trial = asked.validate_only;
-    let deadline = deadline_of(session, asked.timeout_ms);
-    let topics = distinct(&asked.topics, |topic| &topic.name);
+    let is_trial = request.validate_only;
+    let deadline = deadline_of(session, request.timeout_ms);
+    let topics = distinct(&request.topics, |topic| &topic.name);
     let mut creations = Vec::with_capacity(topics.len());
     for (topic, is_only) in topics.iter().copied() {
         creations.push(async move {
@@ -302,31 +311,31 @@ pub async fn create_topics(
         });
     }
     let outcomes = run_concurrently(creations).await;
-    let mut answers = Vec::with_capacity(topics.len());
-    let mut made = Vec::new();
+    let mut responses = Vec::with_capacity(topics.len());
+    let mut changed_topics = Vec::new();
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&outcome);
-        let answer = match &outcome {
+        let response = match &outcome {
             Ok(created) => describe_new(session, &topic.name, created, is_trial),
             Err(_) => CreatableTopicResult::default(),
         };
-        made.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));
-        let answer = answer.with_name(topic.name.clone()).with_error_code(code);
-        answers.push(answer.with_error_message(message));
+        changed_topics.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));
+        let response = response.with_name(topic.name.clone()).with_error_code(code);
+        responses.push(response.with_error_message(message));
     }
-    until_all_usable(session, made, deadline).await;
-    CreateTopicsResponse::default().with_topics(answers)
+    until_all_usable(session, changed_topics, deadline).await;
+    CreateTopicsResponse::default().with_topics(responses)
 }
 
 /// Adds partitions to several topics concurrently.
 pub async fn create_partitions(
     session: &mut KafkaSession,
-    asked: CreatePartitionsRequest,
+    request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let session = &*session;
-    let is_trial = asked.validate_only;
-    let deadline = deadline_of(session, asked.timeout_ms);
-    let topics = distinct(&asked.topics, |topic| &topic.name);
+    let is_trial = request.validate_only;
+    let deadline = deadline_of(session, request.timeout_ms);
+    let topics = distinct(&request.topics, |topic| &topic.name);
     let mut changes = Vec::with_capacity(topics.len());
     for (topic, is_only) in topics.iter().copied() {
         changes.push(async move {
@@ -339,13 +348,13 @@ pub async fn create_partitions(
     }
     let outcomes = run_concurrently(changes).await;
     let mut results = Vec::with_capacity(topics.len());
-    let mut made = Vec::new();
+    let mut changed_topics = Vec::new();
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&outcome);
-        made.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));
+        changed_topics.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));
         let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
         results.push(result.with_error_code(code).with_error_message(message));
     }
-    until_all_usable(session, made, deadline).await;
+    until_all_usable(session, changed_topics, deadline).await;
     CreatePartitionsResponse::default().with_results(results)
 }

@@ -2,7 +2,7 @@
 
 use super::topics::check_may_change;
 use duramen_api::partition::{Partition, PartitionApi};
-use duramen_api::topics::Found;
+use duramen_api::topics::PartitionLookup;
 use duramen_frontends::cluster::wait_until;
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
@@ -25,10 +25,10 @@ const HIGH_WATERMARK: i64 = -1;
 /// Serves a `DeleteRecords` request, processing its topics sequentially.
 pub async fn handle_delete_records(
     session: &mut KafkaSession,
-    asked: DeleteRecordsRequest,
+    request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let mut topics = Vec::with_capacity(asked.topics.len());
-    for topic in asked.topics {
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
         let partitions = delete_in(session, &topic).await;
         let partitions = topic.partitions.iter().zip(partitions).map(|(partition, deleted)| {
             let (code, start) = match deleted {
@@ -50,14 +50,14 @@ pub async fn handle_delete_records(
 /// Deletes records from one topic, and returns the new start offset of each requested partition.
 async fn delete_in(
     session: &KafkaSession,
-    asked: &DeleteRecordsTopic,
+    request: &DeleteRecordsTopic,
 ) -> Vec<Result<Offset, Code>> {
-    let topic = match check_may_change(session, Action::Delete, &asked.name) {
+    let topic = match check_may_change(session, Action::Delete, &request.name) {
         Ok(topic) => topic,
-        Err((code, _)) => return vec![Err(code); asked.partitions.len()],
+        Err((code, _)) => return vec![Err(code); request.partitions.len()],
     };
-    let mut found = Vec::with_capacity(asked.partitions.len());
-    for partition in &asked.partitions {
+    let mut found = Vec::with_capacity(request.partitions.len());
+    for partition in &request.partitions {
         found.push(resolve_delete_offset(session, &topic, partition).await);
     }
     let before: BTreeMap<u32, Offset> =
@@ -75,18 +75,19 @@ async fn delete_in(
 async fn resolve_delete_offset(
     session: &KafkaSession,
     topic: &TopicName,
-    asked: &DeleteRecordsPartition,
+    request: &DeleteRecordsPartition,
 ) -> Result<(u32, Offset, Partition), Code> {
-    let number = u32::try_from(asked.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
+    let number =
+        u32::try_from(request.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
     let found = session.app.topics.partition(topic.as_str(), number);
     let here = match found.map_err(|error| topic_error_code(&error))? {
-        Found::Here(here) if here.leads().is_some() => here,
+        PartitionLookup::Here(here) if here.leads().is_some() => here,
         _ => return Err(Code::NotLeaderOrFollower),
     };
     let end = here.read_index().await.map_err(|error| read_error_code(&error))?;
-    match u64::try_from(asked.offset).map(Offset) {
+    match u64::try_from(request.offset).map(Offset) {
         Ok(offset) if offset <= end => Ok((number, offset, here)),
-        Err(_) if asked.offset == HIGH_WATERMARK => Ok((number, end, here)),
+        Err(_) if request.offset == HIGH_WATERMARK => Ok((number, end, here)),
         _ => Err(Code::OffsetOutOfRange),
     }
 }
@@ -102,7 +103,7 @@ async fn delete_before(
     deleted.map_err(|error| (control_error_code(&error), error.to_string()))?;
     let is_deleted = |(number, at): (&u32, &Offset)| {
         let found = session.app.topics.partition(name.as_str(), *number);
-        matches!(found, Ok(Found::Here(here)) if here.start_offset() >= *at)
+        matches!(found, Ok(PartitionLookup::Here(here)) if here.start_offset() >= *at)
     };
     wait_until(|| before.iter().all(is_deleted)).await;
     Ok(())

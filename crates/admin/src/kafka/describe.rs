@@ -45,7 +45,7 @@ const CONTROLLERS: i8 = 2;
 fn with_configs<R>(
     session: &KafkaSession,
     topic: &str,
-    look: impl FnOnce(TopicConfigs<'_>) -> R,
+    read_configs: impl FnOnce(TopicConfigs<'_>) -> R,
 ) -> Result<R, KafkaError> {
     let catalogue = session.app.control.catalogue();
     let unknown = || (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}"));
@@ -54,7 +54,7 @@ fn with_configs<R>(
     let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
     let defaults = &session.app.limits.defaults;
     let protocol = catalogue.protocol;
-    Ok(look(TopicConfigs { stored, replicas, defaults, protocol }))
+    Ok(read_configs(TopicConfigs { stored, replicas, defaults, protocol }))
 }
 
 /// Returns all settings of a topic.
@@ -139,21 +139,21 @@ async fn alter(
 /// Describes the settings of topics, groups and nodes.
 pub async fn describe_configs(
     session: &mut KafkaSession,
-    asked: DescribeConfigsRequest,
+    request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let current = until_current(session).await;
-    let mut all = Vec::with_capacity(asked.resources.len());
-    for resource in &asked.resources {
+    let mut all = Vec::with_capacity(request.resources.len());
+    for resource in &request.resources {
         all.push(
             configs_of_resource(session, resource.resource_type, &resource.resource_name).await,
         );
     }
-    let results = asked.resources.into_iter().zip(all).map(|(resource, found)| {
+    let results = request.resources.into_iter().zip(all).map(|(resource, found)| {
         let found = found.map_err(|refusal| match (refusal.0, &current) {
             // Do not report a topic as unknown while this node's catalogue may be stale. Management tools would
             // conclude that the topic was deleted.
-            (Code::UnknownTopicOrPartition, Err((_, why))) => {
-                (Code::NotLeaderOrFollower, why.clone())
+            (Code::UnknownTopicOrPartition, Err((_, reason))) => {
+                (Code::NotLeaderOrFollower, reason.clone())
             }
             _ => refusal,
         });
@@ -163,8 +163,9 @@ pub async fn describe_configs(
             wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
         };
         let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
-        let configs = configs
-            .map(|config| config_to_result(config, resource.resource_type, asked.include_synonyms));
+        let configs = configs.map(|config| {
+            config_to_result(config, resource.resource_type, request.include_synonyms)
+        });
         DescribeConfigsResult::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -180,7 +181,7 @@ fn config_to_result(
     kind: i8,
     with_synonyms: bool,
 ) -> DescribeConfigsResourceResult {
-    let of_group = (kind == GROUP && config.is_own).then_some(SOURCE_GROUP);
+    let of_group = (kind == GROUP && config.is_override).then_some(SOURCE_GROUP);
     let mut synonyms = Vec::new();
     if with_synonyms {
         synonyms.extend(config.synonyms().map(|(name, value, source)| {
@@ -193,7 +194,7 @@ fn config_to_result(
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(config.name))
         .with_config_source(of_group.unwrap_or(config.source()))
-        .with_read_only(config.is_fixed)
+        .with_read_only(config.is_read_only)
         .with_config_type(config.kind as i8)
         .with_synonyms(synonyms)
         .with_value(Some(config.value.into()))
@@ -203,13 +204,13 @@ fn config_to_result(
 /// lists only client metrics subscriptions, which duramen does not have.
 pub async fn list_config_resources(
     session: &mut KafkaSession,
-    asked: ListConfigResourcesRequest,
+    request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let mut response = ListConfigResourcesResponse::default();
     if let Err((code, _)) = session.may_describe_cluster() {
         return response.with_error_code(code.code());
     }
-    let mut kinds = BTreeSet::from_iter(asked.resource_types);
+    let mut kinds = BTreeSet::from_iter(request.resource_types);
     if kinds.is_empty() && session.version > 0 {
         kinds = [TOPIC, NODE, GROUP].into();
     }
@@ -231,10 +232,10 @@ pub async fn list_config_resources(
 /// Serves `IncrementalAlterConfigs`, which changes only the settings that the request names.
 pub async fn incremental_alter_configs(
     session: &mut KafkaSession,
-    asked: IncrementalAlterConfigsRequest,
+    request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut responses = Vec::with_capacity(asked.resources.len());
-    for resource in asked.resources {
+    let mut responses = Vec::with_capacity(request.resources.len());
+    for resource in request.resources {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let edits = resource.configs.iter().map(|config| {
@@ -249,7 +250,7 @@ pub async fn incremental_alter_configs(
         });
         let edits: Option<Vec<_>> = edits.collect();
         let altered = match edits {
-            Some(edits) => alter(session, kind, name, &edits, false, asked.validate_only).await,
+            Some(edits) => alter(session, kind, name, &edits, false, request.validate_only).await,
             None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
         };
         let (code, message) = code_and_text(&altered);
@@ -267,16 +268,16 @@ pub async fn incremental_alter_configs(
 /// Replaces all settings of a topic.
 pub async fn alter_configs(
     session: &mut KafkaSession,
-    asked: AlterConfigsRequest,
+    request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let mut responses = Vec::with_capacity(asked.resources.len());
-    for resource in asked.resources {
+    let mut responses = Vec::with_capacity(request.resources.len());
+    for resource in request.resources {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let edits =
             resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
-        let altered = alter(session, kind, name, &edits, true, asked.validate_only).await;
+        let altered = alter(session, kind, name, &edits, true, request.validate_only).await;
         let (code, message) = code_and_text(&altered);
         responses.push(
             alter_configs_response::AlterConfigsResourceResponse::default()
@@ -292,18 +293,18 @@ pub async fn alter_configs(
 /// Describes the cluster's nodes.
 pub async fn describe_cluster(
     session: &mut KafkaSession,
-    asked: DescribeClusterRequest,
+    request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let mut response = DescribeClusterResponse::default();
-    if asked.endpoint_type != BROKERS {
+    if request.endpoint_type != BROKERS {
         let message = "there are no dedicated controller nodes: request broker endpoints";
-        let code = match asked.endpoint_type {
+        let code = match request.endpoint_type {
             CONTROLLERS => Code::MismatchedEndpointType,
             _ => Code::UnsupportedEndpointType,
         };
         return response.with_error_code(code.code()).with_error_message(Some(message.into()));
     }
-    if asked.include_cluster_authorized_operations {
+    if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = session.cluster_operations();
     }
     let brokers = session.brokers().into_iter().map(|broker| {

@@ -44,14 +44,14 @@ pub async fn configs_of_group(
     let configs = SHARE_SETTINGS.iter().map(|setting| KafkaConfigEntry {
         name: setting.name,
         value: own.get(setting.name).map_or(setting.default, String::as_str).into(),
-        is_own: own.contains_key(setting.name),
-        is_fixed: false,
+        is_override: own.contains_key(setting.name),
+        is_read_only: false,
         kind: match setting.default {
             _ if setting.bounds.is_some() => ConfigType::Int,
             "true" | "false" => ConfigType::Boolean,
             _ => ConfigType::Text,
         },
-        of_broker: None,
+        broker_default: None,
     });
     Ok(configs.collect())
 }
@@ -65,13 +65,14 @@ pub async fn alter_group(
     is_trial: bool,
 ) -> Result<(), KafkaError> {
     if session.is_untrusted_remote() {
-        let why = "settings can only be changed from the node's own machine, or with a certificate";
-        return Err((Code::GroupAuthorizationFailed, why.into()));
+        let reason =
+            "settings can only be changed from the node's own machine, or with a certificate";
+        return Err((Code::GroupAuthorizationFailed, reason.into()));
     }
     [Action::Consume, Action::Delete]
         .into_iter()
         .try_for_each(|it| session.check_group(it, group))?;
-    if let Some(by) = session.asker() {
+    if let Some(by) = session.caller_permissions() {
         let denied = |error: _| share_rejection(&Into::into(error));
         by.check_consume(None).map_err(denied)?;
         let (_, topics) = group_settings(session, group).await?;
@@ -94,9 +95,10 @@ pub async fn alter_group(
     let (done, _) =
         session.relay(group, RelayedShareRequest::Configure { edits, is_whole, is_trial }).await;
     if !is_trial {
-        session
-            .auth
-            .changed(what, done.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
+        session.auth.audit_client_change(
+            what,
+            done.as_ref().map_or_else(ToString::to_string, |_| "done".into()),
+        );
     }
     done.map(drop).map_err(to_kafka_error)
 }
@@ -108,8 +110,8 @@ pub async fn configured_groups(session: &KafkaSession) -> Result<Vec<String>, Co
         Err(RelayError::Unavailable) => return Err(Code::RequestTimedOut),
         _ => Vec::new(),
     };
-    if let Some(by) = session.asker() {
-        names.retain(|name| by.sees_group(name) == Ok(true));
+    if let Some(by) = session.caller_permissions() {
+        names.retain(|name| by.may_list_group(name) == Ok(true));
     }
     Ok(names)
 }

@@ -14,7 +14,7 @@ mod users;
 pub use configs::imported_settings;
 
 use duramen_frontends::kafka::admin::{
-    FatalRequestError, KafkaApiSpec, KafkaResponseFuture, KafkaSession, Request,
+    FatalRequestError, KafkaApiSpec, KafkaRequest, KafkaResponseFuture, KafkaSession,
 };
 use kafka_protocol::messages::ApiKey;
 
@@ -22,7 +22,7 @@ use kafka_protocol::messages::ApiKey;
 /// the access policy, because these responses have no retriable error code that means "not known yet".
 pub fn serve<'s>(
     session: &'s mut KafkaSession,
-    request: Request,
+    request: KafkaRequest,
     api: &'static KafkaApiSpec,
 ) -> KafkaResponseFuture<'s> {
     macro_rules! typed {

@@ -20,7 +20,7 @@ use uuid::Uuid;
 pub const NAMED_TWICE: &str = "the request names the topic more than once";
 /// The maximum number of catalogue changes that one request runs concurrently. The limit matters on a node that does
 /// not lead the controller, where each change uses a separate connection to the leader.
-const TOGETHER_MAX: usize = 8;
+const CONCURRENT_CHANGES_MAX: usize = 8;
 
 /// The time by which a request must get its response.
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ pub async fn run_concurrently<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
     let mut outcomes = Vec::with_capacity(changes.len());
     let mut changes = changes.into_iter();
     while changes.len() > 0 {
-        outcomes.extend(join_all(changes.by_ref().take(TOGETHER_MAX)).await);
+        outcomes.extend(join_all(changes.by_ref().take(CONCURRENT_CHANGES_MAX)).await);
     }
     outcomes
 }
@@ -82,26 +82,30 @@ pub async fn until_current(session: &KafkaSession) -> Result<(), KafkaError> {
 /// send if they do not want to wait for leaders, selects the node's timeout.
 pub fn deadline_of(session: &KafkaSession, timeout_ms: i32) -> Deadline {
     let longest = session.app.limits.request_deadline;
-    let asked = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
-    Deadline(Instant::now() + asked.map_or(longest, |asked| asked.min(longest)))
+    let requested_timeout =
+        u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+    Deadline(
+        Instant::now()
+            + requested_timeout.map_or(longest, |requested_timeout| requested_timeout.min(longest)),
+    )
 }
 
 async fn delete_one(
     session: &KafkaSession,
-    asked: &DeleteTopicState,
+    request: &DeleteTopicState,
     deadline: Deadline,
 ) -> Result<(String, Uuid), KafkaError> {
     let unknown = |code: Code| (code, code.to_string());
-    let name = match &asked.name {
+    let name = match &request.name {
         Some(name) => name.to_string(),
-        None if asked.topic_id.is_nil() => {
+        None if request.topic_id.is_nil() => {
             return Err((Code::InvalidRequest, "give the topic's name or its id".into()));
         }
         None => {
             // Treat a topic that the client may not see as unknown. Topic ids are predictable, and an authorization
             // error would reveal the topic's name.
             let uses = [Action::Delete, Action::Describe];
-            let name = session.app.name(asked.topic_id.into_bytes());
+            let name = session.app.name(request.topic_id.into_bytes());
             let name = name.filter(|name| session.auth.permits(&uses, name) != Ok(false));
             name.ok_or_else(|| unknown(Code::UnknownTopicId))?.to_string()
         }
@@ -109,7 +113,7 @@ async fn delete_one(
     let topic = check_may_change(session, Action::Delete, &name)?;
     let number = session.app.control.catalogue().topics.get(name.as_str()).map(|known| known.id.0);
     let id = number.map_or(Uuid::nil(), |number| Uuid::from_bytes(session.app.id_of(number)));
-    if !asked.topic_id.is_nil() && asked.topic_id != id {
+    if !request.topic_id.is_nil() && request.topic_id != id {
         let message = "the id is not that of the named topic: give only one of them";
         return Err((Code::InvalidRequest, message.into()));
     }
@@ -122,12 +126,12 @@ async fn delete_one(
 /// Deletes topics with all their records.
 pub async fn delete_topics(
     session: &mut KafkaSession,
-    asked: DeleteTopicsRequest,
+    request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let named = asked.topic_names.into_iter();
+    let named = request.topic_names.into_iter();
     let named = named.map(|name| DeleteTopicState::default().with_name(Some(name)));
-    let topics: Vec<_> = asked.topics.into_iter().chain(named).collect();
-    let deadline = deadline_of(session, asked.timeout_ms);
+    let topics: Vec<_> = request.topics.into_iter().chain(named).collect();
+    let deadline = deadline_of(session, request.timeout_ms);
     let deletions = topics.iter().map(|topic| delete_one(session, topic, deadline)).collect();
     let outcomes = run_concurrently(deletions).await;
     let mut responses = Vec::with_capacity(topics.len());

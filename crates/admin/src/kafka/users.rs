@@ -37,8 +37,10 @@ fn number(mechanism: Scram) -> i8 {
 
 fn user_error_to_kafka(error: ControlError) -> KafkaError {
     let code = match &error {
-        ControlError::Rejected(no) if no.kind == RejectionKind::NotFound => Code::ResourceNotFound,
-        ControlError::Rejected(no) if no.kind == RejectionKind::Denied => {
+        ControlError::Rejected(rejection) if rejection.kind == RejectionKind::NotFound => {
+            Code::ResourceNotFound
+        }
+        ControlError::Rejected(rejection) if rejection.kind == RejectionKind::Denied => {
             Code::ClusterAuthorizationFailed
         }
         other => control_error_code(other),
@@ -49,8 +51,12 @@ fn user_error_to_kafka(error: ControlError) -> KafkaError {
 /// Checks that the client may manage users. While access control is off, unauthenticated clients on other machines are
 /// rejected, unless the node's settings allow them.
 fn check_may_manage_users(session: &KafkaSession) -> Result<(), KafkaError> {
-    let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
-    if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {
+    let is_unauthenticated =
+        session.auth.caller().proof == Proof::None && !session.route.is_local_client;
+    if is_unauthenticated
+        && !session.auth.is_access_control_on()
+        && !session.app.limits.allows_anonymous_admin
+    {
         let message =
             "users can only be managed from the node's own machine, or with a certificate";
         return Err((Code::ClusterAuthorizationFailed, message.into()));
@@ -64,7 +70,7 @@ fn check_may_manage_users(session: &KafkaSession) -> Result<(), KafkaError> {
 /// Lists the SCRAM mechanisms and iteration counts of the named users, or of all users if the request names none.
 pub async fn describe(
     session: &mut KafkaSession,
-    asked: DescribeUserScramCredentialsRequest,
+    request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let all = match check_may_manage_users(session) {
         Ok(()) => {
@@ -78,16 +84,16 @@ pub async fn describe(
     };
     let (code, text) = code_and_text(&all);
     let response = DescribeUserScramCredentialsResponse::default();
-    let results = all.map_or_else(|_| Vec::new(), |all| descriptions(&all, &asked));
+    let results = all.map_or_else(|_| Vec::new(), |all| descriptions(&all, &request));
     response.with_error_code(code).with_error_message(text).with_results(results)
 }
 
 fn descriptions(
     all: &Users,
-    asked: &DescribeUserScramCredentialsRequest,
+    request: &DescribeUserScramCredentialsRequest,
 ) -> Vec<DescribeUserScramCredentialsResult> {
     let mut is_repeated = BTreeMap::<&str, bool>::new();
-    for user in asked.users.iter().flatten() {
+    for user in request.users.iter().flatten() {
         is_repeated.entry(&user.name).and_modify(|again| *again = true).or_default();
     }
     if is_repeated.is_empty() {
@@ -118,13 +124,13 @@ fn descriptions(
 /// Removes and sets SCRAM credentials. The changes for each user are applied atomically.
 pub async fn alter(
     session: &mut KafkaSession,
-    asked: AlterUserScramCredentialsRequest,
+    request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut by_user = BTreeMap::<&str, ScramCredentialChanges<'_>>::new();
-    for deletion in &asked.deletions {
+    for deletion in &request.deletions {
         by_user.entry(&deletion.name).or_default().push((deletion.mechanism, None));
     }
-    for upsertion in &asked.upsertions {
+    for upsertion in &request.upsertions {
         by_user.entry(&upsertion.name).or_default().push((upsertion.mechanism, Some(upsertion)));
     }
     let mut allowed = check_may_manage_users(session);
@@ -154,12 +160,13 @@ fn change(name: &str, wanted: &ScramCredentialChanges<'_>) -> Result<UserChange,
     check_user_name(name).map_err(|rejection| unacceptable(rejection.message))?;
     let mut remove = Vec::new();
     let mut set = Vec::new();
-    for (at, (asked, upsertion)) in wanted.iter().enumerate() {
-        let Some(mechanism) = Scram::ALL.into_iter().find(|known| number(*known) == *asked) else {
+    for (at, (request, upsertion)) in wanted.iter().enumerate() {
+        let Some(mechanism) = Scram::ALL.into_iter().find(|known| number(*known) == *request)
+        else {
             let message = "the mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512";
             return Err((Code::UnsupportedSaslMechanism, message.into()));
         };
-        if wanted[..at].iter().any(|(earlier, _)| earlier == asked) {
+        if wanted[..at].iter().any(|(earlier, _)| earlier == request) {
             let message = format!("the request changes the user's {} twice", mechanism.name());
             return Err((Code::DuplicateResource, message));
         }

@@ -4,7 +4,7 @@ use super::error::RegistryApiError;
 use super::register::is_blank;
 use super::request::{RegistrySettingKind, SubjectName};
 use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult};
-use duramen_api::schemas::{Config, GLOBAL, Mode, RegistryEdit, SchemaIdCounter};
+use duramen_api::schemas::{GLOBAL, RegistryConfig, RegistryEdit, RegistryMode, SchemaIdCounter};
 use duramen_metadata::access::Action;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -69,7 +69,7 @@ impl RegistryRequestContext<'_> {
         self.check_change(setting, subject)?;
         let mut body: Map<String, Value> = self.request.body()?;
         let mut config = self.registry.config(subject);
-        if config == Config::default() {
+        if config == RegistryConfig::default() {
             self.check_capacity(0)?;
         }
         let normalize = body.remove("normalize");
@@ -82,7 +82,7 @@ impl RegistryRequestContext<'_> {
         if let Some((name, _)) = body.iter().find(|(_, value)| !is_blank(value)) {
             return Err(RegistryApiError::unsupported(42205, &format!("the setting {name:.100}")));
         }
-        let mut answer = match setting {
+        let mut response = match setting {
             RegistrySettingKind::Level if given.is_none() && normalize.is_some() => json!({}),
             RegistrySettingKind::Level => {
                 let levels = "the levels are NONE, BACKWARD, FORWARD and FULL, the last three also with _TRANSITIVE";
@@ -101,9 +101,10 @@ impl RegistryRequestContext<'_> {
                 Some(flag.ok_or_else(|| {
                     RegistryApiError::new(422, "normalize must be true or false")
                 })?);
-            answer["normalize"] = json!(config.normalize);
+            response["normalize"] = json!(config.normalize);
         }
-        let mut outcome = config_change_outcome(subject, config, format!("set {answer}"), answer);
+        let mut outcome =
+            config_change_outcome(subject, config, format!("set {response}"), response);
         if let (RegistrySettingKind::Mode, GLOBAL, Some(id)) =
             (setting, &**subject, self.request.query.reserved_ids)
         {
@@ -116,13 +117,14 @@ impl RegistryRequestContext<'_> {
         Ok(outcome)
     }
 
-    fn mode(&self, mode: Option<Mode>, subject: &str) -> RegistryResult<Mode> {
+    fn mode(&self, mode: Option<RegistryMode>, subject: &str) -> RegistryResult<RegistryMode> {
         let modes = "the modes are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
         let mode = mode.ok_or_else(|| RegistryApiError::new(42204, modes))?;
         let is_live = |subject: &str| self.live(subject).next().is_some();
         let has_schemas = is_live(subject)
             || subject == GLOBAL && self.registry.subjects("").any(|it| is_live(it));
-        let begins = mode == Mode::Import && self.registry.mode(subject) != Mode::Import;
+        let begins =
+            mode == RegistryMode::Import && self.registry.mode(subject) != RegistryMode::Import;
         if begins && has_schemas && !self.request.query.force {
             return Err(RegistryApiError::not_permitted(
                 "Cannot import since found existing subjects; force=true permits it",
@@ -138,9 +140,11 @@ impl RegistryRequestContext<'_> {
             .map_err(|_| RegistryApiError::no_subject(subject))?;
         let config = match setting {
             RegistrySettingKind::Level => {
-                Config { level: None, normalize: None, ..self.registry.config(subject) }
+                RegistryConfig { level: None, normalize: None, ..self.registry.config(subject) }
             }
-            RegistrySettingKind::Mode => Config { mode: None, ..self.registry.config(subject) },
+            RegistrySettingKind::Mode => {
+                RegistryConfig { mode: None, ..self.registry.config(subject) }
+            }
         };
         Ok(config_change_outcome(subject, config, format!("remove {old}"), old))
     }
@@ -148,17 +152,17 @@ impl RegistryRequestContext<'_> {
 
 fn config_change_outcome(
     subject: &SubjectName,
-    config: Config,
+    config: RegistryConfig,
     what: String,
-    answer: Value,
+    response: Value,
 ) -> RegistryOutcome {
     let edits = vec![RegistryEdit::Config(
         Arc::clone(subject),
-        Some(config).filter(|it| *it != Config::default()),
+        Some(config).filter(|it| *it != RegistryConfig::default()),
     )];
     let change = match &**subject {
         GLOBAL => format!("{what} for all subjects"),
         subject => format!("{what} for the subject {subject}"),
     };
-    RegistryOutcome { edits, change, ..answer.into() }
+    RegistryOutcome { edits, change, ..response.into() }
 }

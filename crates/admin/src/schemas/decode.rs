@@ -1,7 +1,7 @@
 //! `POST /v1/schemas/decode`: converts record keys and values to JSON. It serves clients that cannot decode Avro or
 //! Protobuf themselves, such as the console.
 
-use super::ANSWER_BYTES_MAX;
+use super::RESPONSE_BYTES_MAX;
 use super::error::RegistryApiError;
 use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
 use base64::Engine;
@@ -50,7 +50,7 @@ impl RegistryRequestContext<'_> {
                 None => Value::Null,
                 Some(DecodedPayload { id, json: Ok(json) }) => {
                     bytes += json.len();
-                    if bytes > ANSWER_BYTES_MAX {
+                    if bytes > RESPONSE_BYTES_MAX {
                         return Err(response_too_large());
                     }
                     json!({"id": id, "json": json})

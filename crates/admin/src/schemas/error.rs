@@ -28,8 +28,8 @@ impl RegistryApiError {
         Self::new(40403, format!("Schema {id} not found"))
     }
 
-    pub fn not_permitted(why: impl Into<String>) -> Self {
-        Self::new(42205, why)
+    pub fn not_permitted(reason: impl Into<String>) -> Self {
+        Self::new(42205, reason)
     }
 
     pub fn unsupported(code: u32, what: &str) -> Self {

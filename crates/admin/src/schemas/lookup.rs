@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.
 #[derive(Clone, Copy)]
-pub enum SearchResult {
+pub enum SchemaSearchResult {
     Found(i32, SubjectVersion),
     Absent,
     /// The search exhausted its work budget at the given version. That version and older ones were compared only by
@@ -23,7 +23,7 @@ pub enum SearchResult {
     GaveUpAt(i32),
 }
 
-impl SearchResult {
+impl SchemaSearchResult {
     pub fn version(self) -> Option<(i32, SubjectVersion)> {
         match self {
             Self::Found(number, version) => Some((number, version)),
@@ -111,7 +111,7 @@ impl RegistryRequestContext<'_> {
         subject: &str,
         candidate: &CandidateSchema,
         with_deleted: bool,
-    ) -> SearchResult {
+    ) -> SchemaSearchResult {
         let newest_first = || {
             let versions = self.registry.versions(subject).rev();
             versions.filter(|(_, version)| with_deleted || !version.deleted)
@@ -124,19 +124,19 @@ impl RegistryRequestContext<'_> {
         };
         let same = newest_first().find(|(_, it)| ids.contains(&it.id) || has_same_text(it.id));
         if let Some((number, version)) = same {
-            return SearchResult::Found(number, version);
+            return SchemaSearchResult::Found(number, version);
         }
         // An import must not merge equivalent schemas to which the source registry gave different ids.
         if candidate.id.is_some() {
-            return SearchResult::Absent;
+            return SchemaSearchResult::Absent;
         }
-        let Some(schema) = candidate.parsed() else { return SearchResult::Absent };
+        let Some(schema) = candidate.parsed() else { return SchemaSearchResult::Absent };
         let normalize = self.normalizes();
         let wanted = schema.lookup_form(normalize);
         let budget = &mut SchemaWorkBudget::for_search();
         for (number, version) in newest_first() {
             let Some(stored) = self.registry.schema(version.id) else { continue };
-            if !may_be_respelled(&stored.definition, &candidate.stored.definition) {
+            if !may_be_equivalent(&stored.definition, &candidate.stored.definition) {
                 continue;
             }
             match self.parse(&stored.definition, budget) {
@@ -144,14 +144,14 @@ impl RegistryRequestContext<'_> {
                     if known.lookup_form(normalize) == wanted
                         && !indexes::avoids_ambiguous_id(schema, stored, &known) =>
                 {
-                    return SearchResult::Found(number, version);
+                    return SchemaSearchResult::Found(number, version);
                 }
-                Err(_) if budget.is_exhausted() => return SearchResult::GaveUpAt(number),
+                Err(_) if budget.is_exhausted() => return SchemaSearchResult::GaveUpAt(number),
                 // A schema that cannot be parsed is never equivalent to one that can.
                 Ok(_) | Err(_) => {}
             }
         }
-        SearchResult::Absent
+        SchemaSearchResult::Absent
     }
 
     /// Finds the latest version that has the same normal form as the request's schema, but whose id was assigned by an
@@ -177,7 +177,7 @@ impl RegistryRequestContext<'_> {
 }
 
 /// Returns whether `requested` could be equivalent to `stored`, judging only by their formats and references.
-fn may_be_respelled(stored: &Definition, requested: &Definition) -> bool {
+fn may_be_equivalent(stored: &Definition, requested: &Definition) -> bool {
     let has_same_references =
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
     match (stored.format, requested.format) {

@@ -19,15 +19,15 @@ mod work;
 #[cfg(test)]
 mod tests;
 
-use duramen_api::schemas::{Registry, SchemasApi, SchemasError};
+use duramen_api::schemas::{RegistryState, SchemasApi, SchemasError};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_frontends::peers::links::{CallError, NodeLinks};
+use duramen_frontends::peers::links::{PeerCallError, PeerConnectionPool};
 use duramen_frontends::refusal::Refusal;
 use duramen_schemas::limits::STACK_BYTES;
 use error::RegistryApiError;
 use pb::schemas_client::SchemasClient;
-use request::{RegistryOperation, Request};
+use request::{RegistryOperation, RegistryRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, oneshot};
@@ -42,13 +42,13 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The maximum number of threads for each class of request: parsing schemas, decoding records, and everything else.
 const WORKERS_MAX: usize = 2;
 /// The maximum size of a response.
-const ANSWER_BYTES_MAX: usize = 48 << 20;
+const RESPONSE_BYTES_MAX: usize = 48 << 20;
 
 /// The sender of a request.
 pub(crate) struct RegistryCaller {
     pub auth: AuthContext,
     /// The time that the client waits for a response.
-    pub time: Duration,
+    pub timeout: Duration,
     /// Whether another node forwarded the request.
     pub is_forwarded: bool,
 }
@@ -57,7 +57,7 @@ pub(crate) struct RegistryCaller {
 #[derive(Debug)]
 pub struct SchemaRegistry {
     api: Arc<dyn SchemasApi>,
-    links: NodeLinks,
+    links: PeerConnectionPool,
     parsers: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
     readers: Arc<Semaphore>,
@@ -82,9 +82,9 @@ impl From<SchemasError> for RegistryAttemptError {
 pub(crate) async fn serve(
     registry: Option<&SchemaRegistry>,
     client: &RegistryCaller,
-    asked: pb::SchemaRequest,
+    raw_request: pb::SchemaRequest,
 ) -> Result<pb::SchemaResponse, Refusal> {
-    let request = Request::parse(&asked);
+    let request = RegistryRequest::parse(&raw_request);
     permission::admit(&client.auth, request.as_ref().map(|request| &request.operation).ok())?;
     let (registry, request) = match (registry, request) {
         (Some(registry), Ok(request)) => (registry, Arc::new(request)),
@@ -94,20 +94,21 @@ pub(crate) async fn serve(
         }
         (_, Err(error)) => return error.into(),
     };
-    let deadline = Instant::now() + client.time;
-    let answered =
-        timeout_at(deadline, registry.serve_with_retries(client, &request, &asked, deadline));
-    let mut answer = answered.await.unwrap_or_else(|_| Err(Refusal::registry_silent()))?;
+    let deadline = Instant::now() + client.timeout;
+    let response_result =
+        timeout_at(deadline, registry.serve_with_retries(client, &request, &raw_request, deadline));
+    let mut response =
+        response_result.await.unwrap_or_else(|_| Err(Refusal::registry_timeout()))?;
     // Only the node that the client is connected to writes the audit entry, because it knows the client's address.
-    if !answer.change.is_empty() && !client.auth.is_relayed() {
-        client.auth.changed(std::mem::take(&mut answer.change), "done".into());
+    if !response.change.is_empty() && !client.auth.is_relayed() {
+        client.auth.audit_client_change(std::mem::take(&mut response.change), "done".into());
     }
-    Ok(answer)
+    Ok(response)
 }
 
 impl SchemaRegistry {
     /// Creates a registry that forwards requests to the leader over `links`.
-    pub fn new(api: Arc<dyn SchemasApi>, links: NodeLinks) -> Self {
+    pub fn new(api: Arc<dyn SchemasApi>, links: PeerConnectionPool) -> Self {
         let [parsers, decoders, readers] = [(); 3].map(|()| Arc::new(Semaphore::new(WORKERS_MAX)));
         Self { api, links, parsers, decoders, readers, writer: Mutex::new(()) }
     }
@@ -115,30 +116,30 @@ impl SchemaRegistry {
     async fn serve_with_retries(
         &self,
         client: &RegistryCaller,
-        request: &Arc<Request>,
-        asked: &pb::SchemaRequest,
+        request: &Arc<RegistryRequest>,
+        raw_request: &pb::SchemaRequest,
         deadline: Instant,
     ) -> Result<pb::SchemaResponse, Refusal> {
         let give_up_at = Instant::now() + LEADER_WAIT_MAX;
         // Deletions must not be repeated, because a second attempt would fail or would delete another version.
-        let is_repeatable = asked.method != "DELETE";
+        let is_repeatable = raw_request.method != "DELETE";
         loop {
             let attempt = match self.serve_locally(client, request).await {
                 Err(RegistryAttemptError::Store(SchemasError::Elsewhere(leader)))
                     if !client.is_forwarded =>
                 {
-                    self.forward(&leader.rpc_addr, client, asked.clone(), deadline).await
+                    self.forward(&leader.rpc_addr, client, raw_request.clone(), deadline).await
                 }
                 attempt => attempt,
             };
             match attempt {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(RegistryAttemptError::Refused(refusal)) => return Err(refusal),
-                Err(RegistryAttemptError::Store(SchemasError::NotNow(why))) => {
-                    return RegistryApiError::not_permitted(why).into();
+                Err(RegistryAttemptError::Store(SchemasError::NotNow(reason))) => {
+                    return RegistryApiError::not_permitted(reason).into();
                 }
                 Err(RegistryAttemptError::Store(SchemasError::Unknown)) if !is_repeatable => {
-                    return Err(Refusal::registry_silent());
+                    return Err(Refusal::registry_timeout());
                 }
                 Err(_) if client.is_forwarded || Instant::now() >= give_up_at => {
                     let message = "the schema registry has no leader with a majority: retry the \
@@ -153,7 +154,7 @@ impl SchemaRegistry {
     async fn serve_locally(
         &self,
         client: &RegistryCaller,
-        request: &Arc<Request>,
+        request: &Arc<RegistryRequest>,
     ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
         let mut writing = None;
         loop {
@@ -177,9 +178,9 @@ impl SchemaRegistry {
 
     async fn execute_on_snapshot(
         &self,
-        snapshot: &Arc<Registry>,
+        snapshot: &Arc<RegistryState>,
         client: &RegistryCaller,
-        request: &Arc<Request>,
+        request: &Arc<RegistryRequest>,
     ) -> Result<RegistryOutcome, RegistryApiError> {
         use RegistryOperation::{Check, Decode, Lookup, Register, Restore};
         let parses = request.query.is_serialized
@@ -231,19 +232,19 @@ impl SchemaRegistry {
         &self,
         address: &str,
         client: &RegistryCaller,
-        asked: pb::SchemaRequest,
+        raw_request: pb::SchemaRequest,
         deadline: Instant,
     ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
         let time = deadline.saturating_duration_since(Instant::now());
-        let answer =
-            self.links.call(address, time, client.auth.name(), asked, |to, request| async {
+        let response =
+            self.links.call(address, time, client.auth.name(), raw_request, |to, request| async {
                 SchemasClient::new(to)
-                    .max_decoding_message_size(2 * ANSWER_BYTES_MAX)
+                    .max_decoding_message_size(2 * RESPONSE_BYTES_MAX)
                     .send(request)
                     .await
             });
-        answer.await.map_err(|error| match error {
-            CallError::Unanswered { .. } => SchemasError::Unknown.into(),
+        response.await.map_err(|error| match error {
+            PeerCallError::NoResponse { .. } => SchemasError::Unknown.into(),
             error if error.code().is_none_or(|code| code == Code::Unavailable) => {
                 SchemasError::NoLeader.into()
             }

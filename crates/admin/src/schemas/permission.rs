@@ -35,7 +35,7 @@ pub fn admit(auth: &AuthContext, operation: Option<&RegistryOperation>) -> Resul
         _ => &[Action::Describe, Action::Produce, Action::Consume],
     };
     for action in actions {
-        if is_admin(auth)? || auth.permits(&[*action], &auth.some_object(*action))? {
+        if is_admin(auth)? || auth.permits(&[*action], &auth.any_permitted_object(*action))? {
             return Ok(());
         }
     }
@@ -61,7 +61,7 @@ impl RegistryRequestContext<'_> {
 
     /// Whether the client may read all versions of a subject.
     pub fn may_read_subject(&self, subject: &str) -> Result<bool, RegistryApiError> {
-        Ok(self.auth.sees(&object(subject))? || is_admin(self.auth)?)
+        Ok(self.auth.may_see_topic(&object(subject))? || is_admin(self.auth)?)
     }
 
     pub fn check_may_read_subject(&self, subject: &str) -> Result<(), RegistryApiError> {

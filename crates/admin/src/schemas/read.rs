@@ -1,6 +1,6 @@
 //! The requests that read schemas and subjects. Lists leave out what the client may not read.
 
-use super::ANSWER_BYTES_MAX;
+use super::RESPONSE_BYTES_MAX;
 use super::indexes::is_ambiguous;
 use super::request::{SubjectName, VersionSelector};
 use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
@@ -15,18 +15,18 @@ impl RegistryRequestContext<'_> {
     fn definition(&self, id: u32, budget: &mut SchemaWorkBudget) -> RegistryResult<Value> {
         let query = &self.request.query;
         let stored = self.stored(id)?;
-        let mut shown = json!(stored.definition);
+        let mut body = json!(stored.definition);
         if stored.definition.format != Format::Protobuf {
-            return Ok(shown);
+            return Ok(body);
         }
         if query.is_serialized {
-            shown["schema"] = self.parse_for_records(stored, budget)?.serialized().into();
+            body["schema"] = self.parse_for_records(stored, budget)?.serialized().into();
         }
         if query.check_indexes {
             let schema = self.parse(&stored.definition, budget)?;
-            shown["ambiguousIndexes"] = is_ambiguous(stored, &schema).into();
+            body["ambiguousIndexes"] = is_ambiguous(stored, &schema).into();
         }
-        Ok(shown)
+        Ok(body)
     }
 
     pub fn version_to_json(
@@ -36,41 +36,41 @@ impl RegistryRequestContext<'_> {
         version: SubjectVersion,
         budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Value> {
-        let mut shown = self.definition(version.id, budget)?;
-        shown["subject"] = subject.into();
-        shown["version"] = number.into();
-        shown["id"] = version.id.into();
+        let mut body = self.definition(version.id, budget)?;
+        body["subject"] = subject.into();
+        body["version"] = number.into();
+        body["id"] = version.id.into();
         if version.deleted {
-            shown["deleted"] = true.into();
+            body["deleted"] = true.into();
         }
-        Ok(shown)
+        Ok(body)
     }
 
     pub fn by_id(&self, id: u32) -> RegistryResult<Value> {
         self.stored(id)?;
         self.check_may_read_id(id)?;
-        let mut shown = self.definition(id, &mut SchemaWorkBudget::default())?;
+        let mut body = self.definition(id, &mut SchemaWorkBudget::default())?;
         if self.request.query.fetch_max_id {
-            shown["maxId"] = self.registry.counter().last_id.into();
+            body["maxId"] = self.registry.counter().last_id.into();
         }
         if self.request.query.include_subjects {
-            shown["subjects"] = self.subjects_of(id)?;
+            body["subjects"] = self.subjects_of(id)?;
         }
-        Ok(shown)
+        Ok(body)
     }
 
     fn uses(&self, id: u32) -> RegistryResult<Vec<(&str, i32)>> {
         self.stored(id)?;
         self.check_may_read_id(id)?;
-        let mut shown = Vec::new();
+        let mut visible = Vec::new();
         for (subject, number) in self.registry.uses(id) {
             if self.request.query.shows(self.is_deleted(subject, number))
                 && self.may_read_subject(subject)?
             {
-                shown.push((&**subject, number));
+                visible.push((&**subject, number));
             }
         }
-        Ok(shown)
+        Ok(visible)
     }
 
     pub fn subjects_of(&self, id: u32) -> RegistryResult<Value> {
@@ -94,9 +94,9 @@ impl RegistryRequestContext<'_> {
 
     pub fn subjects(&self) -> RegistryResult<Value> {
         let query = &self.request.query;
-        let shown =
+        let visible =
             self.visible()?.into_iter().filter(|it| query.shows(self.live(it).next().is_none()));
-        Ok(query.page(shown).map(|subject| &**subject).collect())
+        Ok(query.page(visible).map(|subject| &**subject).collect())
     }
 
     fn listed_versions(
@@ -121,7 +121,7 @@ impl RegistryRequestContext<'_> {
         let mut bytes = 0;
         let show = |(subject, (number, version)): (&SubjectName, (i32, SubjectVersion))| {
             bytes += self.stored(version.id)?.bytes();
-            if bytes > ANSWER_BYTES_MAX {
+            if bytes > RESPONSE_BYTES_MAX {
                 Err(response_too_large())
             } else {
                 self.version_to_json(subject, number, version, budget)

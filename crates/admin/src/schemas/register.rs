@@ -3,15 +3,17 @@
 use super::error::RegistryApiError;
 use super::import::stored_verbatim;
 use super::indexes::{marked_digest, would_lose_ambiguity};
-use super::lookup::SearchResult;
+use super::lookup::SchemaSearchResult;
 use super::request::{SubjectName, VersionSelector, named_subject};
 use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult, VERSIONS_MAX};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_api::schemas::{Mode, RegistryEdit, SchemaIdCounter, StoredSchema, SubjectVersion};
+use duramen_api::schemas::{
+    RegistryEdit, RegistryMode, SchemaIdCounter, StoredSchema, SubjectVersion,
+};
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_schemas::limits::{IMPORTS_MAX, OBSTACLES_MAX, SCHEMA_BYTES_MAX};
+use duramen_schemas::limits::{IMPORTS_MAX, INCOMPATIBILITIES_MAX, SCHEMA_BYTES_MAX};
 use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
@@ -187,7 +189,7 @@ impl RegistryRequestContext<'_> {
             && let Some((number, version)) =
                 self.search_ambiguous(subject, &candidate, with_deleted)
         {
-            search = SearchResult::Found(number, version);
+            search = SchemaSearchResult::Found(number, version);
         }
         self.check_may_read_version(subject, search.version().map_or(0, |(number, _)| number))?;
         let (number, version) = search.into_result()?;
@@ -243,7 +245,7 @@ impl RegistryRequestContext<'_> {
         let mut found = Vec::new();
         for (number, version) in earlier {
             let stored = self.stored(version.id)?;
-            if found.len() >= OBSTACLES_MAX || self.is_same_schema(stored, new, budget) {
+            if found.len() >= INCOMPATIBILITIES_MAX || self.is_same_schema(stored, new, budget) {
                 continue;
             }
             let schema = new.require_parsed()?;
@@ -260,15 +262,15 @@ impl RegistryRequestContext<'_> {
             };
             if level.is_backward() {
                 let all = schema.incompatibilities(&old, budget).into_iter();
-                found.extend(
-                    all.map(|why| format!("the new schema cannot read version {number}: {why}")),
-                );
+                found.extend(all.map(|reason| {
+                    format!("the new schema cannot read version {number}: {reason}")
+                }));
             }
             if level.is_forward() {
                 let all = old.incompatibilities(schema, budget).into_iter();
-                found.extend(
-                    all.map(|why| format!("version {number} cannot read the new schema: {why}")),
-                );
+                found.extend(all.map(|reason| {
+                    format!("version {number} cannot read the new schema: {reason}")
+                }));
             }
         }
         Ok(found)
@@ -306,10 +308,10 @@ impl RegistryRequestContext<'_> {
         };
         let next = next.ok_or_else(full)?;
         match (self.registry.mode(subject), candidate.id) {
-            (Mode::Import, Some(id)) => {
+            (RegistryMode::Import, Some(id)) => {
                 self.import(subject, id, candidate.version.unwrap_or(next), candidate)
             }
-            (Mode::Import, None) => Err(RegistryApiError::not_permitted(format!(
+            (RegistryMode::Import, None) => Err(RegistryApiError::not_permitted(format!(
                 "Subject {subject} is in import mode, which takes only schemas with an id"
             ))),
             (_, Some(_)) => Err(RegistryApiError::not_permitted(format!(

@@ -62,7 +62,7 @@ pub enum RegistryOperation {
 }
 
 #[derive(Debug, Default)]
-pub struct Query {
+pub struct RegistryQueryParams {
     pub deleted: bool,
     pub deleted_only: bool,
     pub permanent: bool,
@@ -85,13 +85,13 @@ pub struct Query {
 }
 
 #[derive(Debug)]
-pub struct Request {
+pub struct RegistryRequest {
     pub operation: RegistryOperation,
-    pub query: Query,
+    pub query: RegistryQueryParams,
     body: Bytes,
 }
 
-impl Request {
+impl RegistryRequest {
     pub fn parse(
         pb::SchemaRequest { method, target, body }: &pb::SchemaRequest,
     ) -> Result<Self, RegistryApiError> {
@@ -109,7 +109,7 @@ impl Request {
                 RegistryApiError::unsupported(404, "this path")
             });
         };
-        Ok(Self { operation, query: Query::parse(query)?, body: body.clone() })
+        Ok(Self { operation, query: RegistryQueryParams::parse(query)?, body: body.clone() })
     }
 
     pub fn body<T: DeserializeOwned>(&self) -> Result<T, RegistryApiError> {
@@ -223,7 +223,7 @@ pub fn named_subject(name: &str) -> Result<SubjectName, RegistryApiError> {
     Ok(name.into())
 }
 
-impl Query {
+impl RegistryQueryParams {
     fn parse(text: &str) -> Result<Self, RegistryApiError> {
         let mut query = Self::default();
         for (name, value) in text.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))

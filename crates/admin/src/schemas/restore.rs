@@ -9,8 +9,8 @@ use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
 use super::request::{SubjectName, named_subject};
 use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult, VERSIONS_MAX};
 use duramen_api::schemas::{
-    BackupVersion, Config, GLOBAL, Registry, RegistryEdit, RestoreRequest, RestoreResponse,
-    SchemaIdCounter, StoredSchema, SubjectVersion,
+    BackupVersion, GLOBAL, RegistryConfig, RegistryEdit, RegistryState, RestoreRequest,
+    RestoreResponse, SchemaIdCounter, StoredSchema, SubjectVersion,
 };
 use duramen_metadata::access::Action;
 use duramen_schemas::{Definition, Error, Import, Reference, Schema};
@@ -29,14 +29,14 @@ struct RestorePlan<'r> {
     request: &'r RestoreRequest,
     versions: BTreeMap<BackupVersionKey, &'r BackupVersion>,
     /// The registry before the request.
-    before: &'r Registry,
+    before: &'r RegistryState,
     /// The schema ids that earlier restores reserved for the backup's cluster.
     reservations: Vec<RangeInclusive<u32>>,
     /// The registry with `edits` applied.
-    after: Registry,
+    after: RegistryState,
     edits: Vec<RegistryEdit>,
     /// Maps each version of the backup to its subject and version number in `after`.
-    places: BTreeMap<BackupVersionKey, (SubjectName, i32)>,
+    version_map: BTreeMap<BackupVersionKey, (SubjectName, i32)>,
     changed_subjects: BTreeSet<SubjectName>,
     response: RestoreResponse,
 }
@@ -77,7 +77,7 @@ impl RegistryRequestContext<'_> {
 }
 
 impl<'r> RestorePlan<'r> {
-    fn new(request: &'r RestoreRequest, registry: &'r Registry) -> RegistryResult<Self> {
+    fn new(request: &'r RestoreRequest, registry: &'r RegistryState) -> RegistryResult<Self> {
         let is_valid =
             |it: &BackupVersion| (1..=request.last_id).contains(&it.id) && it.number >= 1;
         if request.last_id > ID_MAX || !request.versions.iter().all(is_valid) {
@@ -97,7 +97,7 @@ impl<'r> RestorePlan<'r> {
             reservations: registry.reservations(&request.cluster_id),
             after: registry.clone(),
             edits: Vec::new(),
-            places: BTreeMap::new(),
+            version_map: BTreeMap::new(),
             changed_subjects: BTreeSet::new(),
             response: RestoreResponse::default(),
         })
@@ -113,7 +113,8 @@ impl<'r> RestorePlan<'r> {
         match self.add_schema(version) {
             Ok(()) => {
                 let number = self.add_version(&subject, version)?;
-                self.places.insert((version.subject.clone(), version.number), (subject, number));
+                self.version_map
+                    .insert((version.subject.clone(), version.number), (subject, number));
             }
             Err(reason) => {
                 self.response.conflicts.insert(version.id, reason);
@@ -177,7 +178,7 @@ impl<'r> RestorePlan<'r> {
         if is_equivalent {
             return Ok(reference.clone());
         }
-        let Some((subject, number)) = self.places.get(&key) else {
+        let Some((subject, number)) = self.version_map.get(&key) else {
             return Err(format!(
                 "it refers to version {} of {}, which cannot be restored",
                 reference.version, reference.subject
@@ -254,7 +255,7 @@ impl<'r> RestorePlan<'r> {
         ));
         let config = self.after.config(subject);
         if is_new_subject && config.level.is_none() && version.level.is_some() {
-            let config = Config { level: version.level, ..config };
+            let config = RegistryConfig { level: version.level, ..config };
             self.apply(RegistryEdit::Config(Arc::clone(subject), Some(config)));
         }
         self.changed_subjects.insert(Arc::clone(subject));

@@ -1,9 +1,11 @@
 //! Executes one request against a snapshot of the registry. This is pure computation, but it may take a second.
 
-use super::ANSWER_BYTES_MAX;
+use super::RESPONSE_BYTES_MAX;
 use super::error::RegistryApiError;
-use super::request::{RegistryOperation, Request, VersionSelector};
-use duramen_api::schemas::{Mode, Registry, RegistryEdit, StoredSchema, SubjectVersion};
+use super::request::{RegistryOperation, RegistryRequest, VersionSelector};
+use duramen_api::schemas::{
+    RegistryEdit, RegistryMode, RegistryState, StoredSchema, SubjectVersion,
+};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use serde_json::{Value, json};
@@ -17,9 +19,9 @@ const BYTES_MAX: usize = 256 << 20;
 const BYTES_PER_STEP: usize = 8;
 
 pub struct RegistryRequestContext<'w> {
-    pub registry: &'w Registry,
+    pub registry: &'w RegistryState,
     pub auth: &'w AuthContext,
-    pub request: &'w Request,
+    pub request: &'w RegistryRequest,
     /// See [`duramen_api::schemas::SchemasApi::restores`].
     pub restores: u64,
     /// Whether the client has stopped waiting.
@@ -71,7 +73,11 @@ impl RegistryRequestContext<'_> {
             Decode => self.decode()?.into(),
             Restore => self.restore()?,
         };
-        if outcome.body.len() > ANSWER_BYTES_MAX { Err(response_too_large()) } else { Ok(outcome) }
+        if outcome.body.len() > RESPONSE_BYTES_MAX {
+            Err(response_too_large())
+        } else {
+            Ok(outcome)
+        }
     }
 
     pub fn stored(&self, id: u32) -> RegistryResult<&StoredSchema> {
@@ -123,7 +129,10 @@ impl RegistryRequestContext<'_> {
     }
 
     pub fn check_writable(&self, subject: &str) -> RegistryResult<()> {
-        if !matches!(self.registry.mode(subject), Mode::ReadOnly | Mode::ReadOnlyOverride) {
+        if !matches!(
+            self.registry.mode(subject),
+            RegistryMode::ReadOnly | RegistryMode::ReadOnlyOverride
+        ) {
             return Ok(());
         }
         Err(RegistryApiError::not_permitted(format!("Subject {subject} is in read-only mode")))
@@ -145,13 +154,13 @@ impl RegistryRequestContext<'_> {
 pub fn response_too_large() -> RegistryApiError {
     RegistryApiError::new(
         422,
-        format!("the response has more than {ANSWER_BYTES_MAX} bytes: request less at once"),
+        format!("the response has more than {RESPONSE_BYTES_MAX} bytes: request less at once"),
     )
 }
 
-fn text_of(shown: &Value) -> RegistryOutcome {
+fn text_of(body: &Value) -> RegistryOutcome {
     RegistryOutcome {
-        body: shown["schema"].as_str().unwrap_or_default().into(),
+        body: body["schema"].as_str().unwrap_or_default().into(),
         ..RegistryOutcome::default()
     }
 }

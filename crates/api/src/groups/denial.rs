@@ -12,13 +12,13 @@ impl GroupError {
     #[must_use]
     pub fn for_subscription(self) -> Self {
         match self {
-            Self::Denied(why) => Self::Denied(format!("{SUBSCRIPTION_DENIED}{why}")),
+            Self::Denied(reason) => Self::Denied(format!("{SUBSCRIPTION_DENIED}{reason}")),
             other => other,
         }
     }
 
     /// Returns whether this is a denial that `for_subscription` has marked.
     pub fn is_for_subscription(&self) -> bool {
-        matches!(self, Self::Denied(why) if has_released_text(why, DetailedReason::SubscriptionDenied))
+        matches!(self, Self::Denied(reason) if has_released_text(reason, DetailedReason::SubscriptionDenied))
     }
 }

@@ -58,7 +58,7 @@ pub type GroupFuture<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + S
 /// The interface through which front ends use consumer groups. Callable from any thread.
 pub trait GroupsApi: Send + Sync + fmt::Debug {
     /// Sends a request to a group that this node coordinates. A join can take as long as a rebalance.
-    fn ask(
+    fn send_group_request(
         &self,
         group: &str,
         request: GroupRequest,
@@ -74,14 +74,16 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         assigned::all_classic(self.list())
     }
 
-    /// Like [`GroupsApi::ask`], for a `ConsumerRequest`. The default implementation treats all groups as classic.
-    fn ask_consumer(
+    /// Like [`GroupsApi::send_group_request`], for a `ConsumerRequest`. The default implementation treats all groups as classic.
+    fn send_consumer_request(
         &self,
         group: &str,
         request: ConsumerRequest,
         by: CallerPermissions,
     ) -> ConsumerResponseFuture {
-        assigned::handle_as_classic(&request, || self.ask(group, GroupRequest::Describe, by))
+        assigned::handle_as_classic(&request, || {
+            self.send_group_request(group, GroupRequest::Describe, by)
+        })
     }
 
     /// Like [`GroupsApi::list`], but omits groups whose coordinator is still loading or being elected. The result may
@@ -92,18 +94,18 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 
     /// Returns all committed offsets of a group. Like [`GroupsApi::list_loaded`], it may be stale and is intended for
     /// metrics.
-    fn positions_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
-        self.ask(group, GroupRequest::Fetch(None), None)
+    fn committed_offsets_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
+        self.send_group_request(group, GroupRequest::Fetch(None), None)
     }
 
     /// Describes a group and its members. Like [`GroupsApi::list_loaded`], it may be stale and is intended for metrics.
     fn describe_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
-        self.ask(group, GroupRequest::Describe, None)
+        self.send_group_request(group, GroupRequest::Describe, None)
     }
 
     /// Sends a request about transactional offset commits to a consumer group. The returned list of partitions is empty
     /// unless the request is [`TxnOffsetsRequest::Pending`].
-    fn ask_transactional(
+    fn send_txn_offsets_request(
         &self,
         _group: &str,
         request: TxnOffsetsRequest,
@@ -113,7 +115,7 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
     }
 
     /// Sends a request to a share group that this node coordinates. The default implementation has no share groups.
-    fn ask_share(
+    fn send_share_request(
         &self,
         _group: &str,
         _: ShareRequest,
@@ -124,11 +126,11 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 
     /// Sends a request to a share group, whichever node coordinates it. Does not retry.
     fn relay(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
-        self.relay_here(group, request)
+        self.handle_relayed(group, request)
     }
 
     /// Handles a request that another node has relayed, without forwarding it again.
-    fn relay_here(&self, _group: &str, _: RelayedShareRequest) -> ShareRelayFuture {
+    fn handle_relayed(&self, _group: &str, _: RelayedShareRequest) -> ShareRelayFuture {
         Box::pin(std::future::ready(Err(RelayError::UnknownGroup)))
     }
 
@@ -185,7 +187,7 @@ pub trait Permissions: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// Fails if this node cannot determine the client's permissions.
-    fn sees_group(&self, _group: &str) -> Result<bool, GroupError> {
+    fn may_list_group(&self, _group: &str) -> Result<bool, GroupError> {
         Ok(true)
     }
 }
@@ -294,7 +296,7 @@ pub struct CommitOffsets {
     /// members.
     pub by: Option<GroupMemberIdentity>,
     /// The offsets to commit.
-    pub positions: Vec<(TopicPartition, CommittedOffset)>,
+    pub offsets: Vec<(TopicPartition, CommittedOffset)>,
 }
 
 /// The committed offsets of a group in one topic, from a backup.
@@ -306,7 +308,7 @@ pub struct RestoredGroupOffsets {
     /// record that has not yet been accepted, rejected or dropped.
     pub is_share: bool,
     /// The partition indexes with their committed offsets.
-    pub positions: Vec<(u32, CommittedOffset)>,
+    pub offsets: Vec<(u32, CommittedOffset)>,
     /// The settings to restore for a share group. The caller must have validated them. They are applied only if the
     /// coordinator has no state for the group yet.
     pub settings: share::ShareSettings,
@@ -570,10 +572,10 @@ pub enum GroupError {
     #[error("{0}")]
     PolicyUnknown(String),
     /// Consumer groups are not available on this node or in its cluster.
-    #[error("{why}")]
+    #[error("{reason}")]
     NoGroups {
         /// A message that explains why groups are unavailable, and what to do about it.
-        why: &'static str,
+        reason: &'static str,
     },
     /// A newer release stored data that this release cannot read.
     #[error("a newer version of duramen has stored this group: upgrade this node")]

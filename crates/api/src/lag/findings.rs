@@ -1,6 +1,6 @@
 //! Diagnoses a consumer group from its current state and its history.
 
-use super::history::{GroupLagHistory, OffsetSampleSeries, REBALANCE_USUAL, REBALANCES_KEPT};
+use super::history::{GroupLagHistory, OffsetSampleSeries, REBALANCE_USUAL, REBALANCE_WINDOW};
 use super::pace::{ReadAndArrivalRates, trend};
 use super::wording::{
     format_partition, format_partitions, join_names, rate, start_consumers_advice, time,
@@ -144,7 +144,8 @@ impl GroupDiagnosis {
     pub(super) fn store_failing<'p>(
         all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
     ) -> Option<Self> {
-        let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_store()).collect();
+        let waiting: Vec<_> =
+            all.into_iter().filter(|progress| progress.waits_for_store()).collect();
         let advice = format!("duramen explain partition {}", format_partition(waiting.first()?));
         let sentence = format!(
             "its next records in {} are in the object store, which is failing",
@@ -163,7 +164,8 @@ impl GroupDiagnosis {
         all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
     ) -> Self {
         let sentence = format!("its members have {verb} everything");
-        let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_transaction()).collect();
+        let waiting: Vec<_> =
+            all.into_iter().filter(|progress| progress.waits_for_transaction()).collect();
         if waiting.is_empty() {
             return Self::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[]);
         }
@@ -198,7 +200,7 @@ pub fn diagnose_group(
             format!("it keeps up; {}", case.describe_unread(&case.partitions_where(|_| true)));
         found.push(GroupDiagnosis::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[]));
     }
-    found.sort_by_key(|one| (one.severity, one.kind));
+    found.sort_by_key(|progress| (progress.severity, progress.kind));
     found
 }
 
@@ -215,9 +217,9 @@ struct GroupDiagnosisInput<'a> {
 #[derive(Default)]
 struct MemberLagTrend<'a> {
     partitions: Vec<&'a GroupPartitionProgress>,
-    pace: ReadAndArrivalRates,
+    rates: ReadAndArrivalRates,
     /// The time until the last of these members has caught up, in seconds.
-    needs: f64,
+    catch_up_seconds: f64,
 }
 
 impl<'a> GroupDiagnosisInput<'a> {
@@ -225,11 +227,11 @@ impl<'a> GroupDiagnosisInput<'a> {
         &self,
         is: impl Fn(&GroupPartitionProgress) -> bool,
     ) -> Vec<&'a GroupPartitionProgress> {
-        self.partitions.iter().filter(|one| is(one)).collect()
+        self.partitions.iter().filter(|progress| is(progress)).collect()
     }
 
-    fn samples_of(&self, one: &GroupPartitionProgress) -> Option<&'a OffsetSampleSeries> {
-        self.history.trails.get(&one.at)
+    fn samples_of(&self, progress: &GroupPartitionProgress) -> Option<&'a OffsetSampleSeries> {
+        self.history.series_by_partition.get(&progress.topic_partition)
     }
 
     /// Describes the unread records of these partitions in a sentence.
@@ -246,10 +248,11 @@ impl<'a> GroupDiagnosisInput<'a> {
 
     /// Returns whether consumers with manually assigned partitions commit offsets under the group's name.
     fn is_read_without_members(&self) -> bool {
-        let mut trails = self.partitions.iter().filter_map(|one| self.samples_of(one));
+        let mut all_series =
+            self.partitions.iter().filter_map(|progress| self.samples_of(progress));
         self.group.state == GroupState::Empty
             && self.history.rebalances.is_empty()
-            && trails.any(|trail| trail.advances(self.now))
+            && all_series.any(|series| series.advances(self.now))
     }
 
     fn diagnose_members(&self) -> Vec<GroupDiagnosis> {
@@ -261,7 +264,7 @@ impl<'a> GroupDiagnosisInput<'a> {
         if self.history.rebalances.len() >= REBALANCES_MIN {
             let count: u64 = self.history.rebalances.iter().map(|(_, new)| u64::from(*new)).sum();
             let mut sentence =
-                format!("it has rebalanced {count} times in the last {}", time(REBALANCES_KEPT));
+                format!("it has rebalanced {count} times in the last {}", time(REBALANCE_WINDOW));
             if !group.rebalanced_because.is_empty() {
                 sentence += &format!("; the last reason: {}", group.rebalanced_because);
             }
@@ -278,21 +281,22 @@ impl<'a> GroupDiagnosisInput<'a> {
             );
         }
         if let Some(since) = group.rebalances_for {
-            let awaited: Vec<_> = group.members.iter().filter(|one| one.is_awaited).collect();
-            let sentence = match join_names(awaited.iter().map(|one| one.member.clone())) {
+            let awaited: Vec<_> = group.members.iter().filter(|member| member.is_awaited).collect();
+            let sentence = match join_names(awaited.iter().map(|member| member.member.clone())) {
                 _ if awaited.is_empty() => "its members are getting their partitions".into(),
                 awaited => format!("it is rebalancing, and waits for {awaited}"),
             };
             let severity = if since < REBALANCE_USUAL { Severity::Info } else { Severity::Warning };
-            let finding =
+            let diagnosis =
                 GroupDiagnosis::new(GroupDiagnosisKind::Rebalancing, severity, sentence, &[])
                     .advice("wait: members that do not respond are removed");
-            found.push(GroupDiagnosis { since: Some(since), ..finding });
+            found.push(GroupDiagnosis { since: Some(since), ..diagnosis });
         }
-        let silent = group.members.iter().filter(|one| one.silent_for >= SILENCE_MIN);
-        for one in silent.take(SAME_KIND_MAX) {
-            let sentence = format!("member {} at {} sends no heartbeats", one.member, one.host);
-            let finding = GroupDiagnosis::new(
+        let silent = group.members.iter().filter(|member| member.silent_for >= SILENCE_MIN);
+        for member in silent.take(SAME_KIND_MAX) {
+            let sentence =
+                format!("member {} at {} sends no heartbeats", member.member, member.host);
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::SilentMember,
                 Severity::Warning,
                 sentence,
@@ -300,9 +304,9 @@ impl<'a> GroupDiagnosisInput<'a> {
             )
             .advice("check this client; if it stays silent, others get its partitions");
             found.push(GroupDiagnosis {
-                since: Some(one.silent_for),
-                member: one.member.clone(),
-                ..finding
+                since: Some(member.silent_for),
+                member: member.member.clone(),
+                ..diagnosis
             });
         }
         found
@@ -328,43 +332,44 @@ impl<'a> GroupDiagnosisInput<'a> {
             ),
         };
         let example = waiting.first().copied().or(self.partitions.first());
-        let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
+        let topic = example.map_or("TOPIC", |progress| progress.topic_partition.topic.as_str());
         GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, severity, sentence, &waiting)
             .advice(start_consumers_advice(topic))
     }
 
     fn diagnose_partitions(&self) -> Vec<GroupDiagnosis> {
         let mut found = Vec::new();
-        let leaderless = self.partitions_where(|one| !one.has_leader());
+        let leaderless = self.partitions_where(|progress| !progress.has_leader());
         if let Some(first) = leaderless.first() {
             let sentence = format!("no leader responds for {}", format_partitions(&leaderless));
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::NoLeader,
                 Severity::Warning,
                 sentence,
                 &leaderless,
             );
             found.push(
-                finding.advice(format!("duramen explain partition {}", format_partition(first))),
+                diagnosis.advice(format!("duramen explain partition {}", format_partition(first))),
             );
         }
         let is_stable = self.group.state == GroupState::Stable;
-        let unassigned =
-            self.partitions_where(|one| is_stable && one.member.is_none() && one.has_unread());
+        let unassigned = self.partitions_where(|progress| {
+            is_stable && progress.member.is_none() && progress.has_unread()
+        });
         if !unassigned.is_empty() {
             let at = format_partitions(&unassigned);
             let left = self.describe_unread(&unassigned);
             let sentence = format!("no member reads {at}; {left}");
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::Unassigned,
                 Severity::Warning,
                 sentence,
                 &unassigned,
             );
-            found.push(finding.advice("let a member subscribe to this topic"));
+            found.push(diagnosis.advice("let a member subscribe to this topic"));
         }
-        let new = self.partitions_where(|one| {
-            one.has_leader() && one.committed().is_none() && one.unread() != Some(0)
+        let new = self.partitions_where(|progress| {
+            progress.has_leader() && progress.committed().is_none() && progress.unread() != Some(0)
         });
         if !new.is_empty() {
             let at = format_partitions(&new);
@@ -395,47 +400,55 @@ impl<'a> GroupDiagnosisInput<'a> {
     fn diagnose_consumption(&self) -> Vec<GroupDiagnosis> {
         let mut members = BTreeMap::new();
         let is_memberless = self.is_read_without_members();
-        for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {
+        for progress in
+            self.partitions.iter().filter(|progress| progress.member.is_some() || is_memberless)
+        {
             // Skip partitions that wait for the object store, because their lag is not the member's fault.
-            if let Some(trail) = self.samples_of(one)
-                && !one.waits_for_store()
+            if let Some(series) = self.samples_of(progress)
+                && !progress.waits_for_store()
             {
-                let id = one.member.as_deref().unwrap_or_default();
-                members.entry(id).or_insert_with(Vec::new).push((one, trail));
+                let id = progress.member.as_deref().unwrap_or_default();
+                members.entry(id).or_insert_with(Vec::new).push((progress, series));
             }
         }
         let mut found = Vec::new();
         let mut trends = BTreeMap::<GroupDiagnosisKind, MemberLagTrend<'_>>::new();
         for (id, mut own) in members {
-            let commits = own.iter().any(|(one, _)| one.committed().is_some());
-            let is_busy = own.iter().any(|(_, trail)| trail.is_busy(self.now));
-            let stands = |(_, trail): &mut (&GroupPartitionProgress, &OffsetSampleSeries)| {
-                !is_busy && trail.is_overdue(self.now)
+            let commits = own.iter().any(|(progress, _)| progress.committed().is_some());
+            let is_busy = own.iter().any(|(_, series)| series.is_busy(self.now));
+            let stands = |(_, series): &mut (&GroupPartitionProgress, &OffsetSampleSeries)| {
+                !is_busy && series.is_overdue(self.now)
             };
             let mut standing: Vec<_> = own.extract_if(.., stands).collect();
             // If the member commits elsewhere, a partition without a committed offset counts as stuck only once new
             // records are overdue there. A member that started at the log's end has nothing to commit until one
             // arrives.
-            standing.retain(|(one, trail)| {
-                !commits || one.committed().is_some() || trail.is_overdue_for_new(self.now)
+            standing.retain(|(progress, series)| {
+                !commits || progress.committed().is_some() || series.is_overdue_for_new(self.now)
             });
             if !standing.is_empty() && !is_memberless && found.len() < SAME_KIND_MAX {
                 found.push(self.stuck(id, &standing, commits));
             }
-            if own.iter().any(|(one, trail)| one.has_unread() && !trail.keeps_up(self.now)) {
-                let (partitions, trails): (Vec<&GroupPartitionProgress>, Vec<&OffsetSampleSeries>) =
-                    own.into_iter().unzip();
+            if own
+                .iter()
+                .any(|(progress, series)| progress.has_unread() && !series.keeps_up(self.now))
+            {
+                let (partitions, all_series): (
+                    Vec<&GroupPartitionProgress>,
+                    Vec<&OffsetSampleSeries>,
+                ) = own.into_iter().unzip();
                 // Use the trend only if the member recently had a backlog. Rates from an idle period say nothing about
                 // the records that are waiting now.
-                let trend = if is_busy { trend(&trails) } else { None };
+                let trend = if is_busy { trend(&all_series) } else { None };
                 let (kind, pace) = trend
                     .unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));
                 let left = unread(partitions.iter().copied()).unwrap_or(0) as f64;
                 let same = trends.entry(kind).or_default();
                 same.partitions.extend(partitions);
-                same.pace.read += pace.read;
-                same.pace.arriving += pace.arriving;
-                same.needs = same.needs.max(left / (pace.read - pace.arriving));
+                same.rates.read += pace.read;
+                same.rates.arriving += pace.arriving;
+                same.catch_up_seconds =
+                    same.catch_up_seconds.max(left / (pace.read - pace.arriving));
             }
         }
         found.extend(trends.into_iter().map(|(kind, same)| self.trend(kind, &same)));
@@ -449,10 +462,10 @@ impl<'a> GroupDiagnosisInput<'a> {
         commits: bool,
     ) -> GroupDiagnosis {
         let partitions: Vec<&GroupPartitionProgress> =
-            standing.iter().map(|(one, _)| *one).collect();
-        let since = standing.iter().map(|(_, trail)| trail.waited(self.now)).max();
-        let member = self.group.members.iter().find(|one| one.member == id);
-        let host = member.map_or("", |one| &one.host);
+            standing.iter().map(|(progress, _)| *progress).collect();
+        let since = standing.iter().map(|(_, series)| series.waited(self.now)).max();
+        let member = self.group.members.iter().find(|progress| progress.member == id);
+        let host = member.map_or("", |progress| &progress.host);
         let at = format_partitions(&partitions);
         let left = self.describe_unread(&partitions);
         let (what, advice) = if commits {
@@ -463,15 +476,15 @@ impl<'a> GroupDiagnosisInput<'a> {
             ("has never committed", advice)
         };
         let sentence = format!("member {id} at {host} {what} in {at}; {left}");
-        let finding =
+        let diagnosis =
             GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &partitions);
-        GroupDiagnosis { since, member: id.into(), ..finding.advice(advice) }
+        GroupDiagnosis { since, member: id.into(), ..diagnosis.advice(advice) }
     }
 
     fn trend(
         &self,
         kind: GroupDiagnosisKind,
-        MemberLagTrend { partitions, pace, needs }: &MemberLagTrend<'_>,
+        MemberLagTrend { partitions, rates: pace, catch_up_seconds: needs }: &MemberLagTrend<'_>,
     ) -> GroupDiagnosis {
         const MORE: &str = "make the members faster, or add members and partitions for them";
         let at = format_partitions(partitions);

@@ -8,19 +8,19 @@ use std::time::Duration;
 /// The interval at which a node samples the offsets of the consumer groups that it coordinates.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of samples kept per partition, which covers two minutes.
-const LOOKS_MAX: usize = 25;
+const SAMPLES_MAX: usize = 25;
 /// The minimum time that records must wait without a commit before the commit counts as overdue.
-const PATIENCE_MIN: Duration = Duration::from_secs(30);
+const OVERDUE_THRESHOLD_MIN: Duration = Duration::from_secs(30);
 /// A commit counts as overdue once records have waited this many times longer than is usual for the member.
-const PATIENCE_FACTOR: u32 = 3;
+const OVERDUE_FACTOR: u32 = 3;
 /// The maximum time that records can wait without a commit before the commit counts as overdue.
-const PATIENCE_MAX: Duration = Duration::from_secs(300);
+const OVERDUE_THRESHOLD_MAX: Duration = Duration::from_secs(300);
 /// The time after which waiting records count as a backlog rather than as in flight.
 const BACKLOG_AGE: Duration = Duration::from_secs(10);
 /// The longest time that a normal rebalance takes. If it takes longer, the group is waiting for one of its members.
 pub(super) const REBALANCE_USUAL: Duration = Duration::from_secs(10);
 /// The time for which rebalances are remembered.
-pub(super) const REBALANCES_KEPT: Duration = Duration::from_secs(180);
+pub(super) const REBALANCE_WINDOW: Duration = Duration::from_secs(180);
 
 /// The recent observations of a group.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +31,7 @@ pub struct GroupLagHistory {
     /// The recent rebalances. Each entry has the time of a sample that found a new generation, and the number of
     /// generations that had passed since the previous sample.
     pub(super) rebalances: VecDeque<(Duration, u32)>,
-    pub(super) trails: BTreeMap<TopicPartition, OffsetSampleSeries>,
+    pub(super) series_by_partition: BTreeMap<TopicPartition, OffsetSampleSeries>,
 }
 
 /// A sample of a group's offsets in one partition.
@@ -40,7 +40,7 @@ pub(super) struct OffsetSample {
     pub at: Duration,
     /// The group's committed offset. If the group has none, this is the log's start offset as of the first sample. That
     /// value stays fixed, so that records deleted by retention are not mistaken for records read.
-    pub read: u64,
+    pub committed: u64,
     pub end: u64,
 }
 
@@ -48,13 +48,13 @@ pub(super) struct OffsetSample {
 #[derive(Debug, Clone, Default)]
 pub(super) struct OffsetSampleSeries {
     /// The samples, oldest first.
-    pub looks: VecDeque<OffsetSample>,
+    pub samples: VecDeque<OffsetSample>,
     member: Option<String>,
     /// The time at which unread records began to wait for the member's next commit. `None` if no records are waiting.
-    waits: Option<Duration>,
-    /// Like `waits`, but only for records whose arrival was observed between two samples. A backlog that existed before
+    waiting_since: Option<Duration>,
+    /// Like `waiting_since`, but only for records whose arrival was observed between two samples. A backlog that existed before
     /// then is ignored.
-    new_wait: Option<Duration>,
+    new_records_waiting_since: Option<Duration>,
     /// The typical time that records have recently waited for a commit.
     usual_wait: Duration,
 }
@@ -74,10 +74,13 @@ impl GroupLagHistory {
         partitions: &[GroupPartitionProgress],
         now: Duration,
     ) -> bool {
-        partitions.iter().filter(|one| one.member.as_deref() == Some(member)).all(|one| {
-            let trail = self.trails.get(&one.at);
-            one.committed().is_none() && trail.is_none_or(|trail| !trail.is_overdue_for_new(now))
-        })
+        partitions.iter().filter(|progress| progress.member.as_deref() == Some(member)).all(
+            |progress| {
+                let series = self.series_by_partition.get(&progress.topic_partition);
+                progress.committed().is_none()
+                    && series.is_none_or(|series| !series.is_overdue_for_new(now))
+            },
+        )
     }
 
     /// Adds a sample of the group's offsets to the history. Earlier samples are discarded for any partition that is
@@ -92,58 +95,61 @@ impl GroupLagHistory {
         if let Some(before) = self.generation.replace(generation).filter(|old| *old < generation) {
             self.rebalances.push_back((now, generation.abs_diff(before)));
         }
-        self.rebalances.retain(|(at, _)| now.saturating_sub(*at) <= REBALANCES_KEPT);
-        let mut before = std::mem::take(&mut self.trails);
+        self.rebalances.retain(|(at, _)| now.saturating_sub(*at) <= REBALANCE_WINDOW);
+        let mut before = std::mem::take(&mut self.series_by_partition);
         // Skip the sample during a long rebalance. The members of a classic group cannot commit while the rebalance is
         // waiting for one of them.
         let is_paused = group.state != GroupState::Stable;
         if is_paused && group.rebalances_for.is_some_and(|since| since >= REBALANCE_USUAL) {
             return;
         }
-        for one in partitions.iter().filter(|one| one.has_leader()) {
-            let (Some(extent), Some(next)) = (one.extent, one.next()) else { continue };
-            let mut trail = before.remove(&one.at).unwrap_or_default();
-            let last = trail.looks.back().copied();
-            let read = one.committed().or(last.map(|last| last.read)).unwrap_or(next);
-            let look = OffsetSample { at: now, read, end: extent.end.0 };
+        for progress in partitions.iter().filter(|progress| progress.has_leader()) {
+            let (Some(extent), Some(next)) = (progress.extent, progress.next()) else { continue };
+            let mut series = before.remove(&progress.topic_partition).unwrap_or_default();
+            let last = series.samples.back().copied();
+            let read = progress.committed().or(last.map(|last| last.committed)).unwrap_or(next);
+            let sample = OffsetSample { at: now, committed: read, end: extent.end.0 };
             // Start a new series if an offset has decreased, which means that the committed offset was reset or the
             // topic was recreated.
-            if last.is_some_and(|last| look.read < last.read || look.end < last.end) {
-                trail = OffsetSampleSeries::default();
+            if last.is_some_and(|last| sample.committed < last.committed || sample.end < last.end) {
+                series = OffsetSampleSeries::default();
             }
-            trail.add(look, one);
-            self.trails.insert(one.at.clone(), trail);
+            series.add(sample, progress);
+            self.series_by_partition.insert(progress.topic_partition.clone(), series);
         }
     }
 }
 
 impl OffsetSampleSeries {
-    fn add(&mut self, look: OffsetSample, progress: &GroupPartitionProgress) {
-        let has_moved = self.looks.back().is_some_and(|last| last.read < look.read);
+    fn add(&mut self, sample: OffsetSample, progress: &GroupPartitionProgress) {
+        let has_moved = self.samples.back().is_some_and(|last| last.committed < sample.committed);
         if self.member != progress.member {
             self.member.clone_from(&progress.member);
-            self.waits = None;
+            self.waiting_since = None;
         } else if has_moved {
             // Decay the estimate, so that one long wait is forgotten after several short ones.
-            self.usual_wait = self.waited(look.at).max(self.usual_wait * 3 / 4);
-            self.waits = None;
+            self.usual_wait = self.waited(sample.at).max(self.usual_wait * 3 / 4);
+            self.waiting_since = None;
         }
-        let has_grown = self.looks.back().is_some_and(|last| last.end < look.end);
-        self.new_wait = self.waits.and(self.new_wait).or(has_grown.then_some(look.at));
-        self.waits = progress.has_unread().then(|| self.waits.unwrap_or(look.at));
-        if self.looks.len() == LOOKS_MAX {
-            self.looks.pop_front();
+        let has_grown = self.samples.back().is_some_and(|last| last.end < sample.end);
+        self.new_records_waiting_since = self
+            .waiting_since
+            .and(self.new_records_waiting_since)
+            .or(has_grown.then_some(sample.at));
+        self.waiting_since = progress.has_unread().then(|| self.waiting_since.unwrap_or(sample.at));
+        if self.samples.len() == SAMPLES_MAX {
+            self.samples.pop_front();
         }
-        self.looks.push_back(look);
+        self.samples.push_back(sample);
     }
 
     /// Returns how long records have been waiting without a commit.
     pub fn waited(&self, now: Duration) -> Duration {
-        self.waits.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+        self.waiting_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
     fn overdue_threshold(&self) -> Duration {
-        (self.usual_wait * PATIENCE_FACTOR).clamp(PATIENCE_MIN, PATIENCE_MAX)
+        (self.usual_wait * OVERDUE_FACTOR).clamp(OVERDUE_THRESHOLD_MIN, OVERDUE_THRESHOLD_MAX)
     }
 
     /// Returns whether records have waited for a commit much longer than is usual for this member.
@@ -153,13 +159,13 @@ impl OffsetSampleSeries {
 
     /// Like `is_overdue`, but ignores any earlier backlog: only records that arrived between two samples count.
     pub fn is_overdue_for_new(&self, now: Duration) -> bool {
-        self.new_wait.is_some_and(|since| since + self.overdue_threshold() <= now)
+        self.new_records_waiting_since.is_some_and(|since| since + self.overdue_threshold() <= now)
     }
 
     /// Returns the samples before and after each commit.
     fn commits(&self) -> impl Iterator<Item = (&OffsetSample, &OffsetSample)> {
-        let pairs = self.looks.iter().zip(self.looks.iter().skip(1));
-        pairs.filter(|(before, after)| before.read < after.read)
+        let pairs = self.samples.iter().zip(self.samples.iter().skip(1));
+        pairs.filter(|(before, after)| before.committed < after.committed)
     }
 
     /// Returns whether the committed offset has advanced recently.
@@ -168,7 +174,9 @@ impl OffsetSampleSeries {
     }
 
     fn has_backlog(&self, then: &OffsetSample) -> bool {
-        self.looks.iter().any(|look| look.at + BACKLOG_AGE <= then.at && look.end > then.read)
+        self.samples
+            .iter()
+            .any(|sample| sample.at + BACKLOG_AGE <= then.at && sample.end > then.committed)
     }
 
     /// Returns whether the member has recently worked on a backlog in this partition. That would explain why it is
@@ -182,9 +190,9 @@ impl OffsetSampleSeries {
     /// Returns whether the member keeps up with this partition. It does if it has read every record that existed a
     /// short while ago, and its last commit left no backlog.
     pub fn keeps_up(&self, now: Duration) -> bool {
-        let Some(last) = self.looks.back() else { return false };
+        let Some(last) = self.samples.back() else { return false };
         let while_ago = now.saturating_sub(self.overdue_threshold() * 2 / 3);
-        self.looks.iter().any(|look| look.at >= while_ago && look.end <= last.read)
+        self.samples.iter().any(|sample| sample.at >= while_ago && sample.end <= last.committed)
             && self.commits().last().is_none_or(|(_, after)| !self.has_backlog(after))
     }
 }

@@ -19,9 +19,9 @@ const NEAR_END_MAX: usize = 4 * TIMES_MAX;
 /// A group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupPartitionProgress {
-    pub at: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The committed offset, exactly as the client stored it.
-    pub position: Option<i64>,
+    pub committed_offset: Option<i64>,
     /// The id of the member that reads the partition.
     pub member: Option<String>,
     /// The offsets that the partition holds, if known.
@@ -33,12 +33,18 @@ pub struct GroupPartitionProgress {
 impl GroupPartitionProgress {
     /// Creates the progress of a partition about which nothing is known yet.
     pub fn new(at: TopicPartition) -> Self {
-        Self { at, position: None, member: None, extent: None, oldest: None }
+        Self {
+            topic_partition: at,
+            committed_offset: None,
+            member: None,
+            extent: None,
+            oldest: None,
+        }
     }
 
     /// Returns the committed offset. A negative offset yields `None`, because clients use it to mean "no offset".
     pub fn committed(&self) -> Option<u64> {
-        u64::try_from(self.position?).ok()
+        u64::try_from(self.committed_offset?).ok()
     }
 
     /// Returns the distance from the committed offset to the end offset, as Kafka's tools show it.
@@ -67,7 +73,7 @@ impl GroupPartitionProgress {
 
     /// Returns whether the group has neither a committed offset nor a member in this partition.
     pub fn is_untouched(&self) -> bool {
-        self.position.is_none() && self.member.is_none()
+        self.committed_offset.is_none() && self.member.is_none()
     }
 
     pub(super) fn has_unread(&self) -> bool {
@@ -99,7 +105,7 @@ impl GroupPartitionProgress {
             return None;
         }
         let next = self.next()?;
-        Some((self.at.clone(), Offset(next)))
+        Some((self.topic_partition.clone(), Offset(next)))
     }
 }
 
@@ -113,14 +119,14 @@ pub fn oldest<'p>(
     all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
     now: Timestamp,
 ) -> Option<Duration> {
-    all.into_iter().filter_map(|one| one.age(now)).max()
+    all.into_iter().filter_map(|progress| progress.age(now)).max()
 }
 
 /// Returns a sorted list with a progress entry for each partition of the group's topics. These are the topics in which
 /// the group has a committed offset, or which a member reads. Call `measure` to fill in the partitions' offset ranges.
 pub fn progress_of(
     group: &DescribedGroup,
-    positions: Vec<(TopicPartition, Option<CommittedOffset>)>,
+    offsets: Vec<(TopicPartition, Option<CommittedOffset>)>,
     ends: &dyn EndOffsetsApi,
 ) -> Vec<GroupPartitionProgress> {
     fn entry(
@@ -131,9 +137,9 @@ pub fn progress_of(
     }
     let mut all = BTreeMap::new();
     let mut topics = BTreeSet::<TopicName>::new();
-    for (at, position) in positions {
+    for (at, position) in offsets {
         if let Some(position) = position {
-            entry(&mut all, at).position = Some(position.offset);
+            entry(&mut all, at).committed_offset = Some(position.offset);
         }
     }
     if group.protocol_type == consumer::PROTOCOL_TYPE {
@@ -167,7 +173,7 @@ enum ContentAtOffset {
     /// A record with this timestamp.
     Record(Timestamp),
     /// Only transaction markers and aborted records, up to this end offset.
-    Hole(Offset),
+    Gap(Offset),
 }
 
 /// Fills in the offset range of each partition of the given consumer groups. All groups are measured together, so that
@@ -181,21 +187,24 @@ pub async fn measure(
     groups: &mut [Vec<GroupPartitionProgress>],
     times: &mut OffsetTimestampCache,
 ) {
-    let asked: BTreeSet<_> = groups.iter().flatten().map(|one| one.at.clone()).collect();
-    let sought: Vec<_> = asked.iter().map(|at| (at.clone(), None)).collect();
-    let extents = if sought.is_empty() { Vec::new() } else { api.extents(sought).await };
-    let extents: HashMap<_, _> = asked.into_iter().zip(extents).collect();
+    let partitions: BTreeSet<_> =
+        groups.iter().flatten().map(|progress| progress.topic_partition.clone()).collect();
+    let queries: Vec<_> = partitions.iter().map(|at| (at.clone(), None)).collect();
+    let extents = if queries.is_empty() { Vec::new() } else { api.extents(queries).await };
+    let extents: HashMap<_, _> = partitions.into_iter().zip(extents).collect();
     let id_of = |at: &TopicPartition| api.topic_id(&at.topic);
     let before = std::mem::take(&mut times.0);
     let mut missing = BTreeSet::new();
-    for one in groups.iter_mut().flatten() {
-        one.extent = extents.get(&one.at).copied().flatten();
-        let (Some(first), Some(PartitionExtent { end, .. })) = (one.first_unread(), one.extent)
+    for progress in groups.iter_mut().flatten() {
+        progress.extent = extents.get(&progress.topic_partition).copied().flatten();
+        let (Some(first), Some(PartitionExtent { end, .. })) =
+            (progress.first_unread(), progress.extent)
         else {
             continue;
         };
-        let still_holds = |(ahead, id): &&(ContentAtOffset, _)| {
-            *id == id_of(&first.0) && !matches!(ahead, ContentAtOffset::Hole(until) if *until < end)
+        let still_holds = |(content, id): &&(ContentAtOffset, _)| {
+            *id == id_of(&first.0)
+                && !matches!(content, ContentAtOffset::Gap(until) if *until < end)
         };
         if let Some(known) = before.get(&first).filter(still_holds) {
             times.0.insert(first, *known);
@@ -206,23 +215,25 @@ pub async fn measure(
     let mut missing: Vec<_> = missing.into_iter().collect();
     let rest = missing.split_off(TIMES_MAX.min(missing.len())).into_iter().rev();
     missing.extend(rest.take_while(|(unread, ..)| unread.0 <= MARKERS_USUAL).take(NEAR_END_MAX));
-    for some in missing.chunks(TIMES_MAX) {
-        let sought = some.iter().map(|(_, (at, next), _)| (at.clone(), Some(*next))).collect();
-        for ((_, first, end), extent) in some.iter().zip(api.extents(sought).await) {
-            let ahead = match extent {
+    for chunk in missing.chunks(TIMES_MAX) {
+        let queries = chunk.iter().map(|(_, (at, next), _)| (at.clone(), Some(*next))).collect();
+        for ((_, first, end), extent) in chunk.iter().zip(api.extents(queries).await) {
+            let content = match extent {
                 Some(PartitionExtent { time: Some(time), .. }) => ContentAtOffset::Record(time),
-                Some(told) if told.is_led && told.end == first.1 => ContentAtOffset::Hole(*end),
+                Some(reported) if reported.is_led && reported.end == first.1 => {
+                    ContentAtOffset::Gap(*end)
+                }
                 _ => continue,
             };
-            times.0.insert(first.clone(), (ahead, id_of(&first.0)));
+            times.0.insert(first.clone(), (content, id_of(&first.0)));
         }
     }
-    for one in groups.iter_mut().flatten() {
-        one.oldest = None;
-        let Some(first) = one.first_unread() else { continue };
-        match (times.0.get(&first), &mut one.extent) {
-            (Some((ContentAtOffset::Record(time), _)), _) => one.oldest = Some(*time),
-            (Some((ContentAtOffset::Hole(_), _)), Some(extent)) => extent.end = first.1,
+    for progress in groups.iter_mut().flatten() {
+        progress.oldest = None;
+        let Some(first) = progress.first_unread() else { continue };
+        match (times.0.get(&first), &mut progress.extent) {
+            (Some((ContentAtOffset::Record(time), _)), _) => progress.oldest = Some(*time),
+            (Some((ContentAtOffset::Gap(_), _)), Some(extent)) => extent.end = first.1,
             _ => {}
         }
     }

@@ -15,11 +15,11 @@ use std::time::Duration;
 /// have been settled for longer than both this time and the group's lock duration.
 const STUCK_MIN: Duration = Duration::from_secs(30);
 /// The delivery count from which a record is reported as repeatedly redelivered.
-const COMES_BACK_FROM: u16 = 3;
+const REPEATED_DELIVERIES_MIN: u16 = 3;
 /// How long a warning is shown after a share group has dropped records.
 const DROPPED_RECENT: Duration = Duration::from_secs(60 * 60);
 /// The number of missed heartbeats after which a member is reported as silent.
-const MISSED_MIN: u32 = 3;
+const MISSED_HEARTBEATS_MIN: u32 = 3;
 /// The maximum number of diagnoses of one kind for one group.
 const SAME_KIND_MAX: usize = 10;
 
@@ -27,7 +27,7 @@ const SAME_KIND_MAX: usize = 10;
 /// takes the place of a committed offset.
 pub fn progress_of(group: &ShareGroup) -> Vec<GroupPartitionProgress> {
     let progress = |one: &SharePartition| GroupPartitionProgress {
-        position: one.start().map(u64::cast_signed),
+        committed_offset: one.start().map(u64::cast_signed),
         ..GroupPartitionProgress::new(one.at.clone())
     };
     group.partitions.iter().map(progress).collect()
@@ -38,9 +38,9 @@ pub fn progress_of(group: &ShareGroup) -> Vec<GroupPartitionProgress> {
 pub fn unsettled(
     one: &SharePartition,
     measured: &GroupPartitionProgress,
-    terms: &ShareGroupConfig,
+    config: &ShareGroupConfig,
 ) -> Option<u64> {
-    one.lag_in(measured.extent?, terms)
+    one.lag_in(measured.extent?, config)
 }
 
 /// Formats a range of offsets as `7` or `7-9`, with both ends inclusive.
@@ -112,7 +112,7 @@ impl<'a> ShareDiagnosisInput<'a> {
         let (unread, count) = self.waiting(|one| !one.is_subscribed);
         if self.group.members.is_empty() {
             let example = unread.first().or(self.all.first().map(|(_, measured)| measured));
-            let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
+            let topic = example.map_or("TOPIC", |one| one.topic_partition.topic.as_str());
             let (severity, sentence) = match count {
                 0 => (Severity::Info, "it has no members".into()),
                 _ => {
@@ -129,46 +129,45 @@ impl<'a> ShareDiagnosisInput<'a> {
                 format_partitions(&unread),
                 records(count)
             );
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::Unassigned,
                 Severity::Warning,
                 sentence,
                 &unread,
             );
-            found.push(finding.advice("let a member subscribe to this topic"));
+            found.push(diagnosis.advice("let a member subscribe to this topic"));
         }
         let leaderless: Vec<_> =
             self.all.iter().map(|it| it.1).filter(|it| !it.has_leader()).collect();
         if let Some(first) = leaderless.first() {
             let sentence = format!("no leader responds for {}", format_partitions(&leaderless));
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::NoLeader,
                 Severity::Warning,
                 sentence,
                 &leaderless,
             );
             found.push(
-                finding.advice(format!("duramen explain partition {}", format_partition(first))),
+                diagnosis.advice(format!("duramen explain partition {}", format_partition(first))),
             );
         }
         found.extend(self.unfetched());
-        let (mut standing, count) = self.waiting(|one| one.is_subscribed);
-        standing.retain(|one| one.has_leader() && !one.waits_for_store());
+        let (mut stalled, count) = self.waiting(|one| one.is_subscribed);
+        stalled.retain(|one| one.has_leader() && !one.waits_for_store());
         // Use the shortest idle time, because busy members work through one partition while the others wait.
-        let idle = self.all.iter().filter(|(one, _)| standing.iter().any(|it| it.at == one.at));
+        let idle = self
+            .all
+            .iter()
+            .filter(|(one, _)| stalled.iter().any(|it| it.topic_partition == one.at));
         let since = idle.map(|(one, _)| one.idle_for).min();
         if since > Some(STUCK_MIN.max(self.group.terms.lock)) {
-            let at = format_partitions(&standing);
+            let at = format_partitions(&stalled);
             let left = records(count);
             let sentence = format!("its members settle nothing in {at}; {left} to settle");
-            let finding = GroupDiagnosis::new(
-                GroupDiagnosisKind::Stuck,
-                Severity::Error,
-                sentence,
-                &standing,
-            );
+            let diagnosis =
+                GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &stalled);
             let advice = "check these clients: they hang, or do not acknowledge";
-            found.push(GroupDiagnosis { since, ..finding.advice(advice) });
+            found.push(GroupDiagnosis { since, ..diagnosis.advice(advice) });
         }
         found
     }
@@ -182,8 +181,9 @@ impl<'a> ShareDiagnosisInput<'a> {
         let severity =
             if *idle.iter().max()? > STUCK_MIN { Severity::Warning } else { Severity::Info };
         let sentence = format!("no member has fetched from {} yet", format_partitions(&at));
-        let finding = GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, severity, sentence, &at);
-        Some(finding.advice("let a member poll: the group begins at its first fetch"))
+        let diagnosis =
+            GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, severity, sentence, &at);
+        Some(diagnosis.advice("let a member poll: the group begins at its first fetch"))
     }
 
     /// Reports, for each partition, the records with the highest delivery count.
@@ -199,7 +199,7 @@ impl<'a> ShareDiagnosisInput<'a> {
                 offsets(at),
                 format_partition(measured)
             );
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::ComesBack,
                 Severity::Warning,
                 sentence,
@@ -210,8 +210,8 @@ impl<'a> ShareDiagnosisInput<'a> {
                 "a member fails to process it, or is too slow: {}",
                 print_record_command(one, at.start)
             );
-            (*deliveries >= COMES_BACK_FROM.min(limit))
-                .then(|| GroupDiagnosis { member, ..finding.advice(advice) })
+            (*deliveries >= REPEATED_DELIVERIES_MIN.min(limit))
+                .then(|| GroupDiagnosis { member, ..diagnosis.advice(advice) })
         })
     }
 
@@ -226,7 +226,7 @@ impl<'a> ShareDiagnosisInput<'a> {
                     *count += run.count();
                     *longest = (*longest).max(*held);
                     partitions.push(measured);
-                    partitions.dedup_by_key(|it| &it.at);
+                    partitions.dedup_by_key(|it| &it.topic_partition);
                 }
             }
         }
@@ -243,27 +243,28 @@ impl<'a> ShareDiagnosisInput<'a> {
                 who(id),
                 format_partitions(&at)
             );
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::HoldsLocks,
                 Severity::Warning,
                 sentence,
                 &at,
             )
             .advice("check this client; if it is only slow, lower its max.poll.records");
-            GroupDiagnosis { since: Some(held), member: id.into(), ..finding }
+            GroupDiagnosis { since: Some(held), member: id.into(), ..diagnosis }
         });
-        let silent =
-            members.iter().filter(|it| it.silent_for >= MISSED_MIN * self.group.terms.heartbeat);
+        let silent = members
+            .iter()
+            .filter(|it| it.silent_for >= MISSED_HEARTBEATS_MIN * self.group.terms.heartbeat);
         let silent = silent.take(SAME_KIND_MAX).map(|one| {
             let sentence = format!("{} sends no heartbeats", who(&one.member));
-            let finding = GroupDiagnosis::new(
+            let diagnosis = GroupDiagnosis::new(
                 GroupDiagnosisKind::SilentMember,
                 Severity::Warning,
                 sentence,
                 &[],
             )
             .advice("check this client; others get its records when their locks expire");
-            GroupDiagnosis { since: Some(one.silent_for), member: one.member.clone(), ..finding }
+            GroupDiagnosis { since: Some(one.silent_for), member: one.member.clone(), ..diagnosis }
         });
         holding.chain(silent).collect()
     }
@@ -279,9 +280,9 @@ impl<'a> ShareDiagnosisInput<'a> {
             );
             let is_recent = one.dropped_ago.is_some_and(|ago| ago < DROPPED_RECENT);
             let severity = if is_recent { Severity::Warning } else { Severity::Info };
-            let finding =
+            let diagnosis =
                 GroupDiagnosis::new(GroupDiagnosisKind::Dropped, severity, sentence, &[measured]);
-            Some(finding.advice(print_record_command(one, last.start)))
+            Some(diagnosis.advice(print_record_command(one, last.start)))
         })
     }
 }

@@ -37,7 +37,7 @@ impl SimulatedGroup {
         };
         let partitions =
             (0..).zip(partitions).map(|(partition, &(position, end))| GroupPartitionProgress {
-                position,
+                committed_offset: position,
                 member: Some("m".into()),
                 extent: Some(PartitionExtent {
                     start: Some(Offset(0)),
@@ -72,7 +72,8 @@ impl SimulatedGroup {
             self.second += 1;
             if read > 0 && self.second.is_multiple_of(every) {
                 let next = self.partitions[0].committed().unwrap_or(0) + read * every;
-                self.partitions[0].position = next.min(self.extent(0).end.0).try_into().ok();
+                self.partitions[0].committed_offset =
+                    next.min(self.extent(0).end.0).try_into().ok();
             }
             self.extent(0).end.0 += arriving;
             verdicts.push(self.findings()[0].kind.name());
@@ -186,7 +187,7 @@ fn records_behind_an_open_transaction_are_not_called_read() {
     let mut world = SimulatedGroup::of(&[(Some(3), 3)]);
     world.extent(0).uncommitted_end = Some(Offset(9));
     assert!(world.sentence().contains("before an open transaction in t/0"), "{}", world.sentence());
-    world.partitions[0].position = Some(9);
+    world.partitions[0].committed_offset = Some(9);
     assert_eq!(world.sentence(), "its members have read everything");
 }
 
@@ -194,7 +195,7 @@ fn records_behind_an_open_transaction_are_not_called_read() {
 fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
     let mut world = SimulatedGroup::of(&[(Some(3), 3), (Some(0), 3)]);
     world.group.state = GroupState::Empty;
-    world.partitions[1].at.topic = TopicName::new("u").unwrap();
+    world.partitions[1].topic_partition.topic = TopicName::new("u").unwrap();
     let found =
         world.findings().into_iter().find(|one| one.kind == GroupDiagnosisKind::NoMembers).unwrap();
     assert!(found.advice.contains("duramen consume u`"), "{}", found.advice);
@@ -248,11 +249,11 @@ fn a_name_in_advice_is_one_word() {
 struct EndsWithMarker(u64);
 
 impl crate::ends::EndOffsetsApi for EndsWithMarker {
-    fn here(&self, _: &[TopicPartition]) -> Vec<Option<Offset>> {
+    fn local_end_offsets(&self, _: &[TopicPartition]) -> Vec<Option<Offset>> {
         Vec::new()
     }
 
-    fn ends(&self, _: Vec<TopicPartition>) -> crate::ends::EndOffsetsFuture {
+    fn end_offsets(&self, _: Vec<TopicPartition>) -> crate::ends::EndOffsetsFuture {
         Box::pin(std::future::ready(Vec::new()))
     }
 

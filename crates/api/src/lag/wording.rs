@@ -25,8 +25,8 @@ pub fn start_consumers_advice(topic: &str) -> String {
     )
 }
 
-pub(super) fn format_partition(one: &GroupPartitionProgress) -> String {
-    format!("{}/{}", one.at.topic, one.at.partition)
+pub(super) fn format_partition(progress: &GroupPartitionProgress) -> String {
+    format!("{}/{}", progress.topic_partition.topic, progress.topic_partition.partition)
 }
 
 pub(super) fn format_partitions(all: &[&GroupPartitionProgress]) -> String {

@@ -89,20 +89,20 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// Fails if the namespace does not exist, or if this node does not know all namespaces yet.
-    fn namespace(&self, asked: &str) -> Result<Namespace, QueueError>;
+    fn namespace(&self, name_or_id: &str) -> Result<Namespace, QueueError>;
 
     /// Returns the namespace of the message with this id, if this node knows the namespace and the shard.
     fn namespace_of(&self, id: MessageId) -> Option<Namespace>;
 
     /// Looks up a topic to which workers may append job results, and returns its id and partition count.
-    fn target(&self, topic: &str) -> Option<(u32, u32)>;
+    fn result_topic(&self, topic: &str) -> Option<(u32, u32)>;
 
     /// Records whether a queue shard responded late to a request for its delivery preview. Alerts are based on these
     /// reports. `now` is the current monotonic time.
-    fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
+    fn record_preview_delay(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
 
     /// Returns the leader of a queue shard, if that leader is on another node.
-    fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
+    fn remote_leader(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
     /// Returns the leader's human-readable name, including its address.
     #[doc(hidden)]
@@ -111,11 +111,11 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     }
 
     /// Returns a preview of the messages that a queue shard would deliver next. Waits if no message is ready.
-    fn offer(
+    fn preview_deliveries(
         &self,
         namespace: &Namespace,
         shard: u32,
-        look: DeliveryPreviewRequest,
+        request: DeliveryPreviewRequest,
     ) -> QueueFuture<ShardDeliveryPreview>;
 
     /// Stores messages, and returns one entry per message in the same order. After [`QueueError::NotNow`] or
@@ -335,7 +335,7 @@ pub struct SettleMessageRequest {
     /// been redelivered since that attempt, every action except [`SettleAction::Done`] is ignored.
     pub attempt: Option<u16>,
     /// The action to apply to the message.
-    pub verdict: SettleAction,
+    pub action: SettleAction,
     /// The job's result, for use with [`SettleAction::Done`]. The record is appended to its topic exactly once, and
     /// only if this request is the one that completes the message.
     pub produce: Option<JobResultRecord>,

@@ -6,7 +6,8 @@ mod registry;
 mod restore;
 
 pub use registry::{
-    Config, GLOBAL, Mode, Registry, RegistryEdit, SchemaIdCounter, StoredSchema, SubjectVersion,
+    GLOBAL, RegistryConfig, RegistryEdit, RegistryMode, RegistryState, SchemaIdCounter,
+    StoredSchema, SubjectVersion,
 };
 pub use restore::{BackupVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
 
@@ -24,11 +25,11 @@ pub type SchemasFuture<T> = Pin<Box<dyn Future<Output = Result<T, SchemasError>>
 /// Reads and writes the schema registry. Callable from any thread. The caller must apply a timeout.
 pub trait SchemasApi: fmt::Debug + Send + Sync {
     /// Returns a snapshot that includes everything stored before the call, and nothing uncommitted.
-    fn read(&self) -> SchemasFuture<Arc<Registry>>;
+    fn read(&self) -> SchemasFuture<Arc<RegistryState>>;
 
     /// Stores all edits, unless the registry has changed since the snapshot `seen`. Returns whether the edits were
     /// stored.
-    fn write(&self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool>;
+    fn write(&self, seen: Arc<RegistryState>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool>;
 
     /// Returns how many restores and recoveries this cluster has been through. If the cluster was restored from another
     /// cluster's backup, that cluster's count is included.

@@ -1,6 +1,6 @@
 //! The content of the schema registry, with its indexes. `docs/formats/schemas.md` describes its records.
 
-use duramen_model::schema::{Definition, Level};
+use duramen_model::schema::{CompatibilityLevel, Definition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct SubjectVersion {
 /// The mode of a subject or of the registry, which decides which changes are accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Mode {
+pub enum RegistryMode {
     /// All changes are accepted.
     #[default]
     ReadWrite,
@@ -45,11 +45,11 @@ pub enum Mode {
 
 /// The configuration of a subject, or the global configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Config {
+pub struct RegistryConfig {
     /// The compatibility level.
-    pub level: Option<Level>,
+    pub level: Option<CompatibilityLevel>,
     /// The mode, which decides which changes are accepted. `None` inherits the default.
-    pub mode: Option<Mode>,
+    pub mode: Option<RegistryMode>,
     /// Whether requests are treated as if they had `normalize=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
@@ -72,17 +72,17 @@ pub enum RegistryEdit {
     /// Sets a version of a subject.
     Version(Arc<str>, i32, Option<SubjectVersion>),
     /// Sets the configuration of a subject, or of [`GLOBAL`].
-    Config(Arc<str>, Option<Config>),
+    Config(Arc<str>, Option<RegistryConfig>),
     /// Sets the id counter.
     Counter(SchemaIdCounter),
 }
 
 /// All schemas, subjects and settings.
 #[derive(Debug, Clone, Default)]
-pub struct Registry {
+pub struct RegistryState {
     schemas: BTreeMap<u32, Arc<StoredSchema>>,
     versions: BTreeMap<(Arc<str>, i32), SubjectVersion>,
-    configs: BTreeMap<Arc<str>, Config>,
+    configs: BTreeMap<Arc<str>, RegistryConfig>,
     counter: SchemaIdCounter,
     by_digest: BTreeSet<(Arc<str>, u32)>,
     /// An index from each schema id to the subject versions that use it.
@@ -101,7 +101,7 @@ impl StoredSchema {
     }
 }
 
-impl Registry {
+impl RegistryState {
     /// Applies an edit. Edits of different entries may be applied in any order.
     pub fn apply(&mut self, edit: RegistryEdit) {
         match edit {
@@ -198,7 +198,7 @@ impl Registry {
     }
 
     /// Returns the configuration set directly on a subject, or on [`GLOBAL`].
-    pub fn config(&self, subject: &str) -> Config {
+    pub fn config(&self, subject: &str) -> RegistryConfig {
         self.configs.get(subject).copied().unwrap_or_default()
     }
 
@@ -208,7 +208,7 @@ impl Registry {
     }
 
     /// Returns the effective compatibility level of a subject.
-    pub fn level(&self, subject: &str) -> Level {
+    pub fn level(&self, subject: &str) -> CompatibilityLevel {
         self.config(subject).level.or(self.config(GLOBAL).level).unwrap_or_default()
     }
 
@@ -218,9 +218,9 @@ impl Registry {
     }
 
     /// Returns the effective mode of a subject.
-    pub fn mode(&self, subject: &str) -> Mode {
+    pub fn mode(&self, subject: &str) -> RegistryMode {
         let global = self.config(GLOBAL).mode.unwrap_or_default();
-        if global == Mode::ReadOnlyOverride {
+        if global == RegistryMode::ReadOnlyOverride {
             return global;
         }
         self.config(subject).mode.unwrap_or(global)

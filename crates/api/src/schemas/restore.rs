@@ -1,7 +1,7 @@
 //! The request that brings the schemas of restored topics into a running cluster, and the ids that it reserves.
 
-use super::{Config, Registry, RegistryEdit, StoredSchema};
-use duramen_model::schema::Level;
+use super::{RegistryConfig, RegistryEdit, RegistryState, StoredSchema};
+use duramen_model::schema::CompatibilityLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -46,7 +46,7 @@ pub struct BackupVersion {
     /// part of the request is stored.
     pub is_required: bool,
     /// The subject's own compatibility level.
-    pub level: Option<Level>,
+    pub level: Option<CompatibilityLevel>,
     /// The version's schema.
     pub schema: StoredSchema,
 }
@@ -65,11 +65,11 @@ impl RegistryEdit {
     /// later restore distinguish these unused ids from ids whose schemas were deleted permanently.
     pub fn reservation(cluster_id: &str, ids: &RangeInclusive<u32>) -> Self {
         let name = format!("{RESERVATION_PREFIX}{cluster_id}:{}-{}", ids.start(), ids.end());
-        Self::Config(name.into(), Some(Config::default()))
+        Self::Config(name.into(), Some(RegistryConfig::default()))
     }
 }
 
-impl Registry {
+impl RegistryState {
     /// Returns the ranges of schema ids that are reserved for schemas restored from the cluster `cluster_id`.
     pub fn reservations(&self, cluster_id: &str) -> Vec<RangeInclusive<u32>> {
         let prefix = format!("{RESERVATION_PREFIX}{cluster_id}:");

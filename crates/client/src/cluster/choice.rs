@@ -14,29 +14,31 @@ use tonic::Code;
 /// The time that a node has to respond to a probe before the next node is probed as well.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// The timeout of a probe, including the time to connect.
-const PROBE_MAX: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A node's ability to serve requests, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum NodeHealthRank {
-    Fit,
-    Sick,
+    Healthy,
+    Unhealthy,
     WithoutMajority,
-    SickWithoutMajority,
+    UnhealthyWithoutMajority,
     /// The node rejects the client's credentials. The caller sees this rejection only if no other node ranks higher.
-    Denies,
+    RejectsCredentials,
     /// The node was removed from its cluster, or has not joined one yet.
-    Outside,
-    Silent,
+    NotAMember,
+    Unresponsive,
 }
 
 impl NodeHealthRank {
     fn of(response: &Result<pb::MetadataResponse, ClientError>) -> Self {
         let metadata = match response.as_ref().map_err(ClientError::code) {
             Ok(metadata) => metadata,
-            Err(Some(Code::Unauthenticated | Code::PermissionDenied)) => return Self::Denies,
-            Err(Some(_)) => return Self::Outside,
-            Err(None) => return Self::Silent,
+            Err(Some(Code::Unauthenticated | Code::PermissionDenied)) => {
+                return Self::RejectsCredentials;
+            }
+            Err(Some(_)) => return Self::NotAMember,
+            Err(None) => return Self::Unresponsive,
         };
         // Nodes of older releases do not report their fitness. Assume that such a node has a majority if its metadata
         // is complete and it knows the controller's leader.
@@ -45,11 +47,11 @@ impl NodeHealthRank {
             ..pb::NodeFitness::default()
         });
         match fitness {
-            pb::NodeFitness { removed: true, .. } => Self::Outside,
-            pb::NodeFitness { has_majority: true, sick: false, .. } => Self::Fit,
-            pb::NodeFitness { has_majority: true, .. } => Self::Sick,
+            pb::NodeFitness { removed: true, .. } => Self::NotAMember,
+            pb::NodeFitness { has_majority: true, sick: false, .. } => Self::Healthy,
+            pb::NodeFitness { has_majority: true, .. } => Self::Unhealthy,
             pb::NodeFitness { sick: false, .. } => Self::WithoutMajority,
-            pb::NodeFitness { .. } => Self::SickWithoutMajority,
+            pb::NodeFitness { .. } => Self::UnhealthyWithoutMajority,
         }
     }
 }
@@ -67,15 +69,15 @@ impl ClusterClient {
         let mut probes = JoinSet::new();
         let mut started = 0;
         let mut ranks = BTreeSet::new();
-        while ranks.first().is_none_or(|(rank, _)| *rank != NodeHealthRank::Fit) {
+        while ranks.first().is_none_or(|(rank, _)| *rank != NodeHealthRank::Healthy) {
             if let Some(address) = addresses.get(started) {
                 let probe = self.clone().probe(address.clone());
-                let place = started;
-                probes.spawn(async move { (probe.await, place) });
+                let index = started;
+                probes.spawn(async move { (probe.await, index) });
                 started += 1;
             }
-            let patience = if started < addresses.len() { HEAD_START } else { PROBE_MAX };
-            match timeout(patience, probes.join_next()).await {
+            let wait_max = if started < addresses.len() { HEAD_START } else { PROBE_TIMEOUT };
+            match timeout(wait_max, probes.join_next()).await {
                 Ok(Some(finished)) => ranks.extend(finished.ok()),
                 Ok(None) => break,
                 Err(_) => {}
@@ -84,25 +86,25 @@ impl ClusterClient {
         probes.shutdown().await;
         let best = ranks
             .first()
-            .filter(|(rank, _)| *rank != NodeHealthRank::Silent)
-            .map(|(_, place)| *place);
+            .filter(|(rank, _)| *rank != NodeHealthRank::Unresponsive)
+            .map(|(_, index)| *index);
         // Drop the connections to the nodes that were not chosen. Even a hung node may have accepted a connection, and
         // later requests would then prefer that node because it is already connected.
-        for (place, address) in addresses.iter().enumerate().take(started) {
-            if Some(place) != best {
+        for (index, address) in addresses.iter().enumerate().take(started) {
+            if Some(index) != best {
                 self.drop_connection(address);
             }
         }
-        let chosen = best.map(|place| addresses.swap_remove(place));
+        let chosen = best.map(|index| addresses.swap_remove(index));
         self.0.preferred.lock().clone_from(&chosen);
         chosen
     }
 
     async fn probe(self, address: String) -> NodeHealthRank {
         let probed = async { self.node(&address).await?.probe().await };
-        timeout(PROBE_MAX, probed)
+        timeout(PROBE_TIMEOUT, probed)
             .await
-            .map_or(NodeHealthRank::Silent, |response| NodeHealthRank::of(&response))
+            .map_or(NodeHealthRank::Unresponsive, |response| NodeHealthRank::of(&response))
     }
 }
 
@@ -117,7 +119,7 @@ mod tests {
                 pb::MetadataResponse { incomplete, controller_leader, ..Default::default() };
             NodeHealthRank::of(&Ok(metadata))
         };
-        assert_eq!(rank(false, 2), NodeHealthRank::Fit);
+        assert_eq!(rank(false, 2), NodeHealthRank::Healthy);
         assert_eq!(rank(false, 0), NodeHealthRank::WithoutMajority);
         assert_eq!(rank(true, 2), NodeHealthRank::WithoutMajority);
     }

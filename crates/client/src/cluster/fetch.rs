@@ -6,7 +6,7 @@
 use super::ClusterClient;
 use crate::fetch::{self, ResolvedPosition};
 use crate::{
-    Chunk, Chunks, Client, ClientError, Consistency, FetchOptions, Position, Refusal, Selection,
+    Chunk, Chunks, Client, ClientError, Consistency, FetchFilter, FetchOptions, Position, Refusal,
     Target,
 };
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
@@ -17,18 +17,18 @@ use std::time::Duration;
 use tonic::Code;
 
 /// The maximum time for a replica to start its response.
-pub(super) const OPEN_MAX: Duration = Duration::from_secs(5);
-/// The timeout of the liveness probe that is sent to a replica that has not started its response within `OPEN_MAX`.
-const PROBE_MAX: Duration = Duration::from_secs(1);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of the liveness probe that is sent to a replica that has not started its response within `OPEN_TIMEOUT`.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum time spent requesting the latest log end, which only a leader knows. After this time, the client uses
 /// the log end of any one replica instead.
-const NEWEST_MAX: Duration = Duration::from_secs(2);
+const LATEST_OFFSET_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum time to retry an out-of-range read when another replica has already shown that the offset exists.
 const LAG_MAX: Duration = Duration::from_secs(5);
 /// A replica whose stream stayed open for this long counts as healthy, even if it sent no record.
-const STEADY_MIN: Duration = Duration::from_secs(1);
+const HEALTHY_STREAM_AGE_MIN: Duration = Duration::from_secs(1);
 /// The maximum number of retries after an error that may be caused by a replica's stale state.
-const OLD_NEWS_MAX: u32 = 3;
+const STALE_ERROR_RETRIES_MAX: u32 = 3;
 
 /// The chunks of a read that continues on another replica when one is lost.
 /// No offset is returned twice, and none is skipped.
@@ -44,27 +44,27 @@ pub struct ClusterChunks {
     is_near_end: bool,
     /// Whether a replica has confirmed that the next offset to read exists.
     is_located: bool,
-    selection: Selection,
+    selection: FetchFilter,
     /// Whether the read was opened successfully at least once.
     has_begun: bool,
     /// The maximum time to keep retrying without a response.
-    patience: Duration,
+    retry_timeout: Duration,
     chunks: Option<(String, Chunks)>,
     next: Option<Offset>,
     /// Records read so far, counted in whole batches.
     read: u64,
     /// The number of consecutive attempts that returned no chunk.
-    fruitless: u32,
-    /// The time of the first of the attempts that `fruitless` counts.
-    since: Duration,
+    failed_attempts: u32,
+    /// The time of the first of the attempts that `failed_attempts` counts.
+    failing_since: Duration,
     /// The latest object store error that a replica has returned during the current series of failed attempts. If the
     /// read gives up, it reports this error, which is more informative than an error about an unreachable node.
-    of_store: Option<Refusal>,
+    store_error: Option<Refusal>,
     /// The round-robin counter that selects the next follower. Each read has its own, so that it tries every follower.
-    turn: usize,
+    next_follower: usize,
     /// The time at which the current replica began to respond.
-    opened: Duration,
-    chance: Chance,
+    opened_at: Duration,
+    rng: Chance,
 }
 
 impl ClusterChunks {
@@ -72,10 +72,10 @@ impl ClusterChunks {
         cluster: ClusterClient,
         target: &Target,
         options: FetchOptions,
-        patience: Duration,
-        selection: Selection,
+        retry_timeout: Duration,
+        selection: FetchFilter,
     ) -> Result<Self, ClientError> {
-        let mut opened = Self { selection, ..Self::new(cluster, target, options, patience) };
+        let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
         opened.locate().await?;
         opened.ensure_open().await?;
         opened.has_begun = true;
@@ -87,7 +87,7 @@ impl ClusterChunks {
         cluster: ClusterClient,
         target: &Target,
         position: Position,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Offset, ClientError> {
         let options = FetchOptions {
             position,
@@ -96,10 +96,10 @@ impl ClusterChunks {
             follow: false,
             consistency: Consistency::Committed,
         };
-        let mut asked = Self::new(cluster, target, options, patience);
-        match asked.locate().await? {
+        let mut chunks = Self::new(cluster, target, options, retry_timeout);
+        match chunks.locate().await? {
             Some(offset) => Ok(offset),
-            None => Ok(asked.locate_as(position, Consistency::Committed).await?.offset),
+            None => Ok(chunks.locate_as(position, Consistency::Committed).await?.offset),
         }
     }
 
@@ -107,10 +107,10 @@ impl ClusterChunks {
         cluster: ClusterClient,
         target: &Target,
         options: FetchOptions,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Self {
         let since = cluster.now();
-        let turn = cluster.0.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = cluster.0.next_replica.fetch_add(1, Ordering::Relaxed);
         Self {
             cluster,
             target: target.clone(),
@@ -118,18 +118,18 @@ impl ClusterChunks {
             topic_id: 0,
             is_near_end: matches!(options.position, Position::End | Position::BeforeEnd(_)),
             is_located: false,
-            selection: Selection::default(),
+            selection: FetchFilter::default(),
             has_begun: false,
-            patience,
+            retry_timeout,
             chunks: None,
             next: None,
             read: 0,
-            fruitless: 0,
-            since,
-            of_store: None,
-            turn,
-            opened: since,
-            chance: chance_of_machine(),
+            failed_attempts: 0,
+            failing_since: since,
+            store_error: None,
+            next_follower: turn,
+            opened_at: since,
+            rng: chance_of_machine(),
         }
     }
 
@@ -169,7 +169,7 @@ impl ClusterChunks {
     /// Resolves a start position to an offset with a linearizable read, which sees all records acknowledged so far.
     /// Returns `None` if no node can resolve the position in time.
     async fn locate_newest(&mut self, position: Position) -> Option<ResolvedPosition> {
-        let time = NEWEST_MAX.min(self.patience / 2);
+        let time = LATEST_OFFSET_TIMEOUT.min(self.retry_timeout / 2);
         let pauses = self.cluster.0.options.pauses;
         let located = async {
             loop {
@@ -177,17 +177,17 @@ impl ClusterChunks {
                     Ok(located) => return Some(located),
                     Err(error) => error,
                 };
-                let may_pass = error.class() == ErrorClass::Retryable
+                let may_retry = error.class() == ErrorClass::Retryable
                     || error.code() == Some(Code::FailedPrecondition);
-                if !may_pass {
+                if !may_retry {
                     return None;
                 }
-                self.fruitless += 1;
-                tokio::time::sleep(pauses.pause(self.fruitless, self.chance.fraction())).await;
+                self.failed_attempts += 1;
+                tokio::time::sleep(pauses.pause(self.failed_attempts, self.rng.fraction())).await;
             }
         };
         let located = tokio::time::timeout(time, located).await.ok().flatten();
-        self.fruitless = 0;
+        self.failed_attempts = 0;
         located
     }
 
@@ -200,7 +200,7 @@ impl ClusterChunks {
         loop {
             match self.request_offset(position, consistency).await {
                 Ok(located) => {
-                    self.fruitless = 0;
+                    self.failed_attempts = 0;
                     return Ok(located);
                 }
                 Err(error) => self.on_failure(error).await?,
@@ -215,12 +215,12 @@ impl ClusterChunks {
     ) -> Result<ResolvedPosition, ClientError> {
         let mut client = self.replica().await?;
         let address = client.address().to_owned();
-        let asked = fetch::locate(&mut client, &self.target, position, consistency);
-        let answered = match tokio::time::timeout(OPEN_MAX, asked).await {
-            Ok(answered) => answered,
+        let lookup = fetch::locate(&mut client, &self.target, position, consistency);
+        let result = match tokio::time::timeout(OPEN_TIMEOUT, lookup).await {
+            Ok(result) => result,
             Err(_) => Err(self.no_response_error(client, consistency).await),
         };
-        self.record_node_outcome(&address, answered)
+        self.record_node_outcome(&address, result)
     }
 
     /// Builds the error for a replica that has not started its response in time. For a linearizable read, the replica
@@ -229,7 +229,7 @@ impl ClusterChunks {
         let address = client.address().to_owned();
         let probe = fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed);
         if consistency != Consistency::Linearizable
-            || !matches!(tokio::time::timeout(PROBE_MAX, probe).await, Ok(Ok(_)))
+            || !matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
         {
             return unresponsive_node_error(&address);
         }
@@ -247,7 +247,7 @@ impl ClusterChunks {
     /// Returns the next chunk, or `None` at the end of a read that does not follow the log. This method is cancel safe.
     ///
     /// # Errors
-    /// Fails if the read was refused permanently, or no replica responded within the read's `patience`.
+    /// Fails if the read was refused permanently, or no replica responded within the read's `retry_timeout`.
     pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
             self.ensure_open().await?;
@@ -256,7 +256,7 @@ impl ClusterChunks {
             let received = if self.options.follow {
                 chunks.next().await
             } else {
-                let within = tokio::time::timeout(self.patience, chunks.next()).await;
+                let within = tokio::time::timeout(self.retry_timeout, chunks.next()).await;
                 within.unwrap_or_else(|_| Err(unresponsive_node_error("")))
             };
             self.topic_id = chunks.topic_id();
@@ -274,7 +274,7 @@ impl ClusterChunks {
                     self.on_failure(ClientError::Lost { address, source }).await?;
                 }
                 // A stream that stayed open only because the replica was waiting for its object store does not show
-                // that the replica is healthy, so that time must not count towards `STEADY_MIN`.
+                // that the replica is healthy, so that time must not count towards `HEALTHY_STREAM_AGE_MIN`.
                 Err(error) if error.waits_for_store() => {
                     self.chunks = None;
                     self.on_failure(error).await?;
@@ -290,9 +290,9 @@ impl ClusterChunks {
     fn drop_replica(&mut self) -> String {
         let address = self.chunks.take().map(|(address, _)| address).unwrap_or_default();
         self.cluster.drop_connection(&address);
-        if self.cluster.now().saturating_sub(self.opened) >= STEADY_MIN {
+        if self.cluster.now().saturating_sub(self.opened_at) >= HEALTHY_STREAM_AGE_MIN {
             // The stream stayed open for a while, so the replica was healthy and merely had no new records.
-            self.fruitless = 0;
+            self.failed_attempts = 0;
         }
         address
     }
@@ -317,7 +317,7 @@ impl ClusterChunks {
             let batches = batch::batches(&chunk.batches).flatten();
             self.read += batches.map(|(header, _)| u64::from(header.record_count)).sum::<u64>();
         }
-        self.fruitless = 0;
+        self.failed_attempts = 0;
         Ok(Some(chunk))
     }
 
@@ -336,7 +336,7 @@ impl ClusterChunks {
             match self.try_open(options).await {
                 Ok((address, chunks)) => {
                     self.chunks = Some((address, chunks));
-                    self.opened = self.cluster.now();
+                    self.opened_at = self.cluster.now();
                 }
                 Err(error) => self.on_failure(error).await?,
             }
@@ -349,7 +349,7 @@ impl ClusterChunks {
         let address = client.address().to_owned();
         let opening =
             fetch::open(&mut client, &self.target, options, self.topic_id, &self.selection);
-        let opened = match tokio::time::timeout(OPEN_MAX, opening).await {
+        let opened = match tokio::time::timeout(OPEN_TIMEOUT, opening).await {
             Ok(opened) => opened,
             Err(_) => Err(self.no_response_error(client, options.consistency).await),
         };
@@ -360,20 +360,20 @@ impl ClusterChunks {
     /// Chooses a replica to read from, and connects to it. The followers are tried in turn, and then the leader. A read
     /// that starts near the log end goes straight to the leader, which has the newest records.
     async fn replica(&mut self) -> Result<Client, ClientError> {
-        if self.cluster.routes().replicas(&self.target).is_empty() || self.fruitless > 0 {
+        if self.cluster.routes().replicas(&self.target).is_empty() || self.failed_attempts > 0 {
             self.cluster.refresh().await;
         }
         let replicas = self.cluster.routes().replicas(&self.target);
         let leader = self.cluster.routes().leader(&self.target);
         let followers = replicas.len() - usize::from(leader.is_some() && !replicas.is_empty());
         let wants_leader = self.is_near_end && self.next.is_none();
-        let is_leaders_turn = wants_leader || self.fruitless as usize >= followers;
-        match (leader, replicas.get(self.turn % followers.max(1))) {
-            (Some(leader), _) if is_leaders_turn && self.fruitless.is_multiple_of(2) => {
+        let is_leaders_turn = wants_leader || self.failed_attempts as usize >= followers;
+        match (leader, replicas.get(self.next_follower % followers.max(1))) {
+            (Some(leader), _) if is_leaders_turn && self.failed_attempts.is_multiple_of(2) => {
                 self.cluster.node(&leader).await
             }
             (_, Some(follower)) => {
-                self.turn = self.turn.wrapping_add(1);
+                self.next_follower = self.next_follower.wrapping_add(1);
                 self.cluster.node(follower).await
             }
             (_, None) => self.cluster.any().await,
@@ -385,80 +385,82 @@ impl ClusterChunks {
     fn record_node_outcome<T>(
         &self,
         address: &str,
-        answer: Result<T, ClientError>,
+        response: Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        match &answer {
+        match &response {
             Ok(_) | Err(ClientError::Refused(_)) => self.cluster.record_accepted(address),
             Err(ClientError::Lost { .. }) => self.cluster.drop_connection(address),
             Err(_) => {}
         }
-        answer
+        response
     }
 
     /// Sleeps before the next retry, or returns the error if the read must not be retried.
     async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
-        if self.fruitless == 0 {
-            self.since = self.cluster.now();
-            self.of_store = None;
+        if self.failed_attempts == 0 {
+            self.failing_since = self.cluster.now();
+            self.store_error = None;
         }
         if let ClientError::Refused(refusal) = &error
             && error.waits_for_store()
         {
-            self.of_store = Some(refusal.clone());
+            self.store_error = Some(refusal.clone());
         }
-        self.fruitless = self.fruitless.saturating_add(1);
-        let waited = self.cluster.now().saturating_sub(self.since);
+        self.failed_attempts = self.failed_attempts.saturating_add(1);
+        let waited = self.cluster.now().saturating_sub(self.failing_since);
         let has_others = self.cluster.routes().replicas(&self.target).len() > 1;
-        let may_pass = match &error {
+        let may_retry = match &error {
             ClientError::Refused(refusal) => self.is_retriable(refusal, has_others, waited),
             // Retry if there is another replica. With a single replica, only an established read that follows the log
             // waits for the node to come back, and all other reads fail immediately.
             ClientError::Unavailable { .. } | ClientError::Lost { .. } => {
-                has_others || self.is_under_way()
+                has_others || self.is_following()
             }
             error => error.class() == ErrorClass::Retryable,
         };
         if let Some(error) = self.cluster.fatal_error_after(&error, false) {
             return Err(error);
         }
-        if let Some(refusal) = self.of_store.take_if(|_| may_pass && waited >= self.patience) {
+        if let Some(refusal) =
+            self.store_error.take_if(|_| may_retry && waited >= self.retry_timeout)
+        {
             // Reset the counter, so that a caller who retries gets the full timeout again.
-            self.fruitless = 0;
+            self.failed_attempts = 0;
             return Err(ClientError::Refused(refusal));
         }
-        if !may_pass || waited >= self.patience {
+        if !may_retry || waited >= self.retry_timeout {
             return Err(self.with_deletion(error));
         }
         if let ClientError::Refused(Refusal { leader: Some(leader), .. }) = &error {
             self.cluster.record_leader(&self.target, leader);
         }
-        let asked = error.retry_after().unwrap_or_default();
+        let retry_after = error.retry_after().unwrap_or_default();
         let pause = self.cluster.0.options.pauses;
-        let pause = pause.pause(self.fruitless - 1, self.chance.fraction()).max(asked);
-        tokio::time::sleep(pause.min(self.patience.saturating_sub(waited))).await;
+        let pause = pause.pause(self.failed_attempts - 1, self.rng.fraction()).max(retry_after);
+        tokio::time::sleep(pause.min(self.retry_timeout.saturating_sub(waited))).await;
         Ok(())
     }
 
     /// Returns whether this is an open read that follows the log. Such a read continues when a node stops or restarts.
-    fn is_under_way(&self) -> bool {
+    fn is_following(&self) -> bool {
         self.has_begun && self.options.follow
     }
 
     fn is_retriable(&self, refusal: &Refusal, has_others: bool, waited: Duration) -> bool {
-        let may_be_old_news = self.fruitless <= OLD_NEWS_MAX;
+        let may_be_stale = self.failed_attempts <= STALE_ERROR_RETRIES_MAX;
         match refusal.code {
             // Another replica had these records, so the responding replica is lagging behind.
             Code::OutOfRange if self.is_located => waited < LAG_MAX,
             // Retry, because the responding follower may be lagging or new. Only the leader's response is final.
-            Code::OutOfRange => has_others && may_be_old_news,
+            Code::OutOfRange => has_others && may_be_stale,
             // Another replica may be intact.
-            Code::DataLoss => has_others && may_be_old_news,
-            Code::NotFound => (has_others || self.has_begun) && may_be_old_news,
+            Code::DataLoss => has_others && may_be_stale,
+            Code::NotFound => (has_others || self.has_begun) && may_be_stale,
             // The client is over its quota, or the node is busy.
             Code::ResourceExhausted => refusal.retry_after.is_some(),
-            Code::Unavailable => has_others || refusal.retry_after.is_some() || self.is_under_way(),
+            Code::Unavailable => has_others || refusal.retry_after.is_some() || self.is_following(),
             // The replica has moved to another node. The retry looks up its new location.
-            Code::FailedPrecondition => may_be_old_news,
+            Code::FailedPrecondition => may_be_stale,
             _ => refusal.leader.is_some(),
         }
     }

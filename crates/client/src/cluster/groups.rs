@@ -84,27 +84,27 @@ impl ClusterClient {
     /// Sends a request to the coordinator of a group.
     ///
     /// # Errors
-    /// Fails if the request was refused permanently, or no coordinator responded within `patience`.
+    /// Fails if the request was refused permanently, or no coordinator responded within `retry_timeout`.
     pub async fn ask_group<T>(
         &self,
-        patience: Duration,
-        question: impl AsyncFn(&mut Groups) -> Result<T, ClientError>,
+        retry_timeout: Duration,
+        request: impl AsyncFn(&mut Groups) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.ask_any(patience, async |client| question(&mut client.groups()).await).await
+        self.ask_any(retry_timeout, async |client| request(&mut client.groups()).await).await
     }
 
     /// Sends a request to any node, and follows redirects to other nodes.
     ///
     /// # Errors
-    /// Fails if the request was refused permanently, or no node responded within `patience`.
+    /// Fails if the request was refused permanently, or no node responded within `retry_timeout`.
     pub async fn ask_any<T>(
         &self,
-        patience: Duration,
-        question: impl AsyncFn(&Client) -> Result<T, ClientError>,
+        retry_timeout: Duration,
+        request: impl AsyncFn(&Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let question = &question;
-        let asked = |client| async move { question(&client).await };
-        NodeFinder::new(self.clone(), patience).ask(asked).await
+        let request = &request;
+        let attempt = |client| async move { request(&client).await };
+        NodeFinder::new(self.clone(), retry_timeout).request_with_retries(attempt).await
     }
 
     /// Like [`ClusterClient::ask_any`], but for a change that must not be applied twice. The request is retried only
@@ -112,10 +112,10 @@ impl ClusterClient {
     #[doc(hidden)]
     pub async fn change_at_any<T>(
         &self,
-        patience: Duration,
+        retry_timeout: Duration,
         change: impl AsyncFn(&Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut finder = NodeFinder::new(self.clone(), patience);
+        let mut finder = NodeFinder::new(self.clone(), retry_timeout);
         loop {
             let error = match finder.responsive_client().await {
                 Ok(client) => match change(&client).await {
@@ -133,33 +133,33 @@ impl ClusterClient {
 #[derive(Debug, Clone)]
 pub(super) struct NodeFinder {
     cluster: ClusterClient,
-    patience: Duration,
+    retry_timeout: Duration,
     /// The address of the responsible node, if another node has redirected to it.
     address: Option<String>,
     /// The number of failures since the last success.
     failures: u32,
     /// The time of the first failure since the last success.
-    since: Duration,
+    failing_since: Duration,
 }
 
 impl NodeFinder {
-    pub fn new(cluster: ClusterClient, patience: Duration) -> Self {
-        Self { cluster, patience, address: None, failures: 0, since: Duration::ZERO }
+    pub fn new(cluster: ClusterClient, retry_timeout: Duration) -> Self {
+        Self { cluster, retry_timeout, address: None, failures: 0, failing_since: Duration::ZERO }
     }
 
     /// Retries a request until it succeeds.
     ///
     /// # Errors
     /// Fails like [`NodeFinder::on_failure`].
-    pub async fn ask<T, F: Future<Output = Result<T, ClientError>>>(
+    pub async fn request_with_retries<T, F: Future<Output = Result<T, ClientError>>>(
         &mut self,
-        question: impl Fn(Client) -> F,
+        request: impl Fn(Client) -> F,
     ) -> Result<T, ClientError> {
         loop {
-            match async { question(self.client().await?).await }.await {
-                Ok(answer) => {
-                    self.found();
-                    return Ok(answer);
+            match async { request(self.client().await?).await }.await {
+                Ok(response) => {
+                    self.record_success();
+                    return Ok(response);
                 }
                 Err(error) => self.on_failure(error).await?,
             }
@@ -185,7 +185,7 @@ impl NodeFinder {
     }
 
     /// Resets the failure count after the responsible node has responded.
-    pub fn found(&mut self) {
+    pub fn record_success(&mut self) {
         self.failures = 0;
     }
 
@@ -196,10 +196,10 @@ impl NodeFinder {
     pub async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         let now = self.cluster.now();
         if self.failures == 0 {
-            self.since = now;
+            self.failing_since = now;
         }
         let failures = self.failures;
-        let waited = now.saturating_sub(self.since);
+        let waited = now.saturating_sub(self.failing_since);
         self.failures = failures.saturating_add(1);
         if let Some(error) = self.cluster.fatal_error_after(&error, false) {
             return Err(error);
@@ -212,7 +212,7 @@ impl NodeFinder {
             }
             _ => None,
         };
-        if error.class() != ErrorClass::Retryable || waited >= self.patience {
+        if error.class() != ErrorClass::Retryable || waited >= self.retry_timeout {
             return Err(error);
         }
         let is_first_hint = hint.is_some() && failures == 0;
@@ -220,7 +220,7 @@ impl NodeFinder {
         if !is_first_hint {
             let pause = self.cluster.0.options.pauses.pause(failures, 1.0);
             let pause = pause.max(error.retry_after().unwrap_or_default());
-            tokio::time::sleep(pause.min(self.patience.saturating_sub(waited))).await;
+            tokio::time::sleep(pause.min(self.retry_timeout.saturating_sub(waited))).await;
         }
         // Switch nodes only if this node is unavailable, not after errors such as an exceeded quota.
         let is_unavailable = error.code().is_none_or(|code| code == Code::Unavailable);

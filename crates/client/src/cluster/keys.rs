@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The time after which a write without a response is retried. It exceeds the 5 s for which a node may delay a write
 /// while waiting for the key index or for an open transaction.
-const WRITE_MAX: Duration = Duration::from_secs(7);
+const WRITE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(7);
 /// The maximum time that a stale read is retried after a rejection. A stale read must not wait for a majority, so the
 /// limit is just long enough to reach another replica.
 const STALE_RETRY_MAX: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const STALE_RETRY_MAX: Duration = Duration::from_secs(2);
 pub struct TopicKeys {
     cluster: ClusterClient,
     topic: String,
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
 /// The newest record of a key.
@@ -79,9 +79,9 @@ pub enum Written {
 #[derive(Debug, Clone, Copy)]
 struct RetryLimits {
     /// The timeout of a single attempt.
-    attempt_max: Duration,
+    attempt_timeout: Duration,
     /// The maximum time to retry after the first rejection.
-    rejections_max: Duration,
+    rejection_retry_timeout: Duration,
 }
 
 impl Entry {
@@ -103,9 +103,9 @@ impl Entry {
 }
 
 impl ClusterClient {
-    /// Returns a client that reads and writes the keys of a topic. Each call is retried for up to `patience`.
-    pub fn keys(&self, topic: &str, patience: Duration) -> TopicKeys {
-        TopicKeys { cluster: self.clone(), topic: topic.into(), patience }
+    /// Returns a client that reads and writes the keys of a topic. Each call is retried for up to `retry_timeout`.
+    pub fn keys(&self, topic: &str, retry_timeout: Duration) -> TopicKeys {
+        TopicKeys { cluster: self.clone(), topic: topic.into(), retry_timeout }
     }
 }
 
@@ -145,10 +145,13 @@ impl TopicKeys {
             let request = request.clone();
             async move { to.client.keys().get_keys(request).await }
         };
-        let rejections_max = if is_stale { STALE_RETRY_MAX } else { self.patience };
-        let limits = RetryLimits { attempt_max: self.patience, rejections_max };
-        let answer = self.retry(&target, limits, get, &mut false).await?;
-        Ok(answer.keys.into_iter().map(Entry::of).collect())
+        let rejections_max = if is_stale { STALE_RETRY_MAX } else { self.retry_timeout };
+        let limits = RetryLimits {
+            attempt_timeout: self.retry_timeout,
+            rejection_retry_timeout: rejections_max,
+        };
+        let response = self.retry(&target, limits, get, &mut false).await?;
+        Ok(response.keys.into_iter().map(Entry::of).collect())
     }
 
     /// Sets the value of a key.
@@ -185,7 +188,7 @@ impl TopicKeys {
     ) -> Result<Written, ClientError> {
         use pb::put_key_request::Condition::{IfAbsent, IfVersion};
         let target = self.target_of(&key).await?;
-        let writers = &self.cluster.0.key_writers;
+        let writers = &self.cluster.0.idle_key_producers;
         let idle = writers.lock().get_mut(&target).and_then(Vec::pop);
         let (id, sequence) =
             idle.unwrap_or_else(|| ((chance_of_machine().next_u64() >> 1) as i64, 0));
@@ -207,20 +210,27 @@ impl TopicKeys {
             async move { to.client.keys().put_key(request).await }
         };
         let mut is_unknown = false;
-        let limits = RetryLimits { attempt_max: WRITE_MAX, rejections_max: self.patience };
-        let answer = match self.retry(&target, limits, put, &mut is_unknown).await {
+        let limits = RetryLimits {
+            attempt_timeout: WRITE_ATTEMPT_TIMEOUT,
+            rejection_retry_timeout: self.retry_timeout,
+        };
+        let response = match self.retry(&target, limits, put, &mut is_unknown).await {
             Err(error) if is_unknown => return Err(self.unknown(error)),
-            answer => answer?,
+            response => response?,
         };
         // Keep the producer id for later writes only if this write's outcome is certain. An attempt that got no
         // response may still reach the leader, so its sequence number must not be reused for another write.
-        if answer.partition == target.partition && (answer.stored || !is_unknown) {
-            let next = sequence_after(sequence, answer.stored.into());
+        if response.partition == target.partition && (response.stored || !is_unknown) {
+            let next = sequence_after(sequence, response.stored.into());
             writers.lock().entry(target).or_default().push((id, next));
         }
-        let version = Some(answer.version).filter(|version| !version.is_empty());
-        Ok(if answer.stored {
-            Written::Stored { version, partition: answer.partition, offset: Offset(answer.offset) }
+        let version = Some(response.version).filter(|version| !version.is_empty());
+        Ok(if response.stored {
+            Written::Stored {
+                version,
+                partition: response.partition,
+                offset: Offset(response.offset),
+            }
         } else {
             Written::Conflict { current: version }
         })
@@ -236,13 +246,13 @@ impl TopicKeys {
             }
             last => {
                 let source = Some(Box::new(last) as _);
-                ClientError::Deadline { after: self.patience, definite: false, source }
+                ClientError::Deadline { after: self.retry_timeout, definite: false, source }
             }
         }
     }
 
     async fn target_of(&self, key: &[u8]) -> Result<Target, ClientError> {
-        let count = self.cluster.partitions_within(&self.topic, self.patience).await?;
+        let count = self.cluster.partitions_within(&self.topic, self.retry_timeout).await?;
         Ok(self.target_among(count, key))
     }
 
@@ -261,19 +271,19 @@ impl TopicKeys {
         is_unknown: &mut bool,
     ) -> Result<A, ClientError> {
         let cluster = &self.cluster;
-        let mut chance = None;
+        let mut rng = None;
         let since = cluster.now();
-        let left = || self.patience.saturating_sub(cluster.now().saturating_sub(since));
+        let left = || self.retry_timeout.saturating_sub(cluster.now().saturating_sub(since));
         let mut failures = 0;
         let mut first_rejection = None;
         loop {
             let error = match cluster.destination_of(target).await {
                 Ok(to) => {
                     let address = to.client.address().to_owned();
-                    let answer =
-                        tokio::time::timeout(limits.attempt_max.min(left()), call(to)).await;
-                    match answer.unwrap_or_else(|_| Err(unresponsive_node_error(&address))) {
-                        Ok(answer) => return Ok(answer),
+                    let response =
+                        tokio::time::timeout(limits.attempt_timeout.min(left()), call(to)).await;
+                    match response.unwrap_or_else(|_| Err(unresponsive_node_error(&address))) {
+                        Ok(response) => return Ok(response),
                         Err(error) => error,
                     }
                 }
@@ -290,7 +300,7 @@ impl TopicKeys {
             }
             if matches!(error, ClientError::Refused(_)) {
                 let first_rejection = *first_rejection.get_or_insert_with(|| cluster.now());
-                if cluster.now().saturating_sub(first_rejection) >= limits.rejections_max {
+                if cluster.now().saturating_sub(first_rejection) >= limits.rejection_retry_timeout {
                     return Err(error);
                 }
             }
@@ -298,7 +308,7 @@ impl TopicKeys {
                 failures += 1;
                 continue;
             }
-            let fraction = chance.get_or_insert_with(chance_of_machine).fraction();
+            let fraction = rng.get_or_insert_with(chance_of_machine).fraction();
             let pause = cluster.0.options.pauses.pause(failures, fraction);
             let pause = pause.max(error.retry_after().unwrap_or_default());
             if pause >= left() {

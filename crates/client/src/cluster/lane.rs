@@ -1,8 +1,8 @@
 //! The producer's task for one partition. It sends the partition's batches over a stream to the leader, and opens a new
-//! stream to the next leader when that stream ends. [`Window`] tracks the batches' state; this module does the I/O.
+//! stream to the next leader when that stream ends. [`InFlightWindow`] tracks the batches' state; this module does the I/O.
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
-use super::window::Window;
+use super::window::InFlightWindow;
 use super::{AppendDestination, ClusterClient};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
 use bytes::Bytes;
@@ -14,25 +14,25 @@ use tonic::Code;
 
 /// The maximum number of consecutive leader redirects that are followed without a backoff. Any further redirects
 /// suggest that the nodes disagree about who the leader is.
-const HINTS_MAX: u32 = 3;
+const IMMEDIATE_REDIRECTS_MAX: u32 = 3;
 
-type Reply = oneshot::Sender<Result<Delivered, ClientError>>;
+type DeliveryReplySender = oneshot::Sender<Result<Delivered, ClientError>>;
 
 /// A batch that a producer has passed to the task that sends to its partition.
 #[derive(Debug)]
-pub struct Submitted {
+pub struct SubmittedBatch {
     /// The bytes of exactly one encoded record batch.
     pub batch: Bytes,
     /// The number of records in the batch.
     pub records: u32,
     /// The channel on which the batch's outcome is reported.
-    pub reply: Reply,
+    pub reply: DeliveryReplySender,
 }
 
 /// The reason that a stream ended.
 enum ProduceStreamEnd {
     /// The stream ended without an error.
-    Answered,
+    Completed,
     /// The stream broke, could not be opened, or timed out.
     Broken(ClientError),
     /// The deadline of the oldest batch passed.
@@ -40,16 +40,16 @@ enum ProduceStreamEnd {
 }
 
 #[derive(Debug)]
-pub struct Lane {
+pub struct PartitionSender {
     cluster: ClusterClient,
     target: Target,
     options: ProducerOptions,
     /// The callback for batches that are rejected because of a quota. If a callback is set, time spent throttled does
     /// not count towards the batches' deadlines.
     quota_listener: Option<QuotaListener>,
-    incoming: mpsc::Receiver<Submitted>,
-    window: Window<Reply>,
-    chance: Chance,
+    incoming: mpsc::Receiver<SubmittedBatch>,
+    window: InFlightWindow<DeliveryReplySender>,
+    rng: Chance,
     /// Whether the producer has closed its channel, so that no more batches will be submitted.
     is_closed: bool,
     /// Whether a batch has failed with `stop_at_failure` set, so that later batches must not be stored.
@@ -57,20 +57,20 @@ pub struct Lane {
     /// Whether a batch was stored on the current stream although an older batch was refused.
     is_overtaken: bool,
     /// The number of consecutive streams on which nothing was stored.
-    fruitless: u32,
+    failed_streams: u32,
     last_error: Option<String>,
 }
 
-impl Lane {
+impl PartitionSender {
     pub fn new(
         cluster: ClusterClient,
         target: Target,
         options: ProducerOptions,
         quota_listener: Option<QuotaListener>,
-        incoming: mpsc::Receiver<Submitted>,
+        incoming: mpsc::Receiver<SubmittedBatch>,
     ) -> Self {
-        let mut chance = chance_of_machine();
-        let window = Window::new(options.idempotent.then(|| producer_id(&mut chance)));
+        let mut rng = chance_of_machine();
+        let window = InFlightWindow::new(options.idempotent.then(|| producer_id(&mut rng)));
         Self {
             cluster,
             target,
@@ -78,11 +78,11 @@ impl Lane {
             quota_listener,
             incoming,
             window,
-            chance,
+            rng,
             is_closed: false,
             is_stopped: false,
             is_overtaken: false,
-            fruitless: 0,
+            failed_streams: 0,
             last_error: None,
         }
     }
@@ -106,19 +106,19 @@ impl Lane {
             } else {
                 self.before_deadline(self.cluster.clone().only_destination()).await
             };
-            let (asked, end) = match destination {
+            let (node_address, end) = match destination {
                 Some(Ok(destination)) => {
-                    let asked = destination.client.address().to_owned();
+                    let node_address = destination.client.address().to_owned();
                     let end = self.stream(destination).await;
-                    if self.fruitless == 0 || self.window.refusal().is_some() {
-                        self.cluster.record_accepted(&asked);
+                    if self.failed_streams == 0 || self.window.refusal().is_some() {
+                        self.cluster.record_accepted(&node_address);
                     }
-                    (asked, end)
+                    (node_address, end)
                 }
                 Some(Err(error)) => (String::new(), ProduceStreamEnd::Broken(error)),
                 None => (String::new(), ProduceStreamEnd::Expired),
             };
-            let pause = self.handle_stream_end(&asked, end);
+            let pause = self.handle_stream_end(&node_address, end);
             if !self.window.is_empty() {
                 let left = self.time_remaining().unwrap_or_default();
                 tokio::time::sleep(pause.min(left)).await;
@@ -126,10 +126,10 @@ impl Lane {
         }
     }
 
-    fn accept(&mut self, submitted: Submitted) {
-        let Submitted { batch, records, reply } = submitted;
+    fn accept(&mut self, submitted: SubmittedBatch) {
+        let SubmittedBatch { batch, records, reply } = submitted;
         if self.is_stopped {
-            respond(reply, Err(stopped()));
+            respond(reply, Err(earlier_batch_failed_error()));
         } else {
             let deadline = self.cluster.now() + self.options.deadline;
             self.window.push(batch, records, deadline, reply);
@@ -174,7 +174,7 @@ impl Lane {
         address: &str,
     ) -> ProduceStreamEnd {
         let mut sink = Some(sink);
-        let mut heard = self.cluster.now();
+        let mut last_response_at = self.cluster.now();
         loop {
             while let Some(open) = &mut sink
                 && let Some(batch) = self.window.send()
@@ -185,26 +185,26 @@ impl Lane {
                 }
             }
             if self.is_closed && self.window.is_empty() {
-                return ProduceStreamEnd::Answered;
+                return ProduceStreamEnd::Completed;
             }
             let now = self.cluster.now();
             if !self.window.is_waiting() {
-                heard = now;
+                last_response_at = now;
             }
-            let mut patience = self.time_remaining();
+            let mut wait_max = self.time_remaining();
             if self.options.idempotent && self.window.is_waiting() {
-                let quiet = (heard + self.options.answer_max).saturating_sub(now);
-                patience = patience.map(|left| left.min(quiet));
+                let quiet = (last_response_at + self.options.answer_max).saturating_sub(now);
+                wait_max = wait_max.map(|left| left.min(quiet));
             }
             let has_room = sink.is_some() && !self.is_closed;
             let has_room = has_room && self.window.len() < self.options.outstanding_max;
             tokio::select! {
                 biased;
-                answer = acks.next() => {
-                    heard = self.cluster.now();
-                    match answer {
+                response = acks.next() => {
+                    last_response_at = self.cluster.now();
+                    match response {
                         Ok(Some(Answer::Ack(ack))) => {
-                            self.fruitless = 0;
+                            self.failed_streams = 0;
                             self.is_overtaken |= self.window.refusal().is_some();
                             if let Some(reply) = self.window.stored() {
                                 let partition = self.target.partition;
@@ -220,7 +220,7 @@ impl Lane {
                             // resend everything.
                             sink = None;
                         }
-                        Ok(None) => return ProduceStreamEnd::Answered,
+                        Ok(None) => return ProduceStreamEnd::Completed,
                         Err(error) => return ProduceStreamEnd::Broken(error),
                     }
                 }
@@ -228,7 +228,7 @@ impl Lane {
                     Some(submitted) => self.accept(submitted),
                     None => self.is_closed = true,
                 },
-                () = sleep(patience) => {
+                () = sleep(wait_max) => {
                     return if self.time_remaining().is_some_and(|left| left.is_zero()) {
                         ProduceStreamEnd::Expired
                     } else {
@@ -249,10 +249,10 @@ impl Lane {
     }
 
     /// Decides whether to retry or fail the oldest batch after a stream has ended. Returns the backoff.
-    fn handle_stream_end(&mut self, asked: &str, end: ProduceStreamEnd) -> Duration {
-        self.fruitless = self.fruitless.saturating_add(1);
+    fn handle_stream_end(&mut self, node_address: &str, end: ProduceStreamEnd) -> Duration {
+        self.failed_streams = self.failed_streams.saturating_add(1);
         let pause = self.cluster.0.options.pauses;
-        let pause = pause.pause(self.fruitless - 1, self.chance.fraction());
+        let pause = pause.pause(self.failed_streams - 1, self.rng.fraction());
         if self.window.is_empty() {
             return Duration::ZERO;
         }
@@ -261,15 +261,15 @@ impl Lane {
                 let after = self.options.deadline;
                 let definite = !self.window.is_unknown();
                 let source = self.last_error.take().map(Into::into);
-                self.cluster.drop_connection(asked);
+                self.cluster.drop_connection(node_address);
                 self.give_up(ClientError::Deadline { after, definite, source });
                 return Duration::ZERO;
             }
             (Some(refusal), _) => ClientError::Refused(refusal),
             (None, ProduceStreamEnd::Broken(error)) => error,
-            (None, ProduceStreamEnd::Answered) => {
+            (None, ProduceStreamEnd::Completed) => {
                 let source = "the stream closed with requests in flight".into();
-                ClientError::Lost { address: asked.into(), source }
+                ClientError::Lost { address: node_address.into(), source }
             }
         };
         if let Some(error) = self.cluster.fatal_error_after(&error, self.window.is_unknown()) {
@@ -283,14 +283,18 @@ impl Lane {
         self.last_error = Some(duramen_model::with_causes(&error));
         if self.time_remaining().is_some_and(|left| left.is_zero()) {
             // If every attempt fails immediately, no wait ever times out, so the deadline must be checked here too.
-            return self.handle_stream_end(asked, ProduceStreamEnd::Expired);
+            return self.handle_stream_end(node_address, ProduceStreamEnd::Expired);
         }
         match &error {
             ClientError::Refused(Refusal { leader: Some(leader), .. })
-                if leader.address != asked =>
+                if leader.address != node_address =>
             {
                 let is_news = self.cluster.record_leader(&self.target, leader);
-                if is_news && self.fruitless <= HINTS_MAX { Duration::ZERO } else { pause }
+                if is_news && self.failed_streams <= IMMEDIATE_REDIRECTS_MAX {
+                    Duration::ZERO
+                } else {
+                    pause
+                }
             }
             ClientError::Refused(refusal) => {
                 // Forget the cached leader if the node is unavailable, or if it refused the batch while naming itself
@@ -301,7 +305,7 @@ impl Lane {
                 refusal.retry_after.map_or(pause, |after| after.max(pause))
             }
             _ => {
-                self.cluster.drop_connection(asked);
+                self.cluster.drop_connection(node_address);
                 self.cluster.forget_leader(&self.target);
                 pause
             }
@@ -340,26 +344,26 @@ impl Lane {
             }
             error => error,
         });
-        for given_up in self.window.give_up(producer_id(&mut self.chance)) {
+        for given_up in self.window.give_up(producer_id(&mut self.rng)) {
             let source = Some("a batch before it failed".into());
             let behind = ClientError::Deadline { after, definite: !given_up.is_unknown, source };
             respond(given_up.reply, Err(error.take().unwrap_or(behind)));
         }
-        self.fruitless = 0;
+        self.failed_streams = 0;
         if self.options.stop_at_failure {
             self.is_stopped = true;
             while !self.window.is_empty() {
                 for given_up in self.window.give_up(0) {
-                    respond(given_up.reply, Err(stopped()));
+                    respond(given_up.reply, Err(earlier_batch_failed_error()));
                 }
             }
         }
     }
 }
 
-fn respond(reply: Reply, fate: Result<Delivered, ClientError>) {
+fn respond(reply: DeliveryReplySender, outcome: Result<Delivered, ClientError>) {
     // Sending fails if the receipt was dropped, in which case nobody needs the outcome.
-    let _unwanted = reply.send(fate);
+    let _unwanted = reply.send(outcome);
 }
 
 async fn sleep(time: Option<Duration>) {
@@ -370,8 +374,8 @@ async fn sleep(time: Option<Duration>) {
 }
 
 /// Returns a producer id of 63 random bits, which makes a collision unlikely within the lifetime of a cluster.
-fn producer_id(chance: &mut Chance) -> i64 {
-    (chance.next_u64() >> 1) as i64
+fn producer_id(rng: &mut Chance) -> i64 {
+    (rng.next_u64() >> 1) as i64
 }
 
 /// Returns the error for a node that is connected but does not respond.
@@ -379,7 +383,7 @@ fn unresponsive_node_error(address: &str) -> ClientError {
     ClientError::Lost { address: address.into(), source: "the node does not respond".into() }
 }
 
-fn stopped() -> ClientError {
+fn earlier_batch_failed_error() -> ClientError {
     ClientError::Refused(Refusal {
         code: Code::Aborted,
         message: "not sent, because a batch before it failed".into(),
@@ -390,6 +394,6 @@ fn stopped() -> ClientError {
 }
 
 /// Returns the error for a producer whose runtime has shut down.
-pub fn ended() -> ClientError {
+pub fn producer_stopped_error() -> ClientError {
     ClientError::Lost { address: String::new(), source: "the producer has stopped".into() }
 }

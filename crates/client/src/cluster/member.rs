@@ -1,6 +1,6 @@
 //! A consumer group member that keeps its membership when the group's coordinator changes.
 
-use super::fetch::{OPEN_MAX, unresponsive_node_error};
+use super::fetch::{OPEN_TIMEOUT, unresponsive_node_error};
 use super::groups::NodeFinder;
 use super::{ClientError, ClusterClient, Target};
 use crate::wire::pb::duramen::v1 as pb;
@@ -17,7 +17,7 @@ use tonic::Streaming;
 /// commits only occasionally and waits for the response.
 const REQUESTS_WAITING_MAX: usize = 16;
 /// The timeout for leaving a group.
-const LEAVE_MAX: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event that a group member receives from its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,10 +36,10 @@ pub enum GroupEvent {
 #[derive(Debug)]
 pub struct GroupMember {
     finder: NodeFinder,
-    asked: JoinAs,
+    join_request: JoinAs,
     /// The join attempt in progress, if any. It runs as a separate task, so that it survives if the caller's future is
     /// dropped.
-    opening: JoinSet<Result<GroupMemberStream, ClientError>>,
+    join_task: JoinSet<Result<GroupMemberStream, ClientError>>,
     stream: Option<GroupMemberStream>,
 }
 
@@ -52,20 +52,20 @@ struct GroupMemberStream {
 
 impl ClusterClient {
     /// Creates a consumer group member that subscribes to `topics`. The member joins the group on the first call to
-    /// [`GroupMember::next`]. `patience` is the timeout for finding the coordinator, and `client` is the client id that
+    /// [`GroupMember::next`]. `retry_timeout` is the timeout for finding the coordinator, and `client` is the client id that
     /// operators see.
     pub fn member(
         &self,
         group: &str,
         topics: Vec<String>,
         client: &str,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> GroupMember {
         let group = group.into();
         let client = client.into();
-        let asked = JoinAs { group, topics, client, ..JoinAs::default() };
-        let finder = NodeFinder::new(self.clone(), patience);
-        GroupMember { finder, asked, opening: JoinSet::new(), stream: None }
+        let join_request = JoinAs { group, topics, client, ..JoinAs::default() };
+        let finder = NodeFinder::new(self.clone(), retry_timeout);
+        GroupMember { finder, join_request, join_task: JoinSet::new(), stream: None }
     }
 }
 
@@ -78,7 +78,7 @@ impl GroupMember {
         loop {
             let error = match self.receive().await {
                 Ok(Some(event)) => {
-                    self.finder.found();
+                    self.finder.record_success();
                     return Ok(event);
                 }
                 Ok(None) => continue,
@@ -93,10 +93,10 @@ impl GroupMember {
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => {
-                if self.opening.is_empty() {
-                    self.opening.spawn(open(self.finder.clone(), self.asked.clone()));
+                if self.join_task.is_empty() {
+                    self.join_task.spawn(open(self.finder.clone(), self.join_request.clone()));
                 }
-                let opened = self.opening.join_next().await.expect("a join task is running");
+                let opened = self.join_task.join_next().await.expect("a join task is running");
                 none.insert(opened.unwrap_or_else(|error| resume_unwind(error.into_panic()))?)
             }
         };
@@ -108,7 +108,7 @@ impl GroupMember {
         };
         Ok(event.event.map(|event| match event {
             Event::Assigned(assigned) => {
-                self.asked.id = assigned.member_id;
+                self.join_request.id = assigned.member_id;
                 let partitions = assigned.partitions.into_iter().map(|at| {
                     (Target { topic: at.topic, partition: at.partition }, at.offset.map(Offset))
                 });
@@ -124,13 +124,13 @@ impl GroupMember {
 
     /// Commits, for each partition, the offset of the next record to read. The response arrives as an event. Returns
     /// false, and sends nothing, while the member has no coordinator.
-    pub async fn commit(&mut self, positions: Vec<(Target, Offset)>) -> bool {
-        let positions = positions.into_iter().map(|(at, offset)| pb::PartitionPosition {
+    pub async fn commit(&mut self, offsets: Vec<(Target, Offset)>) -> bool {
+        let offsets = offsets.into_iter().map(|(at, offset)| pb::PartitionPosition {
             topic: at.topic,
             partition: at.partition,
             offset: Some(offset.0),
         });
-        self.send(Request::Commit(pb::Positions { positions: positions.collect() })).await
+        self.send(Request::Commit(pb::Positions { positions: offsets.collect() })).await
     }
 
     /// Releases all partitions after [`GroupEvent::Revoked`].
@@ -149,18 +149,18 @@ impl GroupMember {
         drop(requests);
         let ended = async { while let Ok(Some(_)) = events.message().await {} };
         // A timeout can be ignored, because closing the connection also removes the member from the group.
-        let _ = tokio::time::timeout(LEAVE_MAX, ended).await;
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, ended).await;
     }
 }
 
-async fn open(finder: NodeFinder, asked: JoinAs) -> Result<GroupMemberStream, ClientError> {
+async fn open(finder: NodeFinder, join_request: JoinAs) -> Result<GroupMemberStream, ClientError> {
     let client = finder.client().await?;
     let (requests, to_node) = mpsc::channel(REQUESTS_WAITING_MAX);
     // Sending the first request cannot fail, because the channel is empty and its receiver exists.
-    let first = pb::MemberRequest { request: Some(Request::Member(asked)) };
+    let first = pb::MemberRequest { request: Some(Request::Member(join_request)) };
     let _ = requests.try_send(first);
     let address = client.address().to_owned();
-    let joined = tokio::time::timeout(OPEN_MAX, client.groups().join(to_node)).await;
+    let joined = tokio::time::timeout(OPEN_TIMEOUT, client.groups().join(to_node)).await;
     let events = joined.unwrap_or_else(|_| Err(unresponsive_node_error(&address)))?;
     Ok(GroupMemberStream { address, requests, events })
 }

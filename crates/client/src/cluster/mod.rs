@@ -26,12 +26,12 @@ pub use options::{BreakerListener, ClusterOptions};
 pub use producer::{ClusterProducer, Delivered, Partitioning, ProducerOptions, Receipt};
 pub use worker::{Job, JobResult, NotBegun, Worker};
 
-use super::{Admin, Client, ClientError, LeaderHint, Selection, Target, TlsRejection};
+use super::{Admin, Client, ClientError, FetchFilter, LeaderHint, Target, TlsRejection};
 use crate::wire::pb::duramen::v1::DescribeResponse;
 use duramen_guards::Breaker;
 use duramen_model::{Clock, Offset, SystemClock};
 use parking_lot::{Mutex, MutexGuard};
-use routes::Routes;
+use routes::RoutingTable;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -41,9 +41,9 @@ use std::time::Duration;
 /// of the node being looked up.
 const CONNECTIONS_MAX: usize = 1024;
 /// The timeout of a metadata request.
-const METADATA_MAX: Duration = Duration::from_secs(2);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for each node when several are queried and a partial result is acceptable.
-const EACH_NODE_MAX: Duration = Duration::from_secs(5);
+const PER_NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client of a cluster. Clones share the connections and the cached metadata.
 #[derive(Debug, Clone)]
@@ -59,15 +59,15 @@ struct ClusterClientState {
     options: ClusterOptions,
     clock: Arc<dyn Clock>,
     traceparent: Option<String>,
-    routes: Mutex<Routes>,
+    routes: Mutex<RoutingTable>,
     nodes: Mutex<HashMap<String, NodeConnectionState>>,
     /// The round-robin counter for choosing a replica.
-    turn: AtomicUsize,
+    next_replica: AtomicUsize,
     /// The round-robin counter for choosing the node to fetch metadata from.
     refreshes: AtomicUsize,
     /// For each partition, a pool of idle producer ids that writes by key can reuse, each with its next sequence
     /// number.
-    key_writers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
+    idle_key_producers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
 }
 
 impl ClusterClientState {
@@ -86,9 +86,9 @@ impl ClusterClientState {
             traceparent,
             routes: Mutex::default(),
             nodes: Mutex::default(),
-            turn: AtomicUsize::new(0),
+            next_replica: AtomicUsize::new(0),
             refreshes: AtomicUsize::new(0),
-            key_writers: Mutex::default(),
+            idle_key_producers: Mutex::default(),
         }
     }
 }
@@ -98,7 +98,7 @@ struct NodeConnectionState {
     breaker: Breaker,
     client: Option<Client>,
     /// The permanent TLS failure of the last contact with the node, if there was one.
-    turned_away: Option<TlsRejection>,
+    tls_rejection: Option<TlsRejection>,
     /// The time at which the client last dropped its connection to this node.
     lost_at: Option<Duration>,
 }
@@ -171,14 +171,14 @@ impl ClusterClient {
     /// Starts reading whole batches from a partition. Reads go to the followers in round-robin order, if there are any.
     ///
     /// # Errors
-    /// Fails if the read was refused permanently, or no node responded within `patience`.
+    /// Fails if the read was refused permanently, or no node responded within `retry_timeout`.
     pub async fn fetch(
         &self,
         target: &Target,
         options: super::FetchOptions,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<ClusterChunks, ClientError> {
-        self.fetch_selected(target, options, patience, Selection::default()).await
+        self.fetch_selected(target, options, retry_timeout, FetchFilter::default()).await
     }
 
     /// Like [`ClusterClient::fetch`], but `selection` controls which records the nodes send.
@@ -187,10 +187,10 @@ impl ClusterClient {
         &self,
         target: &Target,
         options: super::FetchOptions,
-        patience: Duration,
-        selection: Selection,
+        retry_timeout: Duration,
+        selection: FetchFilter,
     ) -> Result<ClusterChunks, ClientError> {
-        ClusterChunks::open(self.clone(), target, options, patience, selection).await
+        ClusterChunks::open(self.clone(), target, options, retry_timeout, selection).await
     }
 
     /// Like [`ClusterClient::fetch`], but also returns transaction markers and the records of open and aborted
@@ -200,10 +200,10 @@ impl ClusterClient {
         &self,
         target: &Target,
         options: super::FetchOptions,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<ClusterChunks, ClientError> {
-        let all = Selection { is_uncommitted: true, ..Selection::default() };
-        self.fetch_selected(target, options, patience, all).await
+        let all = FetchFilter { is_uncommitted: true, ..FetchFilter::default() };
+        self.fetch_selected(target, options, retry_timeout, all).await
     }
 
     /// Resolves a position to an offset. The result reflects all records that were acknowledged before this call. If no
@@ -215,9 +215,9 @@ impl ClusterClient {
         &self,
         target: &Target,
         position: super::Position,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Offset, ClientError> {
-        ClusterChunks::offset_of(self.clone(), target, position, patience).await
+        ClusterChunks::offset_of(self.clone(), target, position, retry_timeout).await
     }
 
     /// Returns true if this client has never had a response from any node, not even an error. This suggests that the
@@ -254,9 +254,10 @@ impl ClusterClient {
             let is_connected =
                 |address: &String| nodes.get(address).is_some_and(|node| node.client.is_some());
             addresses.sort_by_key(|address| {
-                let turns_away = nodes.get(address).is_some_and(|node| node.turned_away.is_some());
+                let rejects_client =
+                    nodes.get(address).is_some_and(|node| node.tls_rejection.is_some());
                 let lost = nodes.get(address).filter(|node| node.client.is_none());
-                (turns_away, !is_connected(address), lost.and_then(|node| node.lost_at))
+                (rejects_client, !is_connected(address), lost.and_then(|node| node.lost_at))
             });
             let connected = addresses.iter().filter(|address| is_connected(address)).count();
             addresses[..connected].rotate_left(turn % connected.max(1));
@@ -334,7 +335,7 @@ impl ClusterClient {
         let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
         let mut client = self.any_from(turn).await?;
         let address = client.address().to_owned();
-        match tokio::time::timeout(METADATA_MAX, client.metadata(Vec::new())).await {
+        match tokio::time::timeout(METADATA_TIMEOUT, client.metadata(Vec::new())).await {
             Ok(Ok(mut metadata)) => {
                 self.record_accepted(&address);
                 if let [alone] = &mut metadata.nodes[..] {
@@ -343,7 +344,7 @@ impl ClusterClient {
                     alone.rpc_addr = address;
                 }
                 let is_whole = !metadata.incomplete;
-                self.routes().learn(metadata);
+                self.routes().apply_metadata(metadata);
                 Ok(is_whole)
             }
             Ok(Err(error @ ClientError::Refused(_))) => {
@@ -378,7 +379,7 @@ impl ClusterClient {
         address: &str,
         request: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        tokio::time::timeout(EACH_NODE_MAX, request).await.unwrap_or_else(|_| {
+        tokio::time::timeout(PER_NODE_TIMEOUT, request).await.unwrap_or_else(|_| {
             self.drop_connection(address);
             let source = "the node does not respond".into();
             Err(ClientError::Unavailable { address: address.into(), source })
@@ -395,17 +396,17 @@ impl ClusterClient {
     /// Records a permanent TLS failure for the node that `error` names. Other errors are ignored.
     fn record_tls_rejection(&self, error: &ClientError) {
         if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
-            && let Some(turned_away) = error.turned_away()
+            && let Some(tls_rejection) = error.turned_away()
             && let Some(node) = self.nodes().get_mut(address)
         {
-            node.turned_away = Some(turned_away);
+            node.tls_rejection = Some(tls_rejection);
         }
     }
 
     /// Remembers that a node accepted this client.
     fn record_accepted(&self, address: &str) {
         if let Some(node) = self.nodes().get_mut(address) {
-            node.turned_away = None;
+            node.tls_rejection = None;
         }
     }
 
@@ -425,8 +426,8 @@ impl ClusterClient {
     fn fatal_tls_error(&self, is_unknown: bool) -> Option<ClientError> {
         let addresses = self.addresses();
         let nodes = self.nodes();
-        let turned_away = |address: &String| nodes.get(address)?.turned_away.clone();
-        let reasons: Option<Vec<TlsRejection>> = addresses.iter().map(turned_away).collect();
+        let tls_rejection = |address: &String| nodes.get(address)?.tls_rejection.clone();
+        let reasons: Option<Vec<TlsRejection>> = addresses.iter().map(tls_rejection).collect();
         let address = addresses.first()?.clone();
         let source = Box::new(reasons?.swap_remove(0));
         Some(if is_unknown {
@@ -468,7 +469,7 @@ impl ClusterClient {
     async fn connect_next_replica(&self, target: &Target) -> Result<Client, ClientError> {
         let replicas = self.routes().replicas(target);
         let replicas = if replicas.is_empty() { self.addresses() } else { replicas };
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = self.0.next_replica.fetch_add(1, Ordering::Relaxed);
         for step in 0..replicas.len() {
             if let Ok(client) = self.node(&replicas[(turn + step) % replicas.len()]).await {
                 return Ok(client);
@@ -487,7 +488,7 @@ impl ClusterClient {
             let node = nodes.entry(address.into()).or_insert_with(|| NodeConnectionState {
                 breaker: self.breaker(address),
                 client: None,
-                turned_away: None,
+                tls_rejection: None,
                 lost_at: None,
             });
             (node.breaker.clone(), node.client.clone())
@@ -539,15 +540,15 @@ impl ClusterClient {
 
     /// Forgets the leader of a partition.
     fn forget_leader(&self, target: &Target) {
-        self.routes().leaderless(target);
+        self.routes().forget_leader(target);
     }
 
     /// Records the leader of a partition. Returns whether the route changed.
     fn record_leader(&self, target: &Target, leader: &LeaderHint) -> bool {
-        self.routes().follow(target, leader)
+        self.routes().apply_leader_hint(target, leader)
     }
 
-    fn routes(&self) -> MutexGuard<'_, Routes> {
+    fn routes(&self) -> MutexGuard<'_, RoutingTable> {
         self.0.routes.lock()
     }
 

@@ -27,12 +27,12 @@ impl ClusterClient {
     /// is not visible to this client. To learn why, the caller can send a request to the topic's first partition.
     ///
     /// # Errors
-    /// Fails if no node returned complete metadata within `patience`.
+    /// Fails if no node returned complete metadata within `retry_timeout`.
     #[doc(hidden)]
     pub async fn partitions_within(
         &self,
         topic: &str,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Option<u32>, ClientError> {
         if let Some(count) = self.routes().partitions(topic) {
             return Ok(Some(count));
@@ -47,7 +47,7 @@ impl ClusterClient {
                 Err(error) if count.is_none() && error.class() == ErrorClass::Retryable => error,
                 _ => return Ok(count),
             };
-            let left = patience.saturating_sub(self.now().saturating_sub(since));
+            let left = retry_timeout.saturating_sub(self.now().saturating_sub(since));
             if left.is_zero() {
                 return Err(match error {
                     // Report a lost connection as a definite failure, because a metadata request changes nothing.

@@ -1,7 +1,7 @@
 //! Appends to the partitions of a topic. Each batch is stored once and in order, even if leaders change.
 
 use super::ClusterClient;
-use super::lane::{self, Lane, Submitted};
+use super::lane::{self, PartitionSender, SubmittedBatch};
 use super::stamp::sequences;
 use crate::{Ack, ClientError, Refusal, Target};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use tonic::Code;
 
 /// The maximum number of in-flight batches per partition for an idempotent producer. A server can recognise only this
 /// many of a producer's recent batches as duplicates.
-const OUTSTANDING_NUMBERED_MAX: usize = 5;
+const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 
 /// Options for appends.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ impl Default for ProducerOptions {
     fn default() -> Self {
         Self {
             idempotent: true,
-            outstanding_max: OUTSTANDING_NUMBERED_MAX,
+            outstanding_max: IDEMPOTENT_IN_FLIGHT_MAX,
             deadline: Duration::from_secs(30),
             answer_max: Duration::from_secs(5),
             follow_leader: true,
@@ -83,7 +83,9 @@ impl Future for Receipt {
     type Output = Result<Delivered, ClientError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map(|outcome| outcome.unwrap_or_else(|_| Err(lane::ended())))
+        Pin::new(&mut self.0)
+            .poll(cx)
+            .map(|outcome| outcome.unwrap_or_else(|_| Err(lane::producer_stopped_error())))
     }
 }
 
@@ -104,8 +106,8 @@ pub struct ClusterProducer {
     cluster: ClusterClient,
     topic: String,
     options: ProducerOptions,
-    lanes: HashMap<u32, mpsc::Sender<Submitted>>,
-    turn: u32,
+    partition_senders: HashMap<u32, mpsc::Sender<SubmittedBatch>>,
+    next_partition: u32,
     quota_listener: Option<QuotaListener>,
 }
 
@@ -115,8 +117,8 @@ impl ClusterProducer {
             cluster,
             topic: topic.into(),
             options,
-            lanes: HashMap::new(),
-            turn: 0,
+            partition_senders: HashMap::new(),
+            next_partition: 0,
             quota_listener: None,
         }
     }
@@ -167,13 +169,14 @@ impl ClusterProducer {
                 }
             }
             Partitioning::Any => {
-                self.turn = self.turn.wrapping_add(1);
-                self.turn % self.partitions().await
+                self.next_partition = self.next_partition.wrapping_add(1);
+                self.next_partition % self.partitions().await
             }
         };
         // Ignore a failed send. The partition's task exits only when the runtime shuts down, and in that case the
         // receipt reports the error.
-        let _ended = self.lane(partition).send(Submitted { batch, records, reply }).await;
+        let _ended =
+            self.partition_sender(partition).send(SubmittedBatch { batch, records, reply }).await;
         Ok(Receipt(receipt))
     }
 
@@ -183,17 +186,18 @@ impl ClusterProducer {
     }
 
     #[allow(clippy::disallowed_methods, reason = "a client has no supervision tree")]
-    fn lane(&mut self, partition: u32) -> &mpsc::Sender<Submitted> {
-        self.lanes.entry(partition).or_insert_with(|| {
+    fn partition_sender(&mut self, partition: u32) -> &mpsc::Sender<SubmittedBatch> {
+        self.partition_senders.entry(partition).or_insert_with(|| {
             let (sender, incoming) = mpsc::channel(1);
             let mut options = self.options.clone();
             if options.idempotent {
-                options.outstanding_max = options.outstanding_max.min(OUTSTANDING_NUMBERED_MAX);
+                options.outstanding_max = options.outstanding_max.min(IDEMPOTENT_IN_FLIGHT_MAX);
             }
             let target = Target { topic: self.topic.clone(), partition };
             let listener = self.quota_listener.clone();
             tokio::spawn(
-                Lane::new(self.cluster.clone(), target, options, listener, incoming).run(),
+                PartitionSender::new(self.cluster.clone(), target, options, listener, incoming)
+                    .run(),
             );
             sender
         })

@@ -6,25 +6,25 @@ use crate::{LeaderHint, Target};
 use std::collections::{BTreeMap, HashMap};
 
 #[derive(Debug, Clone, Default)]
-pub struct Routes {
+pub struct RoutingTable {
     nodes: BTreeMap<u32, String>,
     /// The human-readable names of the nodes.
     pub names: BTreeMap<u32, String>,
-    topics: HashMap<String, BTreeMap<u32, Route>>,
+    topics: HashMap<String, BTreeMap<u32, PartitionRoute>>,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Route {
+struct PartitionRoute {
     /// The leader's node id, or 0 if it is unknown.
     leader: u32,
     term: u64,
     replicas: Vec<u32>,
 }
 
-impl Routes {
+impl RoutingTable {
     /// Updates the routes from a node's metadata response. A leader is ignored if its term is older than the known one.
     /// An incomplete response never removes nodes or topics, because its sender may be cut off from the cluster.
-    pub fn learn(&mut self, metadata: pb::MetadataResponse) {
+    pub fn apply_metadata(&mut self, metadata: pb::MetadataResponse) {
         if !metadata.incomplete {
             self.nodes.clear();
             self.names.clear();
@@ -43,7 +43,7 @@ impl Routes {
                 } else {
                     (partition.leader, partition.term)
                 };
-                (partition.partition, Route { leader, term, replicas: partition.replicas })
+                (partition.partition, PartitionRoute { leader, term, replicas: partition.replicas })
             });
             self.topics.insert(topic.name, partitions.collect());
         }
@@ -53,7 +53,7 @@ impl Routes {
     }
 
     /// Applies a leader hint from another node. Returns whether the route changed.
-    pub fn follow(&mut self, target: &Target, leader: &LeaderHint) -> bool {
+    pub fn apply_leader_hint(&mut self, target: &Target, leader: &LeaderHint) -> bool {
         let node = self.nodes.entry(leader.node).or_default();
         let moved = *node != leader.address;
         node.clone_from(&leader.address);
@@ -71,7 +71,7 @@ impl Routes {
     }
 
     /// Forgets the leader of a partition.
-    pub fn leaderless(&mut self, target: &Target) {
+    pub fn forget_leader(&mut self, target: &Target) {
         let route = self.topics.get_mut(&target.topic).and_then(|t| t.get_mut(&target.partition));
         if let Some(route) = route {
             route.leader = 0;
@@ -85,7 +85,8 @@ impl Routes {
 
     /// Returns the address of each partition's leader, indexed by partition. An unknown address is empty.
     pub fn leaders(&self, topic: &str) -> Vec<String> {
-        let leader = |route: &Route| self.address(route.leader).cloned().unwrap_or_default();
+        let leader =
+            |route: &PartitionRoute| self.address(route.leader).cloned().unwrap_or_default();
         self.topics.get(topic).map(|t| t.values().map(leader).collect()).unwrap_or_default()
     }
 
@@ -115,7 +116,7 @@ impl Routes {
         self.nodes.values().cloned().collect()
     }
 
-    fn route(&self, target: &Target) -> Option<&Route> {
+    fn route(&self, target: &Target) -> Option<&PartitionRoute> {
         self.topics.get(&target.topic)?.get(&target.partition)
     }
 
@@ -147,19 +148,19 @@ mod tests {
     fn a_hint_is_believed_unless_it_is_older_than_what_is_known() {
         let target = Target::topic("log");
         let hint = |node, term| LeaderHint { node, address: format!("h:{node}"), term };
-        let mut routes = Routes::default();
+        let mut routes = RoutingTable::default();
         assert_eq!((routes.leader(&target), routes.partitions("log")), (None, None));
-        routes.learn(metadata(1, 5));
+        routes.apply_metadata(metadata(1, 5));
         assert_eq!(routes.leader(&target).as_deref(), Some("h:1"));
         assert_eq!(routes.replicas(&target), ["h:2", "h:3", "h:1"]);
-        assert!(routes.follow(&target, &hint(2, 6)));
-        assert!(!routes.follow(&target, &hint(2, 6)), "that is known");
-        assert!(!routes.follow(&target, &hint(3, 4)));
-        routes.learn(metadata(1, 5));
+        assert!(routes.apply_leader_hint(&target, &hint(2, 6)));
+        assert!(!routes.apply_leader_hint(&target, &hint(2, 6)), "that is known");
+        assert!(!routes.apply_leader_hint(&target, &hint(3, 4)));
+        routes.apply_metadata(metadata(1, 5));
         assert_eq!(routes.leader(&target).as_deref(), Some("h:2"), "the answer of a lagging node");
-        routes.leaderless(&target);
+        routes.forget_leader(&target);
         assert_eq!(routes.leader(&target), None);
-        routes.learn(metadata(3, 7));
+        routes.apply_metadata(metadata(3, 7));
         assert_eq!(routes.leader(&target).as_deref(), Some("h:3"));
         assert_eq!(routes.partitions("log"), Some(1));
     }

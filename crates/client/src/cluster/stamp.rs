@@ -5,7 +5,7 @@ use bytes::BytesMut;
 
 const HEADER_BYTES: usize = 61;
 /// The byte position at which the range covered by the CRC starts.
-const COVERED_FROM: usize = 21;
+const CRC_RANGE_START: usize = 21;
 /// The number of bytes at the start of a batch that its length field does not count.
 const LENGTH_BASE_BYTES: usize = 12;
 
@@ -38,7 +38,7 @@ pub fn stamp_producer(batch: &mut BytesMut, id: i64, epoch: i16, sequence: i32) 
     batch[43..51].copy_from_slice(&id.to_be_bytes());
     batch[51..53].copy_from_slice(&epoch.to_be_bytes());
     batch[53..57].copy_from_slice(&sequence.to_be_bytes());
-    let crc = crc32c::crc32c(&batch[COVERED_FROM..]);
+    let crc = crc32c::crc32c(&batch[CRC_RANGE_START..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The queue of a partition's unacknowledged batches. `R` is the channel that reports a batch's outcome.
 #[derive(Debug)]
-pub struct Window<R> {
+pub struct InFlightWindow<R> {
     /// The producer id, if the producer is idempotent.
     producer: Option<i64>,
     next_sequence: i32,
@@ -33,27 +33,27 @@ struct UnackedBatch<R> {
     /// Whether an earlier attempt may have stored the batch.
     is_maybe_stored: bool,
     /// Whether the batch was sent on the current stream and awaits its response.
-    is_open: bool,
+    awaits_response: bool,
     refusal: Option<Refusal>,
     reply: R,
 }
 
 impl<R> UnackedBatch<R> {
     fn is_unknown(&self) -> bool {
-        self.is_maybe_stored || self.is_open
+        self.is_maybe_stored || self.awaits_response
     }
 }
 
 /// A batch that the producer has stopped retrying, and whose failure must be reported to the caller.
 #[derive(Debug, PartialEq, Eq)]
-pub struct GivenUp<R> {
+pub struct AbandonedBatch<R> {
     /// The channel on which the batch's outcome is reported.
     pub reply: R,
     /// Whether the batch may have been stored although it was given up.
     pub is_unknown: bool,
 }
 
-impl<R> Window<R> {
+impl<R> InFlightWindow<R> {
     /// Creates an empty window. Without a producer id, batches get no sequence numbers.
     pub fn new(producer: Option<i64>) -> Self {
         let batches = VecDeque::new();
@@ -83,7 +83,7 @@ impl<R> Window<R> {
             records,
             deadline,
             is_maybe_stored: false,
-            is_open: false,
+            awaits_response: false,
             refusal: None,
             reply,
         });
@@ -101,7 +101,7 @@ impl<R> Window<R> {
     /// as possibly stored.
     pub fn begin(&mut self) {
         for pending in &mut self.batches {
-            pending.is_maybe_stored |= std::mem::take(&mut pending.is_open);
+            pending.is_maybe_stored |= std::mem::take(&mut pending.awaits_response);
             pending.refusal = None;
         }
         self.sent = 0;
@@ -111,7 +111,7 @@ impl<R> Window<R> {
     /// Returns the next batch to send on the current stream, and marks it as sent.
     pub fn send(&mut self) -> Option<Bytes> {
         let pending = self.batches.get_mut(self.sent)?;
-        pending.is_open = true;
+        pending.awaits_response = true;
         self.sent += 1;
         Some(pending.batch.clone())
     }
@@ -130,7 +130,7 @@ impl<R> Window<R> {
         if self.is_waiting()
             && let Some(pending) = self.batches.get_mut(self.refused)
         {
-            pending.is_open = false;
+            pending.awaits_response = false;
             pending.is_maybe_stored |= !refusal.definite;
             pending.refusal = Some(refusal);
             self.refused += 1;
@@ -164,13 +164,13 @@ impl<R> Window<R> {
     /// The remaining batches switch to the new producer id `producer`, because under the old id the server still
     /// expects the abandoned sequence numbers. A batch that may already be stored cannot switch, because the server
     /// would not recognise it as a duplicate under the new id.
-    pub fn give_up(&mut self, producer: i64) -> Vec<GivenUp<R>> {
+    pub fn give_up(&mut self, producer: i64) -> Vec<AbandonedBatch<R>> {
         let mut given_up = Vec::new();
         let mut kept = Vec::new();
         for (position, pending) in self.batches.drain(..).enumerate() {
             if position == 0 || pending.is_unknown() {
                 let is_unknown = pending.is_unknown();
-                given_up.push(GivenUp { reply: pending.reply, is_unknown });
+                given_up.push(AbandonedBatch { reply: pending.reply, is_unknown });
             } else {
                 kept.push(pending);
             }
@@ -200,15 +200,15 @@ mod tests {
         Refusal { code: Code::Unavailable, message, retry_after, definite, leader }
     }
 
-    fn window(batches: u32) -> Window<u32> {
-        let mut window = Window::new(Some(7));
+    fn window(batches: u32) -> InFlightWindow<u32> {
+        let mut window = InFlightWindow::new(Some(7));
         for number in 0..batches {
             window.push(batch(2, &number.to_be_bytes()).freeze(), 2, Duration::ZERO, number);
         }
         window
     }
 
-    fn send_all(window: &mut Window<u32>) -> Vec<(i64, i32)> {
+    fn send_all(window: &mut InFlightWindow<u32>) -> Vec<(i64, i32)> {
         std::iter::from_fn(|| window.send()).map(|batch| stamped(&batch)).collect()
     }
 
@@ -231,7 +231,7 @@ mod tests {
         window.begin();
         send_all(&mut window);
         (0..3).for_each(|_| window.refused(refusal(true)));
-        assert_eq!(window.give_up(8), [GivenUp { reply: 0, is_unknown: false }]);
+        assert_eq!(window.give_up(8), [AbandonedBatch { reply: 0, is_unknown: false }]);
         window.begin();
         assert_eq!(send_all(&mut window), [(8, 0), (8, 2)]);
     }
@@ -243,9 +243,9 @@ mod tests {
         (0..3).for_each(|_| drop(window.send()));
         window.refused(refusal(true));
         window.refused(refusal(true));
-        let unknown = |reply| GivenUp { reply, is_unknown: true };
+        let unknown = |reply| AbandonedBatch { reply, is_unknown: true };
         let given_up = window.give_up(8);
-        assert_eq!(given_up, [GivenUp { reply: 0, is_unknown: false }, unknown(2)]);
+        assert_eq!(given_up, [AbandonedBatch { reply: 0, is_unknown: false }, unknown(2)]);
         window.begin();
         assert_eq!(send_all(&mut window), [(8, 0), (8, 2)], "1 was refused for sure, 3 not sent");
     }
@@ -268,7 +268,7 @@ mod tests {
                 any::<bool>().prop_map(WindowTestStep::Refuse), Just(WindowTestStep::Begin), Just(WindowTestStep::GiveUp),
             ], 1..120),
         ) {
-            let mut window = Window::new(Some(0));
+            let mut window = InFlightWindow::new(Some(0));
             // Maps each batch to the producer id and sequence number under which a server may have stored it. The entry
             // is removed when a refusal proves that the batch was not stored.
             let mut names: std::collections::HashMap<u32, (i64, i32)> = Default::default();

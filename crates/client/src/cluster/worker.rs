@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 
 /// The long-poll time of a dequeue request.
-const WAIT: Duration = Duration::from_secs(10);
+const LONG_POLL_TIME: Duration = Duration::from_secs(10);
 /// The maximum time to search for a reachable node.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a stopping worker waits for the response to its last dequeue request. The worker needs that response to
 /// release any messages that the request has leased.
-const LAST_ANSWER_MAX: Duration = Duration::from_millis(500);
+const FINAL_DEQUEUE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The lower bound on the timeout of a request that settles a message or extends its lease. The timeout is normally a
 /// quarter of the lease duration, which leaves time to try another node before the lease expires.
 const SETTLE_WAIT_MIN: Duration = Duration::from_secs(2);
@@ -166,17 +166,17 @@ impl Worker {
     {
         let Self { source, mut stop } = self;
         let mut working = JoinSet::new();
-        let mut finder = NodeFinder::new(source.cluster.clone(), PATIENCE);
+        let mut finder = NodeFinder::new(source.cluster.clone(), RETRY_TIMEOUT);
         // Check the shutdown signal first, so that no dequeue request is sent after it has fired.
         while poll_fn(|context| Poll::Ready(stop.as_mut().poll(context).is_pending())).await {
             let busy = working.len();
             let concurrency = source.concurrency as usize;
-            let mut asking = pin!(source.lease_next(&mut finder, busy));
+            let mut dequeue = pin!(source.lease_next(&mut finder, busy));
             let messages = tokio::select! {
                 biased;
                 () = &mut stop => {
                     if busy < concurrency
-                        && let Ok(Ok(late)) = tokio::time::timeout(LAST_ANSWER_MAX, asking).await
+                        && let Ok(Ok(late)) = tokio::time::timeout(FINAL_DEQUEUE_TIMEOUT, dequeue).await
                     {
                         for delivered in &late {
                             working.spawn(source.to_leased_message(delivered).release());
@@ -186,10 +186,10 @@ impl Worker {
                 }
                 // The result can be ignored, because `work` has already caught any panic of the handler.
                 _ = working.join_next(), if busy >= concurrency => continue,
-                answer = &mut asking, if busy < concurrency => answer?,
+                response = &mut dequeue, if busy < concurrency => response?,
             };
             for delivered in messages {
-                let held = source.to_leased_message(&delivered);
+                let leased = source.to_leased_message(&delivered);
                 let message = delivered.message.unwrap_or_default();
                 let job = Job {
                     id: delivered.id,
@@ -199,7 +199,7 @@ impl Worker {
                     metadata: message.metadata,
                     traceparent: message.traceparent,
                 };
-                working.spawn(held.work(handler(job), describe));
+                working.spawn(leased.work(handler(job), describe));
             }
         }
         while working.join_next().await.is_some() {}
@@ -229,14 +229,14 @@ impl WorkerQueueSource {
             namespace: self.namespace.clone(),
             queue: self.queue.clone(),
             limit: self.concurrency - working as u32,
-            wait_ms: WAIT.as_millis() as u64,
+            wait_ms: LONG_POLL_TIME.as_millis() as u64,
             lease_ms: self.lease.as_millis() as u64,
         };
         let dequeue = |client: Client| {
             let request = request.clone();
             async move { client.queue().dequeue(request).await }
         };
-        Ok(finder.ask(dequeue).await?.messages)
+        Ok(finder.request_with_retries(dequeue).await?.messages)
     }
 }
 
@@ -315,13 +315,16 @@ impl LeasedMessage {
         let settle = |client: Client| {
             let request = request.clone();
             let address = client.address().to_owned();
-            let answer = async move { client.traced(&self.trace).queue().settle(request).await };
+            let response = async move { client.traced(&self.trace).queue().settle(request).await };
             async move {
                 let late = |_| Err(ClientError::Lost { address, source: "no answer".into() });
-                tokio::time::timeout(wait, answer).await.unwrap_or_else(late)
+                tokio::time::timeout(wait, response).await.unwrap_or_else(late)
             }
         };
-        NodeFinder::new(self.cluster.clone(), self.lease).ask(settle).await.map(drop)
+        NodeFinder::new(self.cluster.clone(), self.lease)
+            .request_with_retries(settle)
+            .await
+            .map(drop)
     }
 }
 

@@ -9,23 +9,23 @@ use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 /// The initial size of a buffer, and the step by which it grows, in bytes.
 const BUFFER_BYTES: usize = 1 << 10;
 /// The number of output bytes that are buffered before they are sent. This is tonic's default.
-const TOGETHER_BYTES: usize = 32 << 10;
+const YIELD_THRESHOLD_BYTES: usize = 32 << 10;
 
 pub(super) fn buffer_settings() -> BufferSettings {
-    BufferSettings::new(BUFFER_BYTES, TOGETHER_BYTES)
+    BufferSettings::new(BUFFER_BYTES, YIELD_THRESHOLD_BYTES)
 }
 
 /// A protobuf codec with small initial buffers.
 #[derive(Debug, Clone)]
-pub struct LeanCodec<T, U>(PhantomData<(T, U)>);
+pub struct SmallBufferCodec<T, U>(PhantomData<(T, U)>);
 
-impl<T, U> Default for LeanCodec<T, U> {
+impl<T, U> Default for SmallBufferCodec<T, U> {
     fn default() -> Self {
         Self(PhantomData)
     }
 }
 
-impl<T: Message + 'static, U: Message + Default + 'static> Codec for LeanCodec<T, U> {
+impl<T: Message + 'static, U: Message + Default + 'static> Codec for SmallBufferCodec<T, U> {
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;

@@ -1,8 +1,8 @@
 //! Opens outgoing connections for clients and nodes, either in plaintext or over TLS. With TLS, the server's identity
 //! is verified.
 
-use super::read_ahead::ReadAhead;
-use super::revocable::Revocable;
+use super::read_ahead::ReadAheadStream;
+use super::revocable::RevocableStream;
 use super::tls_rejection::TlsRejection;
 use crate::ClientError;
 use duramen_guards::tls::{ClientTls, failed_handshake};
@@ -93,14 +93,15 @@ async fn open_channel(
 async fn connect_tls(
     address: &str,
     tls: &ClientTls,
-) -> io::Result<Revocable<TlsStream<ReadAhead>>> {
+) -> io::Result<RevocableStream<TlsStream<ReadAheadStream>>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "invalid host name"))?;
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    let connecting = TlsConnector::from(tls.config()).connect(name.clone(), ReadAhead::new(stream));
+    let connecting =
+        TlsConnector::from(tls.config()).connect(name.clone(), ReadAheadStream::new(stream));
     let stream = connecting.await.map_err(|error| match TlsRejection::found_in(&error) {
         Some(turned_away) => io::Error::new(error.kind(), turned_away),
         None => {
@@ -108,8 +109,9 @@ async fn connect_tls(
         }
     })?;
     let shown = stream.get_ref().1.peer_certificates();
-    tls.check(shown)
-        .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, TlsRejection::Shown(why)))?;
+    tls.check(shown).map_err(|reason| {
+        io::Error::new(io::ErrorKind::PermissionDenied, TlsRejection::Shown(reason))
+    })?;
     let no_more = tls.no_more(name, shown.unwrap_or_default());
-    Ok(Revocable::new(stream, no_more))
+    Ok(RevocableStream::new(stream, no_more))
 }

@@ -20,9 +20,9 @@ const TOPICS_NAMED_MAX: usize = 20;
 /// partitions with the same problem into one line. Also drops the problem that nodes run different versions, because
 /// that does not make a cluster unhealthy.
 pub fn add_notes(status: &mut pb::ClusterStatus) {
-    let troubles = status.troubles.len();
-    status.troubles.retain(|trouble| !trouble.starts_with(MIXED_VERSIONS));
-    status.healthy |= troubles > 0 && status.troubles.is_empty();
+    let problems = status.troubles.len();
+    status.troubles.retain(|description| !description.starts_with(MIXED_VERSIONS));
+    status.healthy |= problems > 0 && status.troubles.is_empty();
     status.troubles = merge_partitions(std::mem::take(&mut status.troubles));
     if status.notes.is_empty() {
         status.notes = mixed_versions(status).into_iter().chain(too_few_nodes(status)).collect();
@@ -32,13 +32,13 @@ pub fn add_notes(status: &mut pb::ClusterStatus) {
 }
 
 /// Merges problems that differ only in the partition, such as `partition orders/0 has no leader`.
-fn merge_partitions(troubles: Vec<String>) -> Vec<String> {
+fn merge_partitions(problems: Vec<String>) -> Vec<String> {
     let mut merged = Vec::new();
     let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for trouble in troubles {
-        match split_partition_problem(&trouble) {
+    for description in problems {
+        match split_partition_problem(&description) {
             Some((name, what)) => partitions.entry(what.into()).or_default().push(name.into()),
-            None => merged.push(trouble),
+            None => merged.push(description),
         }
     }
     for (what, mut names) in partitions {
@@ -119,14 +119,14 @@ mod tests {
 
     #[test]
     fn partitions_with_the_same_trouble_share_a_line() {
-        let mut troubles = vec!["n3 is gone".to_owned(), "partition _audit/0 has no leader".into()];
-        troubles.extend((0..1000).map(|number| format!("partition a/{number} has no leader")));
-        troubles.push("partition b/0 has 2 of 3 replicas".into());
+        let mut problems = vec!["n3 is gone".to_owned(), "partition _audit/0 has no leader".into()];
+        problems.extend((0..1000).map(|number| format!("partition a/{number} has no leader")));
+        problems.push("partition b/0 has 2 of 3 replicas".into());
         let expected = [
             "n3 is gone",
             "partition b/0 has 2 of 3 replicas",
             "partition a/0 has no leader; the same is true of 1000 more (a/1, a/2, a/3, a/4, a/5, ...)",
         ];
-        assert_eq!(merge_partitions(troubles), expected);
+        assert_eq!(merge_partitions(problems), expected);
     }
 }

@@ -18,7 +18,7 @@ pub struct PluginConnection(PluginClient<Channel>);
 
 /// A plugin's decision about the records of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PluginDecision {
     /// Store the records unchanged.
     Accepted,
     /// The plugin replaced the records with these. Their count and timestamps match those of the original records.
@@ -43,8 +43,8 @@ impl PluginConnection {
     /// # Errors
     /// Fails if the plugin cannot be reached, or returns an error.
     pub async fn call(mut self, arguments: Vec<String>) -> Result<String, String> {
-        let answer = self.0.r#do(pb::DoRequest { arguments }).await;
-        Ok(answer.map_err(|status| failure("Do", &status))?.into_inner().text)
+        let response = self.0.r#do(pb::DoRequest { arguments }).await;
+        Ok(response.map_err(|status| failure("Do", &status))?.into_inner().text)
     }
 
     /// Fetches the plugin's documentation with its `Docs` RPC.
@@ -52,8 +52,8 @@ impl PluginConnection {
     /// # Errors
     /// Fails like [`PluginConnection::call`].
     pub async fn docs(mut self) -> Result<String, String> {
-        let answer = self.0.docs(pb::DocsRequest {}).await;
-        Ok(answer.map_err(|status| failure("Docs", &status))?.into_inner().text)
+        let response = self.0.docs(pb::DocsRequest {}).await;
+        Ok(response.map_err(|status| failure("Docs", &status))?.into_inner().text)
     }
 
     /// Passes records to the plugin's `Transform` RPC, which accepts, changes or rejects them.
@@ -65,19 +65,19 @@ impl PluginConnection {
         topic: &str,
         partition: u32,
         given: &[Record],
-    ) -> Result<Verdict, String> {
+    ) -> Result<PluginDecision, String> {
         let records = given.iter().cloned().map(to_plugin).collect();
         let request = pb::TransformRequest { topic: topic.into(), partition, records };
-        let answer = self.0.transform(request).await;
+        let response = self.0.transform(request).await;
         let pb::TransformResponse { rejection, records } =
-            answer.map_err(|status| failure("Transform", &status))?.into_inner();
+            response.map_err(|status| failure("Transform", &status))?.into_inner();
         match (rejection, records.len()) {
-            (Some(reason), _) => Ok(Verdict::Rejected(shortened(&reason))),
-            (None, 0) => Ok(Verdict::Accepted),
+            (Some(reason), _) => Ok(PluginDecision::Rejected(shortened(&reason))),
+            (None, 0) => Ok(PluginDecision::Accepted),
             (None, count) if count == given.len() => {
                 let pairs = records.into_iter().zip(given);
                 let changed = pairs.map(|(changed, original)| from_plugin(changed, original));
-                Ok(Verdict::Changed(changed.collect()))
+                Ok(PluginDecision::Changed(changed.collect()))
             }
             (None, count) => Err(format!("it returned {count} records for {}", given.len())),
         }

@@ -10,21 +10,21 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// The maximum number of bytes to read ahead: two TLS records of the largest size.
-const AHEAD: usize = 32 << 10;
+const READ_AHEAD_BYTES: usize = 32 << 10;
 
 /// A socket that reads more at a time than TLS asks for.
 #[derive(Debug)]
-pub struct ReadAhead {
+pub struct ReadAheadStream {
     tcp: TcpStream,
     ahead: BytesMut,
     /// Whether the last read filled its buffer, in which case more data is likely to be waiting.
-    is_more: bool,
+    expects_more_data: bool,
 }
 
-impl ReadAhead {
+impl ReadAheadStream {
     /// Wraps a socket.
     pub fn new(tcp: TcpStream) -> Self {
-        Self { tcp, ahead: BytesMut::new(), is_more: false }
+        Self { tcp, ahead: BytesMut::new(), expects_more_data: false }
     }
 
     /// The socket.
@@ -33,22 +33,22 @@ impl ReadAhead {
     }
 }
 
-impl AsyncRead for ReadAhead {
+impl AsyncRead for ReadAheadStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
-        let Self { tcp, ahead, is_more } = self.get_mut();
+        let Self { tcp, ahead, expects_more_data: is_more } = self.get_mut();
         if ahead.is_empty() && !*is_more {
             ready!(Pin::new(tcp).poll_read(cx, buffer))?;
             *is_more = buffer.remaining() == 0;
             return Poll::Ready(Ok(()));
         }
         if ahead.is_empty() {
-            ahead.reserve(AHEAD);
+            ahead.reserve(READ_AHEAD_BYTES);
             let read = pin!(tcp.read_buf(ahead)).poll(cx);
-            *is_more = matches!(read, Poll::Ready(Ok(AHEAD..)));
+            *is_more = matches!(read, Poll::Ready(Ok(READ_AHEAD_BYTES..)));
             if ahead.is_empty() {
                 *ahead = BytesMut::new();
             }
@@ -64,7 +64,7 @@ impl AsyncRead for ReadAhead {
     }
 }
 
-impl AsyncWrite for ReadAhead {
+impl AsyncWrite for ReadAheadStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -107,10 +107,10 @@ mod tests {
     #[tokio::test]
     #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn what_is_read_is_what_was_sent_however_much_is_taken_at_a_time() {
-        for count in [0, 1, 4095, 4096, 4097, AHEAD, 300_000] {
+        for count in [0, 1, 4095, 4096, 4097, READ_AHEAD_BYTES, 300_000] {
             for room in [1, 100, 4096, 100_000] {
                 // Reading one byte at a time is too slow for the larger sizes.
-                if room == 1 && count > AHEAD {
+                if room == 1 && count > READ_AHEAD_BYTES {
                     continue;
                 }
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -119,7 +119,7 @@ mod tests {
                 let sending = tokio::spawn(async move {
                     sender.write_all(&bytes(count)).await.unwrap();
                 });
-                let mut reader = ReadAhead::new(receiver);
+                let mut reader = ReadAheadStream::new(receiver);
                 let mut read = Vec::new();
                 let mut piece = vec![0; room];
                 loop {
@@ -141,7 +141,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (receiver, _) = listener.accept().await.unwrap();
-        let mut reader = ReadAhead::new(receiver);
+        let mut reader = ReadAheadStream::new(receiver);
         let mut piece = vec![0; 4096];
         for _ in 0..3 {
             sender.write_all(b"a small message").await.unwrap();
@@ -150,9 +150,9 @@ mod tests {
             assert_eq!(reader.ahead.capacity(), 0);
         }
         // As a control, check that a larger message is read ahead.
-        sender.write_all(&bytes(AHEAD)).await.unwrap();
+        sender.write_all(&bytes(READ_AHEAD_BYTES)).await.unwrap();
         let mut held = 0;
-        for _ in 0..AHEAD / 4096 {
+        for _ in 0..READ_AHEAD_BYTES / 4096 {
             reader.read_exact(&mut piece).await.unwrap();
             held = held.max(reader.ahead.capacity());
         }

@@ -9,36 +9,36 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream that fails all reads and writes once its peer is no longer trusted.
-pub struct Revocable<S> {
+pub struct RevocableStream<S> {
     stream: S,
-    no_more: Pin<Box<dyn Future<Output = String> + Send>>,
-    why: Option<String>,
+    revocation: Pin<Box<dyn Future<Output = String> + Send>>,
+    revocation_reason: Option<String>,
 }
 
-impl<S> Revocable<S> {
-    /// Wraps `stream`. When the future `no_more` resolves, all further reads and writes fail with the reason that it
+impl<S> RevocableStream<S> {
+    /// Wraps `stream`. When the future `revocation` resolves, all further reads and writes fail with the reason that it
     /// returns.
-    pub fn new(stream: S, no_more: impl Future<Output = String> + Send + 'static) -> Self {
-        Self { stream, no_more: Box::pin(no_more), why: None }
+    pub fn new(stream: S, revocation: impl Future<Output = String> + Send + 'static) -> Self {
+        Self { stream, revocation: Box::pin(revocation), revocation_reason: None }
     }
 
     fn check_not_revoked(&mut self, cx: &mut Context<'_>) -> Result<()> {
-        if self.why.is_none()
-            && let Poll::Ready(why) = self.no_more.as_mut().poll(cx)
+        if self.revocation_reason.is_none()
+            && let Poll::Ready(reason) = self.revocation.as_mut().poll(cx)
         {
-            self.why = Some(why);
+            self.revocation_reason = Some(reason);
         }
-        match &self.why {
-            Some(why) => {
-                let why = TlsRejection::Shown(why.clone());
-                Err(Error::new(ErrorKind::PermissionDenied, why))
+        match &self.revocation_reason {
+            Some(reason) => {
+                let reason = TlsRejection::Shown(reason.clone());
+                Err(Error::new(ErrorKind::PermissionDenied, reason))
             }
             None => Ok(()),
         }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for RevocableStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -49,7 +49,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -91,7 +91,7 @@ mod tests {
     async fn after_revocation_reads_and_writes_fail_including_pending_ones() {
         let (here, mut there) = duplex(64);
         let (say, said) = oneshot::channel::<String>();
-        let mut revocable = Revocable::new(here, async { said.await.unwrap() });
+        let mut revocable = RevocableStream::new(here, async { said.await.unwrap() });
         revocable.write_all(b"before").await.unwrap();
         let mut read = [0; 6];
         there.read_exact(&mut read).await.unwrap();
@@ -104,8 +104,8 @@ mod tests {
             say.send("its certificate is revoked".into()).unwrap();
         };
         let (waited, ()) = tokio::join!(revocable.read_u8(), saying);
-        let why = waited.unwrap_err();
-        assert_eq!(why.to_string(), "TLS: its certificate is revoked");
+        let reason = waited.unwrap_err();
+        assert_eq!(reason.to_string(), "TLS: its certificate is revoked");
         there.write_all(b"x").await.unwrap();
         assert_eq!(revocable.read_u8().await.unwrap_err().kind(), ErrorKind::PermissionDenied);
         let written = revocable.write_all(b"after").await;

@@ -34,7 +34,7 @@ impl TlsRejection {
 
     /// Returns whether the node rejected this client, as opposed to the client rejecting the node.
     pub fn is_the_nodes_word(&self) -> bool {
-        matches!(self, Self::Shown(why) if is_told_by_other(why))
+        matches!(self, Self::Shown(reason) if is_told_by_other(reason))
     }
 
     /// Rewrites a read error so that its text names the TLS failure, because the HTTP/2 layer keeps only an error's
@@ -148,8 +148,8 @@ mod tests {
         for alert in [Alert::UnknownCA, Alert::AccessDenied, Alert::CertificateRevoked] {
             assert!(TlsRejection::by(&E::AlertReceived(alert)).unwrap().is_the_nodes_word());
         }
-        for why in [C::UnknownIssuer, C::NotValidForName, C::Expired, C::Revoked] {
-            assert!(!TlsRejection::by(&E::InvalidCertificate(why)).unwrap().is_the_nodes_word());
+        for reason in [C::UnknownIssuer, C::NotValidForName, C::Expired, C::Revoked] {
+            assert!(!TlsRejection::by(&E::InvalidCertificate(reason)).unwrap().is_the_nodes_word());
         }
         assert!(!TlsRejection::NeedsTls.is_the_nodes_word());
     }

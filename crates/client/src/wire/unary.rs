@@ -132,9 +132,9 @@ type MethodFuture<'a, M> = Pin<Box<dyn Future<Output = Result<Response<M>, Statu
 type HandlerFuture = BoxFuture<Response<OutgoingMessage>, Status>;
 
 /// A type-erased handler for one gRPC method, which takes the undecoded bytes of a request.
-pub struct Handler(Box<dyn Fn(Request<Bytes>) -> HandlerFuture + Send>);
+pub struct UnaryMethodHandler(Box<dyn Fn(Request<Bytes>) -> HandlerFuture + Send>);
 
-impl Handler {
+impl UnaryMethodHandler {
     /// Creates a handler that decodes each request and calls `method` on `service` with it.
     pub fn new<S, In, Out>(
         service: Arc<S>,
@@ -156,7 +156,7 @@ impl Handler {
     }
 }
 
-impl UnaryService<Bytes> for Handler {
+impl UnaryService<Bytes> for UnaryMethodHandler {
     type Response = OutgoingMessage;
     type Future = HandlerFuture;
 
@@ -175,7 +175,7 @@ pub struct ServerOptions {
 
 /// Reads a request, passes it to `handler`, and returns the response.
 pub fn serve<B>(
-    handler: Handler,
+    handler: UnaryMethodHandler,
     options: ServerOptions,
     request: http::Request<B>,
 ) -> BoxFuture<http::Response<tonic::body::Body>, Infallible>
@@ -191,7 +191,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use crate::wire::codec::LeanCodec;
+    use crate::wire::codec::SmallBufferCodec;
     use crate::wire::pb::duramen::plugin::v1::plugin_client::PluginClient;
     use crate::wire::pb::duramen::plugin::v1::plugin_server::{Plugin, PluginServer};
     use crate::wire::pb::duramen::plugin::v1::{
@@ -232,7 +232,7 @@ mod tests {
     async fn call_typed(message: impl Message + 'static) -> Result<Response<DoResponse>, Status> {
         let path = PathAndQuery::from_static("/duramen.plugin.v1.Plugin/Do");
         let mut grpc = tonic::client::Grpc::new(PluginServer::new(UnaryEchoService));
-        grpc.unary(Request::new(message), path, LeanCodec::default()).await
+        grpc.unary(Request::new(message), path, SmallBufferCodec::default()).await
     }
 
     #[tokio::test]

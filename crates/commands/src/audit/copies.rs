@@ -2,7 +2,7 @@
 //!
 //! Each line contains the hash of the line before it, so the lines of one node must form a hash chain without gaps.
 
-use super::CUT_OFF;
+use super::TRUNCATION_CAUSE;
 use crate::support::names::NodeNameMap;
 use crate::{ClusterAddress, Failure, FailureClass};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
@@ -15,12 +15,12 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// The maximum time to retry while no node is reachable.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of nodes whose audit lines are verified. If the cluster has had more nodes over its lifetime, the
 /// lines of the additional nodes are reported as inconsistencies.
 const NODES_MAX: usize = 10_000;
 /// The maximum number of inconsistencies that are reported in full.
-const FAULTS_MAX: usize = 20;
+const PROBLEMS_MAX: usize = 20;
 
 /// The audit lines read from the topic, grouped by the node that wrote them.
 #[derive(Debug, Default)]
@@ -28,14 +28,14 @@ pub(super) struct AuditLogCopies {
     nodes: BTreeMap<String, NodeAuditChain>,
     /// The hash chains of the clusters from which this one was restored. They are kept apart, because the nodes of
     /// those clusters had the same ids as the current nodes, but different audit logs.
-    earlier: Vec<(String, NodeAuditChain)>,
+    chains_before_restore: Vec<(String, NodeAuditChain)>,
     /// The names of the current cluster's nodes.
     names: NodeNameMap,
     /// The cluster's restore count as of the batch that was read last. It is derived from the batch's Raft term rather
     /// than from the audit lines, because a node that copies its lines cannot forge the term.
     restores: u64,
-    faults: Vec<(AuditLineAuthor, String)>,
-    more_faults: u64,
+    problems: Vec<(AuditLineAuthor, String)>,
+    omitted_problems: u64,
 }
 
 /// The node that wrote a line.
@@ -52,31 +52,31 @@ pub(super) struct AuditLineAuthor {
 struct NodeAuditChain {
     first: u64,
     /// The hash fingerprints of consecutive audit lines, starting with line number `first`.
-    marks: Vec<u64>,
+    fingerprints: Vec<u64>,
     last_hash: String,
 }
 
 impl NodeAuditChain {
     fn last(&self) -> u64 {
-        self.first + self.marks.len() as u64 - 1
+        self.first + self.fingerprints.len() as u64 - 1
     }
 
     /// Forgets line `number` and all later lines.
     fn truncate_from(&mut self, number: u64) {
         let kept = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
-        self.marks.truncate(kept);
+        self.fingerprints.truncate(kept);
         self.first = self.first.min(number);
     }
 
     fn fingerprint_at(&self, number: u64) -> Option<u64> {
         let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
-        self.marks.get(at).copied()
+        self.fingerprints.get(at).copied()
     }
 }
 
 /// Returns a short fingerprint of a hash, which is enough to distinguish two lines.
 pub(super) fn hash_fingerprint(hash: &str) -> u64 {
-    hash.bytes().take(10).fold(0, |mark, byte| mark << 6 ^ u64::from(byte))
+    hash.bytes().take(10).fold(0, |fingerprint, byte| fingerprint << 6 ^ u64::from(byte))
 }
 
 impl AuditLogCopies {
@@ -100,7 +100,7 @@ impl AuditLogCopies {
             consistency: Consistency::Linearizable,
         };
         let target = Target { topic: AUDIT_TOPIC.into(), partition: 0 };
-        let mut chunks = cluster.fetch(&target, options, PATIENCE).await?;
+        let mut chunks = cluster.fetch(&target, options, RETRY_TIMEOUT).await?;
         while let Some(chunk) = chunks.next().await? {
             self.process_chunk(&chunk, &mut each)?;
         }
@@ -140,7 +140,7 @@ impl AuditLogCopies {
         let restores = u64::from(term) / TERM_STEP;
         if restores > self.restores {
             self.restores = restores;
-            self.earlier.extend(std::mem::take(&mut self.nodes));
+            self.chains_before_restore.extend(std::mem::take(&mut self.nodes));
         }
     }
 
@@ -150,8 +150,8 @@ impl AuditLogCopies {
         let mut chain = None;
         let entry = match verify_line(&mut chain, line) {
             Ok(entry) => entry,
-            Err(fault) => {
-                self.record_problem(node, format!("offset {offset}: {fault}"));
+            Err(problem) => {
+                self.record_problem(node, format!("offset {offset}: {problem}"));
                 return None;
             }
         };
@@ -165,7 +165,7 @@ impl AuditLogCopies {
         }
         let known = self.nodes.entry(node.to_owned()).or_default();
         let number = entry.number;
-        if known.marks.is_empty() {
+        if known.fingerprints.is_empty() {
             known.first = number;
         } else if known.fingerprint_at(number) == Some(hash_fingerprint(&hash)) {
             return None;
@@ -196,17 +196,17 @@ impl AuditLogCopies {
             );
         }
         let known = self.nodes.entry(node.to_owned()).or_default();
-        known.marks.push(hash_fingerprint(&hash));
+        known.fingerprints.push(hash_fingerprint(&hash));
         known.last_hash = hash;
         Some(entry)
     }
 
     fn record_problem(&mut self, node: &str, what: String) {
-        if self.faults.len() < FAULTS_MAX {
-            self.faults
+        if self.problems.len() < PROBLEMS_MAX {
+            self.problems
                 .push((AuditLineAuthor { label: node.into(), restores: self.restores }, what));
         } else {
-            self.more_faults += 1;
+            self.omitted_problems += 1;
         }
     }
 
@@ -216,7 +216,7 @@ impl AuditLogCopies {
         if writer.restores != self.restores {
             return None;
         }
-        let number = NodeNameMap::number_in(&writer.label)?;
+        let number = NodeNameMap::parse_node_id(&writer.label)?;
         self.names.get(number)
     }
 
@@ -226,7 +226,7 @@ impl AuditLogCopies {
     }
 
     fn display_label(&self, label: &str, is_current: bool) -> String {
-        let shown = match NodeNameMap::number_in(label) {
+        let shown = match NodeNameMap::parse_node_id(label) {
             Some(number) if is_current => self.names.full(number),
             Some(number) => format!("node {number} before a restore"),
             None => label.into(),
@@ -237,7 +237,7 @@ impl AuditLogCopies {
     /// Returns the hash chains of all nodes, starting with those from before a restore. Each item has the node's
     /// display name, a flag that is true if the node belongs to the current cluster, and the chain.
     fn chains(&self) -> impl Iterator<Item = (String, bool, &NodeAuditChain)> {
-        let earlier = self.earlier.iter().map(|(node, lines)| (node, false, lines));
+        let earlier = self.chains_before_restore.iter().map(|(node, lines)| (node, false, lines));
         let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
         let all = earlier.chain(current);
         all.map(|(node, is_current, lines)| {
@@ -250,13 +250,13 @@ impl AuditLogCopies {
     /// # Errors
     /// Fails if a line is missing, damaged or out of order.
     pub fn report(&self) -> Result<String, Failure> {
-        if !self.faults.is_empty() {
-            let more = match self.more_faults {
+        if !self.problems.is_empty() {
+            let more = match self.omitted_problems {
                 0 => String::new(),
                 more => format!("; and {more} more"),
             };
             let each =
-                self.faults.iter().map(|(by, what)| format!("{}: {what}", self.display_name(by)));
+                self.problems.iter().map(|(by, what)| format!("{}: {what}", self.display_name(by)));
             let faults = format!("{}{more}", each.collect::<Vec<_>>().join("; "));
             return Err(Failure::new(
                 FailureClass::Io,
@@ -267,7 +267,7 @@ impl AuditLogCopies {
         }
         let mut text = String::new();
         for (node, _, lines) in self.chains() {
-            let count = lines.marks.len();
+            let count = lines.fingerprints.len();
             let first = lines.first;
             let last = lines.last();
             // Writing to a `String` cannot fail.
@@ -290,8 +290,9 @@ impl AuditLogCopies {
     /// past the last local line.
     pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
         let of = |lines: &NodeAuditChain| {
-            own.iter().filter(|(number, mark)| lines.fingerprint_at(*number) == Some(*mark)).count()
-                as u64
+            own.iter()
+                .filter(|(number, fingerprint)| lines.fingerprint_at(*number) == Some(*fingerprint))
+                .count() as u64
         };
         let nodes = self.chains().filter_map(|(node, is_current, lines)| {
             Some((of(lines), node, lines)).filter(|(same, ..)| is_current || *same > 0)
@@ -299,8 +300,8 @@ impl AuditLogCopies {
         let Some((same, node, lines)) = nodes.max_by_key(|(same, ..)| *same) else {
             return Err(Failure::new(FailureClass::Io, "nothing was copied yet"));
         };
-        let changed = own.iter().find(|(number, mark)| {
-            lines.fingerprint_at(*number).is_some_and(|copied| copied != *mark)
+        let changed = own.iter().find(|(number, fingerprint)| {
+            lines.fingerprint_at(*number).is_some_and(|copied| copied != *fingerprint)
         });
         let end = own.last().map_or(0, |(number, _)| *number);
         match changed {
@@ -316,7 +317,7 @@ impl AuditLogCopies {
                 let last = lines.last();
                 let error =
                     format!("the log ends with line {end}, but {node} copied lines up to {last}");
-                Err(Failure::new(FailureClass::Io, error).cause(CUT_OFF))
+                Err(Failure::new(FailureClass::Io, error).cause(TRUNCATION_CAUSE))
             }
             None => Ok((node, same)),
         }

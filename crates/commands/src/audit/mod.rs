@@ -18,16 +18,17 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 
 /// The cause to report if a node's local audit log lacks lines that the node has already copied to the topic `_audit`.
-const CUT_OFF: &str = "lines were removed at the end, or the log was restored from an older copy";
+const TRUNCATION_CAUSE: &str =
+    "lines were removed at the end, or the log was restored from an older copy";
 
 /// The name of a file that every node's data directory contains, used to recognise such a directory.
-const OF_EVERY_NODE: &str = "VERSION";
+const DATA_DIR_MARKER_FILE: &str = "VERSION";
 
 /// Arguments of `duramen audit`.
 #[derive(Debug, Args)]
 pub struct AuditArgs {
     #[command(subcommand)]
-    act: AuditCommand,
+    command: AuditCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -44,7 +45,7 @@ enum AuditCommand {
         #[arg(long)]
         cluster: bool,
         #[command(flatten)]
-        place: AuditDirArgs,
+        dir_args: AuditDirArgs,
         #[command(flatten)]
         address: ClusterAddress,
     },
@@ -60,7 +61,7 @@ enum AuditCommand {
         #[arg(long)]
         cluster: bool,
         #[command(flatten)]
-        place: AuditDirArgs,
+        dir_args: AuditDirArgs,
         #[command(flatten)]
         address: ClusterAddress,
     },
@@ -69,15 +70,15 @@ enum AuditCommand {
 #[derive(Debug, Args)]
 struct AuditDirArgs {
     #[command(flatten)]
-    of: NodeDirectory,
+    node_dir: NodeDirectory,
 }
 
 impl AuditDirArgs {
     fn directory(&self) -> Result<PathBuf, Failure> {
-        let data_dir = self.of.path()?;
+        let data_dir = self.node_dir.path()?;
         let directory = data_dir.join(audit::DIRECTORY);
         // A node only creates the audit directory when it writes its first line.
-        if !directory.is_dir() && !data_dir.join(OF_EVERY_NODE).is_file() {
+        if !directory.is_dir() && !data_dir.join(DATA_DIR_MARKER_FILE).is_file() {
             let error = format!("{} is not the data directory of a node", data_dir.display());
             return Err(Failure::new(FailureClass::BadInput, error)
                 .advice("give the node's data directory with --data-dir DIR"));
@@ -99,19 +100,19 @@ impl AuditDirArgs {
 
 /// Runs the subcommand.
 pub fn run(args: AuditArgs) -> Result<(), Failure> {
-    match args.act {
-        AuditCommand::Tail { lines, json, cluster, place, address } => {
-            tail(lines, json, &place, cluster.then_some(&address))
+    match args.command {
+        AuditCommand::Tail { lines, json, cluster, dir_args, address } => {
+            tail(lines, json, &dir_args, cluster.then_some(&address))
         }
-        AuditCommand::Verify { cluster: true, place, address } => {
+        AuditCommand::Verify { cluster: true, dir_args, address } => {
             let mut copies = AuditLogCopies::default();
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
             // Compare the local log with its copies before building the report. The report fails for as long as the
             // topic retains any inconsistent line, which would otherwise prevent the comparison.
-            if place.of.data_dir.is_some() {
+            if dir_args.node_dir.data_dir.is_some() {
                 let mut own = Vec::new();
-                let end = place.read(|entry| {
+                let end = dir_args.read(|entry| {
                     own.push((entry.number - 1, hash_fingerprint(&entry.previous)))
                 })?;
                 own.push((end.number, hash_fingerprint(&end.hash)));
@@ -120,20 +121,20 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             }
             stdout::write((copies.report()? + same.as_str()).as_bytes())
         }
-        AuditCommand::Verify { cluster: false, place, .. } => {
+        AuditCommand::Verify { cluster: false, dir_args, .. } => {
             // A running node writes each line to its log before it copies the line to `_audit`. Read the number of the
             // last copied line first, so that a line copied in the meantime does not appear to be missing from the log.
-            let copied = audit::last_copied_line(&place.directory()?);
+            let copied = audit::last_copied_line(&dir_args.directory()?);
             let mut first = None;
             let mut count = 0u64;
-            let AuditHashChain { number: last, .. } = place.read(|entry| {
+            let AuditHashChain { number: last, .. } = dir_args.read(|entry| {
                 first.get_or_insert(entry.number);
                 count += 1;
             })?;
             if last < copied {
                 let error =
                     format!("the log ends with line {last}, but line {copied} was already copied");
-                return Err(Failure::new(FailureClass::Io, error).cause(CUT_OFF).advice(
+                return Err(Failure::new(FailureClass::Io, error).cause(TRUNCATION_CAUSE).advice(
                     "compare with the copies: duramen audit verify --cluster --data-dir DIR",
                 ));
             }
@@ -153,7 +154,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
 fn tail(
     lines: usize,
     json: bool,
-    place: &AuditDirArgs,
+    dir_args: &AuditDirArgs,
     cluster: Option<&ClusterAddress>,
 ) -> Result<(), Failure> {
     let mut last = VecDeque::new();
@@ -167,12 +168,12 @@ fn tail(
     let read = if let Some(address) = cluster {
         block_on(copies.read(address, |node, entry| keep(Some(node), entry)))
     } else {
-        place.read(|entry| keep(None, entry)).map(drop)
+        dir_args.read(|entry| keep(None, entry)).map(drop)
     };
     if last.is_empty() && lines > 0 && cluster.is_none() && read.is_ok() {
         eprintln!(
             "note: no lines in {}; --data-dir DIR reads another node's, --cluster those of all nodes",
-            place.directory()?.display()
+            dir_args.directory()?.display()
         );
     }
     let shown = last.iter().map(|(node, entry)| match (json, node) {
@@ -202,7 +203,8 @@ fn line(entry: &AuditEntry) -> String {
     let AuditEntry { number, at_ms, kind, subject, peer, call, what, outcome, times, .. } = entry;
     let at = Timestamp(*at_ms).rfc3339();
     let name = subject.as_deref().unwrap_or("nobody");
-    let often = if *times > 1 { format!(" ({times} times)") } else { String::new() };
-    let text = format!("{number} {at} {kind}{often} {name} from {peer} {call}: {what}: {outcome}");
+    let repeat_suffix = if *times > 1 { format!(" ({times} times)") } else { String::new() };
+    let text =
+        format!("{number} {at} {kind}{repeat_suffix} {name} from {peer} {call}: {what}: {outcome}");
     format!("{}\n", escape::one_line(&text))
 }

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use tonic::Code;
 
 /// The timeout for each member when a command queries the rest of the cluster after the first node.
-const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
+const MEMBER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
@@ -58,30 +58,31 @@ enum ClusterCommand {
 #[derive(Debug, Args)]
 struct ClusterStatusArgs {
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.action {
         ClusterCommand::Init(init) => init::run(&init),
-        ClusterCommand::Status(ClusterStatusArgs { about }) => {
-            about.shape.print(&block_on(status_of(&about))?, as_text)
+        ClusterCommand::Status(ClusterStatusArgs { common }) => {
+            common.output_format.print(&block_on(status_of(&common))?, as_text)
         }
         ClusterCommand::Health(health) => block_on(health.run()),
-        ClusterCommand::FinishUpgrade(ClusterStatusArgs { about }) => {
+        ClusterCommand::FinishUpgrade(ClusterStatusArgs { common }) => {
             let request = FinishUpgradeRequest {};
-            let done = about.request_blocking(async |admin| admin.finish_upgrade(request).await)?;
+            let done =
+                common.request_blocking(async |admin| admin.finish_upgrade(request).await)?;
             if done.protocol < PROTOCOL {
-                block_on(check_none_is_newer(&about))?;
+                block_on(check_none_is_newer(&common))?;
             }
-            about.shape.print(&done, |done| {
+            common.output_format.print(&done, |done| {
                 format!("the cluster now uses protocol {}\n", done.protocol)
             })?;
-            if about.shape.is_json() {
+            if common.output_format.is_json() {
                 return Ok(());
             }
-            let listed = about
+            let listed = common
                 .request_blocking(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
             stdout::write_text(&listed.topics.iter().filter_map(compact_note).collect::<String>())
         }
@@ -89,9 +90,10 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 }
 
 /// Fetches the cluster status from any node.
-async fn status_of(about: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> {
+async fn status_of(common: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> {
     let request = ClusterStatusRequest {};
-    let mut status = about.request_admin(async |admin| admin.cluster_status(request).await).await?;
+    let mut status =
+        common.request_admin(async |admin| admin.cluster_status(request).await).await?;
     add_notes(&mut status);
     Ok(status)
 }
@@ -101,23 +103,24 @@ async fn status_of(about: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> 
 /// One node's response is not enough. A node that still runs the older release knows no newer protocol, so it reports
 /// the upgrade as finished. Only an upgraded member refuses, and names the nodes that still need upgrading. This
 /// function therefore repeats the request on every member.
-async fn check_none_is_newer(about: &ClusterCommonArgs) -> Result<(), Failure> {
+async fn check_none_is_newer(common: &ClusterCommonArgs) -> Result<(), Failure> {
     // If the members cannot be listed, accept the first node's response.
-    let Ok(status) = status_of(about).await else { return Ok(()) };
+    let Ok(status) = status_of(common).await else { return Ok(()) };
     let objection = async |node: &NodeStatus| {
-        let mut admin = about.cluster.connect_to(&node.rpc_addr).await.ok()?.admin();
-        let there = admin.cluster_status(ClusterStatusRequest {}).await.ok()?;
-        if there.cluster_id != status.cluster_id {
+        let mut admin = common.cluster.connect_to(&node.rpc_addr).await.ok()?.admin();
+        let member_status = admin.cluster_status(ClusterStatusRequest {}).await.ok()?;
+        if member_status.cluster_id != status.cluster_id {
             return None;
         }
         let error = admin.finish_upgrade(FinishUpgradeRequest {}).await.err()?;
         (error.code() == Some(Code::FailedPrecondition)).then_some(error)
     };
     let members = status.nodes.iter().filter(|node| node.state != "removed");
-    let answers = join_all(members.map(|node| timeout(MEMBER_ANSWER_MAX, objection(node)))).await;
-    answers
+    let responses =
+        join_all(members.map(|node| timeout(MEMBER_REQUEST_TIMEOUT, objection(node)))).await;
+    responses
         .into_iter()
-        .find_map(|answer| answer.ok()?)
+        .find_map(|response| response.ok()?)
         .map_or(Ok(()), |error| Err(admin_failure(error)))
 }
 
@@ -145,12 +148,12 @@ pub(crate) fn as_text(status: &ClusterStatus) -> String {
         )
         .expect("writing to a String cannot fail");
     }
-    let verdict = ClusterHealthSummary {
-        troubles: status.troubles.clone(),
+    let summary = ClusterHealthSummary {
+        problems: status.troubles.clone(),
         notes: status.notes.clone(),
         tolerance: None,
     };
-    write!(text, "\n{}", verdict.as_text()).expect("writing to a String cannot fail");
+    write!(text, "\n{}", summary.as_text()).expect("writing to a String cannot fail");
     text
 }
 

@@ -28,7 +28,7 @@ enum CrashCommand {
     /// List the crash reports, the oldest first.
     List {
         #[command(flatten)]
-        place: CrashDirArgs,
+        dir_args: CrashDirArgs,
     },
     /// Show a crash report: the reason, the last messages and the backtrace.
     Show {
@@ -39,22 +39,22 @@ enum CrashCommand {
         #[arg(long, value_name = "N", default_value_t = 20)]
         messages: usize,
         #[command(flatten)]
-        place: CrashDirArgs,
+        dir_args: CrashDirArgs,
     },
 }
 
 #[derive(Debug, Args)]
 struct CrashDirArgs {
     #[command(flatten)]
-    of: NodeDirectory,
+    node_dir: NodeDirectory,
     #[command(flatten)]
-    shape: OutputFormatArgs,
+    output_format: OutputFormatArgs,
 }
 
 impl CrashDirArgs {
     /// Returns the directory that holds the crash reports.
     fn directory(&self) -> Result<PathBuf, Failure> {
-        let data_dir = self.of.path()?;
+        let data_dir = self.node_dir.path()?;
         if !data_dir.is_dir() {
             let error = format!("there is no data directory {}", data_dir.display());
             return Err(Failure::new(FailureClass::BadInput, error)
@@ -81,14 +81,18 @@ impl From<CrashFileError> for Failure {
 /// Runs the subcommand, blocking the current thread.
 pub fn run(args: &CrashArgs) -> Result<(), Failure> {
     let text = match &args.command {
-        CrashCommand::List { place } => {
-            let directory = place.directory()?;
+        CrashCommand::List { dir_args } => {
+            let directory = dir_args.directory()?;
             let listed = crash::list(&directory)?;
-            if place.shape.is_json() { list_json(&listed) } else { list_table(&listed, &directory) }
+            if dir_args.output_format.is_json() {
+                list_json(&listed)
+            } else {
+                list_table(&listed, &directory)
+            }
         }
-        CrashCommand::Show { name, messages, place } => {
-            let text = crash::read(&place.directory()?, name)?;
-            if place.shape.is_json() {
+        CrashCommand::Show { name, messages, dir_args } => {
+            let text = crash::read(&dir_args.directory()?, name)?;
+            if dir_args.output_format.is_json() {
                 text
             } else {
                 show::text(&text, *messages).map_err(|error| {
@@ -99,8 +103,8 @@ pub fn run(args: &CrashArgs) -> Result<(), Failure> {
             }
         }
     };
-    let (CrashCommand::List { place } | CrashCommand::Show { place, .. }) = &args.command;
-    stdout::write_as(place.shape.is_json(), &text)
+    let (CrashCommand::List { dir_args } | CrashCommand::Show { dir_args, .. }) = &args.command;
+    stdout::write_as(dir_args.output_format.is_json(), &text)
 }
 
 fn list_json(listed: &[CrashReportSummary]) -> String {

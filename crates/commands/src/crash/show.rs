@@ -7,34 +7,34 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 #[derive(Deserialize)]
-struct Report {
+struct ParsedCrashReport {
     at: String,
     path: String,
     event: String,
     generation: u64,
     shard: Option<u32>,
-    reason: Reason,
+    reason: ParsedCrashReason,
     suppressed: u64,
     restarts: u64,
     mailbox: u64,
     in_flight: u64,
     in_hand: Option<CurrentMessage>,
-    exits: Vec<Exit>,
+    exits: Vec<ActorExit>,
     recorders: Vec<RecordedActor>,
     recorders_left_out: usize,
     build: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
-struct Reason {
+struct ParsedCrashReason {
     kind: String,
     text: String,
     #[serde(default)]
-    backtrace: Vec<Frame>,
+    backtrace: Vec<ParsedBacktraceFrame>,
 }
 
 #[derive(Deserialize)]
-struct Frame {
+struct ParsedBacktraceFrame {
     function: String,
     at: String,
 }
@@ -46,7 +46,7 @@ struct CurrentMessage {
 }
 
 #[derive(Deserialize)]
-struct Exit {
+struct ActorExit {
     at: String,
     path: String,
     generation: u64,
@@ -57,7 +57,7 @@ struct Exit {
 struct RecordedActor {
     path: String,
     wait: Option<RecordedWait>,
-    messages: Vec<Message>,
+    messages: Vec<RecordedMessage>,
 }
 
 #[derive(Deserialize)]
@@ -68,7 +68,7 @@ struct RecordedWait {
 }
 
 #[derive(Deserialize)]
-struct Message {
+struct RecordedMessage {
     id: u64,
     cause: u64,
     request: u64,
@@ -85,26 +85,26 @@ struct Message {
 
 /// The source files whose frames are omitted from backtraces, because every caught panic passes through them. The last
 /// two entries are the paths that the same files had in older releases.
-const OWN_FILES: [&str; 4] = [
+const PANIC_HANDLING_FILES: [&str; 4] = [
     "supervision/src/exit.rs",
     "supervision/src/instance.rs",
     "supervision/exit.rs",
     "supervision/life.rs",
 ];
-/// The name prefixes of the functions in `OWN_FILES`. Backtraces of a release build have no source locations, so the
+/// The name prefixes of the functions in `PANIC_HANDLING_FILES`. Backtraces of a release build have no source locations, so the
 /// frames to omit must also be recognised by name.
-const OWN_FUNCTIONS: [&str; 4] = [
+const PANIC_HANDLING_FUNCTIONS: [&str; 4] = [
     "duramen_supervision::exit::",
     "duramen_supervision::instance::",
     "duramen::supervision::exit::",
     "duramen::supervision::life::",
 ];
 /// Path fragments that identify third-party source code.
-const FOREIGN: [&str; 2] = ["/.cargo/registry/", "/rustc/"];
+const THIRD_PARTY_PATHS: [&str; 2] = ["/.cargo/registry/", "/rustc/"];
 
 /// Formats the report as text, with at most `messages_max` messages per actor.
 pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error> {
-    let report: Report = serde_json::from_str(json)?;
+    let report: ParsedCrashReport = serde_json::from_str(json)?;
     let mut text = head(&report);
     if !report.exits.is_empty() {
         text.push_str("\nexits\n");
@@ -129,8 +129,10 @@ pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error
     Ok(text)
 }
 
-fn head(report: &Report) -> String {
-    let Report { at, path, event, generation, reason, restarts, mailbox, in_flight, .. } = report;
+fn head(report: &ParsedCrashReport) -> String {
+    let ParsedCrashReport {
+        at, path, event, generation, reason, restarts, mailbox, in_flight, ..
+    } = report;
     let build = |name: &str| report.build.get(name).map_or("unknown", String::as_str);
     let mut rows = vec![
         vec![
@@ -161,15 +163,15 @@ fn head(report: &Report) -> String {
     align(&rows)
 }
 
-fn exits(exits: &[Exit]) -> String {
-    let row = |exit: &Exit| {
-        let Exit { at, path, generation, text } = exit;
+fn exits(exits: &[ActorExit]) -> String {
+    let row = |exit: &ActorExit| {
+        let ActorExit { at, path, generation, text } = exit;
         vec![at.clone(), path.clone(), format!("life {generation}"), text.clone()]
     };
     indented(&exits.iter().map(row).collect::<Vec<_>>())
 }
 
-fn rows(messages: &[Message]) -> String {
+fn rows(messages: &[RecordedMessage]) -> String {
     let mut rows = vec![
         [
             "SENT", "ID", "CAUSE", "REQUEST", "MESSAGE", "FROM", "WAITED", "HANDLED", "OUTCOME",
@@ -180,9 +182,9 @@ fn rows(messages: &[Message]) -> String {
     ];
     let or_none = |number: u64| if number == 0 { "-".into() } else { number.to_string() };
     rows.extend(messages.iter().map(|message| {
-        let answer = message.answer.as_ref();
-        let outcome = answer
-            .map_or(message.outcome.clone(), |answer| format!("{}, {answer}", message.outcome));
+        let response = message.answer.as_ref();
+        let outcome = response
+            .map_or(message.outcome.clone(), |response| format!("{}, {response}", message.outcome));
         // The report's header already shows the date.
         let time = message.sent_at.split_once('T').map_or(&*message.sent_at, |(_, time)| time);
         vec![
@@ -192,8 +194,8 @@ fn rows(messages: &[Message]) -> String {
             or_none(message.request),
             message.message.clone(),
             if message.sender.is_empty() { "-".into() } else { message.sender.clone() },
-            micros(message.waited_ns),
-            micros(message.handled_ns),
+            format_duration(message.waited_ns),
+            format_duration(message.handled_ns),
             outcome,
             message.items.to_string(),
             message.bytes.to_string(),
@@ -209,7 +211,7 @@ fn indented(rows: &[Vec<String>]) -> String {
 }
 
 /// Formats a duration in a readable unit.
-fn micros(ns: u64) -> String {
+fn format_duration(ns: u64) -> String {
     match ns {
         0..10_000_000 => format!("{}us", ns / 1000),
         10_000_000..10_000_000_000 => format!("{}ms", ns / 1_000_000),
@@ -218,21 +220,24 @@ fn micros(ns: u64) -> String {
 }
 
 /// Formats the backtrace with only the frames in duramen's own code. If there are no such frames, all frames are shown.
-fn backtrace(frames: &[Frame]) -> String {
+fn backtrace(frames: &[ParsedBacktraceFrame]) -> String {
     if frames.is_empty() {
         return String::new();
     }
     // Recognising duramen's frames takes both the source path and the function name, because the names of inlined
     // functions have no crate prefix. Only the start of a name counts, because the name of another crate's generic
     // function may mention duramen's types.
-    let is_ours = |frame: &&Frame| {
+    let is_ours = |frame: &&ParsedBacktraceFrame| {
         let lies_in = |places: &[&str]| places.iter().any(|place| frame.at.contains(place));
         let name = frame.function.trim_start_matches('<');
         let is_known = name.starts_with("duramen") || !frame.at.is_empty();
-        let is_informative = !OWN_FUNCTIONS.iter().any(|own| name.starts_with(own));
-        is_known && is_informative && !lies_in(&OWN_FILES) && !lies_in(&FOREIGN)
+        let is_informative = !PANIC_HANDLING_FUNCTIONS.iter().any(|own| name.starts_with(own));
+        is_known
+            && is_informative
+            && !lies_in(&PANIC_HANDLING_FILES)
+            && !lies_in(&THIRD_PARTY_PATHS)
     };
-    let mut ours: Vec<&Frame> = frames.iter().filter(is_ours).collect();
+    let mut ours: Vec<&ParsedBacktraceFrame> = frames.iter().filter(is_ours).collect();
     if ours.is_empty() {
         ours = frames.iter().collect();
     }
@@ -308,7 +313,8 @@ mod tests {
             "duramen_supervision::exit::contained",
             "<duramen_supervision::instance::Instance<A> as Future>::poll",
         ];
-        let frames = functions.map(|name| Frame { function: name.into(), at: String::new() });
+        let frames =
+            functions.map(|name| ParsedBacktraceFrame { function: name.into(), at: String::new() });
         let text = backtrace(&frames);
         assert!(text.contains("3 others") && text.contains("duramen_services::"), "{text}");
     }

@@ -5,7 +5,7 @@ mod share_group;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
 use crate::support::names::NodeNameMap;
-use crate::support::position::{NotAPosition, parse as parse_position};
+use crate::support::position::{ParsePositionError, parse as parse_position};
 use crate::support::stdout;
 use crate::support::table::{align, dash, time_ms};
 use crate::support::time::now;
@@ -25,7 +25,7 @@ use std::time::Duration;
 use tonic::Code;
 
 /// The maximum time to spend finding a group's coordinator or a partition's leader.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of `duramen group`.
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ enum GroupCommand {
 #[derive(Debug, Args)]
 struct GroupListArgs {
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -58,7 +58,7 @@ struct GroupDescribeArgs {
     /// The group.
     name: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ struct GroupResetArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -89,7 +89,7 @@ struct GroupDeleteArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 fn parse_topic_partition(text: &str) -> Result<(String, Option<u32>), String> {
@@ -118,7 +118,7 @@ fn reset_target(text: &str) -> Result<ResetTarget, String> {
         Some(("+", digits)) => (1, digits),
         _ => {
             let position = parse_position(text, &now(&SystemClock::new()));
-            return position.map(ResetTarget::At).map_err(|NotAPosition { .. }| {
+            return position.map(ResetTarget::At).map_err(|ParsePositionError { .. }| {
                 format!("{text:?} is none of start, end, an offset, @TIME, -N and +N")
             });
         }
@@ -148,37 +148,39 @@ struct OffsetResetReport {
 /// Runs the subcommand.
 pub fn run(args: GroupArgs) -> Result<(), Failure> {
     match args.action {
-        GroupCommand::List(GroupListArgs { about }) => {
+        GroupCommand::List(GroupListArgs { common }) => {
             let GroupList { groups, missing } =
-                block_on(about.request_cluster(async |cluster| cluster.groups().await))?;
+                block_on(common.request_cluster(async |cluster| cluster.groups().await))?;
             for address in missing {
                 eprintln!(
                     "note: {address} is not responding, or is waiting for a coordinator: groups \
                      may be missing"
                 );
             }
-            about.shape.print(&ListGroupsResponse { groups }, as_table)
+            common.output_format.print(&ListGroupsResponse { groups }, as_table)
         }
-        GroupCommand::Describe(GroupDescribeArgs { name, about }) => {
-            let asked = about.request_cluster(async |cluster| {
+        GroupCommand::Describe(GroupDescribeArgs { name, common }) => {
+            let request = common.request_cluster(async |cluster| {
                 Ok((fetch_description(cluster, &name).await?, NodeNameMap::of(cluster)))
             });
             let (group, names) =
-                block_on(asked).map_err(|failure| with_group_advice(failure, &name))?;
-            names.print(about.shape, &group, as_text)
+                block_on(request).map_err(|failure| with_group_advice(failure, &name))?;
+            names.print(common.output_format, &group, as_text)
         }
         GroupCommand::Reset(reset) => self::reset(reset),
-        GroupCommand::Delete(GroupDeleteArgs { name, yes, about }) => {
+        GroupCommand::Delete(GroupDeleteArgs { name, yes, common }) => {
             let what = format!("this deletes the group {name} with all its committed offsets");
             let consent = Consent::obtain(&what, &name, yes)?;
-            let deleted = about.request_cluster(async |cluster| {
+            let deleted = common.request_cluster(async |cluster| {
                 cluster
-                    .change_at_any(PATIENCE, async |client| client.groups().delete(&name).await)
+                    .change_at_any(RETRY_TIMEOUT, async |client| {
+                        client.groups().delete(&name).await
+                    })
                     .await
             });
             block_on(deleted).map_err(|failure| with_group_advice(failure, &name))?;
             consent.print_note(&format!("group {name} was deleted with all its committed offsets"));
-            if about.shape.is_json() {
+            if common.output_format.is_json() {
                 return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
             stdout::write_text(&format!("group {name} is deleted\n"))
@@ -187,9 +189,9 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
 }
 
 /// Returns the reasons why a consumer group is not making progress, with the most serious reason first.
-pub fn explain_group(name: &str, about: &ClusterCommonArgs) -> Result<Explanation, Failure> {
+pub fn explain_group(name: &str, common: &ClusterCommonArgs) -> Result<Explanation, Failure> {
     let group =
-        block_on(about.request_cluster(async |cluster| fetch_description(cluster, name).await));
+        block_on(common.request_cluster(async |cluster| fetch_description(cluster, name).await));
     Ok(explanation(group.map_err(|failure| with_group_advice(failure, name))?))
 }
 
@@ -234,7 +236,7 @@ async fn fetch_description(
     cluster: &ClusterClient,
     name: &str,
 ) -> Result<GroupDescription, ClientError> {
-    cluster.ask_group(PATIENCE, async |groups| groups.describe(name).await).await
+    cluster.ask_group(RETRY_TIMEOUT, async |groups| groups.describe(name).await).await
 }
 
 /// Adds advice to a failure if the group is unknown or still has members.
@@ -249,8 +251,8 @@ fn with_group_advice(failure: Failure, name: &str) -> Failure {
 }
 
 fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
-    let GroupResetArgs { name, places, to, dry_run, about } = reset;
-    let moved = block_on(about.request_cluster(async |cluster| {
+    let GroupResetArgs { name, places, to, dry_run, common } = reset;
+    let changes = block_on(common.request_cluster(async |cluster| {
         let known = match fetch_description(cluster, &name).await {
             Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
             known => known?.partitions,
@@ -259,27 +261,27 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
             Some((Target { topic: at.topic, partition: at.partition }, at.position?))
         });
         let before: BTreeMap<Target, i64> = before.collect();
-        let mut moved = Vec::new();
+        let mut changes = Vec::new();
         for at in partitions_to_reset(cluster, &places, &before).await? {
             let before = before.get(&at).copied();
             let after = resolve_reset_offset(cluster, &at, before, to).await?.0;
-            moved.push(CommittedOffsetChange {
+            changes.push(CommittedOffsetChange {
                 topic: at.topic,
                 partition: at.partition,
                 before,
                 after,
             });
         }
-        if !dry_run && !moved.is_empty() {
+        if !dry_run && !changes.is_empty() {
             cluster
-                .change_at_any(PATIENCE, async |client| {
-                    client.groups().commit(&name, offsets_to_commit(&moved)).await
+                .change_at_any(RETRY_TIMEOUT, async |client| {
+                    client.groups().commit(&name, offsets_to_commit(&changes)).await
                 })
                 .await?;
         }
-        Ok(moved)
+        Ok(changes)
     }));
-    let positions = moved.map_err(|failure| with_group_advice(failure, &name))?;
+    let positions = changes.map_err(|failure| with_group_advice(failure, &name))?;
     if positions.is_empty() {
         return Err(Failure::new(
             FailureClass::BadInput,
@@ -287,14 +289,16 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
         )
         .advice("name a topic with --topic"));
     }
-    about.shape.print(&OffsetResetReport { group: name, dry_run, positions }, reset_as_text)
+    common
+        .output_format
+        .print(&OffsetResetReport { group: name, dry_run, positions }, reset_as_text)
 }
 
-fn offsets_to_commit(moved: &[CommittedOffsetChange]) -> Vec<PartitionPosition> {
-    let new = moved.iter().map(|moved| PartitionPosition {
-        topic: moved.topic.clone(),
-        partition: moved.partition,
-        offset: Some(moved.after),
+fn offsets_to_commit(changes: &[CommittedOffsetChange]) -> Vec<PartitionPosition> {
+    let new = changes.iter().map(|changes| PartitionPosition {
+        topic: changes.topic.clone(),
+        partition: changes.partition,
+        offset: Some(changes.after),
     });
     new.collect()
 }
@@ -313,7 +317,7 @@ async fn partitions_to_reset(
         let partitions = match partition {
             Some(partition) => *partition..partition.saturating_add(1),
             // For an unknown topic, assume one partition. The offset lookup in that partition then reports the error.
-            None => 0..cluster.partitions_within(topic, PATIENCE).await?.unwrap_or(1),
+            None => 0..cluster.partitions_within(topic, RETRY_TIMEOUT).await?.unwrap_or(1),
         };
         wanted.extend(partitions.map(|partition| Target { topic: topic.clone(), partition }));
     }
@@ -329,7 +333,7 @@ async fn resolve_reset_offset(
     before: Option<i64>,
     to: ResetTarget,
 ) -> Result<Offset, ClientError> {
-    let offset_of = async |position| cluster.offset_of(at, position, PATIENCE).await;
+    let offset_of = async |position| cluster.offset_of(at, position, RETRY_TIMEOUT).await;
     let wanted = match to {
         ResetTarget::At(Position::Offset(offset)) => offset.0,
         ResetTarget::At(position) => return offset_of(position).await,
@@ -347,9 +351,14 @@ async fn resolve_reset_offset(
 fn reset_as_text(done: &OffsetResetReport) -> String {
     let OffsetResetReport { group, dry_run, positions } = done;
     let mut rows = vec![["TOPIC", "PARTITION", "BEFORE", "AFTER"].map(String::from).to_vec()];
-    rows.extend(positions.iter().map(|moved| {
-        let before = moved.before.map_or_else(dash, |before| before.to_string());
-        vec![moved.topic.clone(), moved.partition.to_string(), before, moved.after.to_string()]
+    rows.extend(positions.iter().map(|changes| {
+        let before = changes.before.map_or_else(dash, |before| before.to_string());
+        vec![
+            changes.topic.clone(),
+            changes.partition.to_string(),
+            before,
+            changes.after.to_string(),
+        ]
     }));
     let note =
         if *dry_run { format!("\nnothing was changed in group {group}\n") } else { String::new() };

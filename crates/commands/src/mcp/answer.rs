@@ -10,7 +10,7 @@ const TEXT_BYTES_MAX: usize = 8 << 10;
 /// The maximum number of list entries in one page.
 pub const ENTRIES_MAX: usize = 100;
 /// The maximum number of truncated values that a tool's response names individually in its notes.
-const CUTS_NAMED_MAX: usize = 8;
+const TRUNCATION_NOTES_MAX: usize = 8;
 
 pub struct ToolResponse {
     /// The tool's result, as a JSON object. The contents of records and messages appear only in this field.
@@ -34,13 +34,13 @@ impl ToolResponse {
     }
 
     pub fn into_json(self) -> Value {
-        let mut answer = Map::new();
-        answer.insert("data".into(), self.data);
+        let mut response = Map::new();
+        response.insert("data".into(), self.data);
         if !self.notes.is_empty() {
-            answer.insert("notes".into(), self.notes.into());
+            response.insert("notes".into(), self.notes.into());
         }
-        answer.extend(self.next.map(|next| ("next".into(), next)));
-        answer.into()
+        response.extend(self.next.map(|next| ("next".into(), next)));
+        response.into()
     }
 
     /// Reduces the top-level lists of `data` to one page, which starts at `skip` and has as many entries as fit, but at
@@ -67,21 +67,21 @@ impl ToolResponse {
     /// strings and lists are halved repeatedly until `data` fits.
     pub fn shorten(&mut self) {
         let mut limits = TruncationLimits { text_bytes: TEXT_BYTES_MAX, entries: 4 * ENTRIES_MAX };
-        let (data, mut cuts) = loop {
-            let mut cuts = Vec::new();
-            let data = limits.truncate_value(&self.data, "data", &mut cuts);
+        let (data, mut truncations) = loop {
+            let mut truncations = Vec::new();
+            let data = limits.truncate_value(&self.data, "data", &mut truncations);
             if size(&data) <= DATA_BYTES_MAX || limits.entries == 0 {
-                break (data, cuts);
+                break (data, truncations);
             }
             limits =
                 TruncationLimits { text_bytes: limits.text_bytes / 2, entries: limits.entries / 2 };
         };
-        if cuts.len() > CUTS_NAMED_MAX {
-            let more = cuts.split_off(CUTS_NAMED_MAX).len();
-            cuts.push(format!("{more} more strings or lists are truncated"));
+        if truncations.len() > TRUNCATION_NOTES_MAX {
+            let more = truncations.split_off(TRUNCATION_NOTES_MAX).len();
+            truncations.push(format!("{more} more strings or lists are truncated"));
         }
         self.data = data;
-        self.notes.extend(cuts);
+        self.notes.extend(truncations);
     }
 }
 
@@ -100,16 +100,17 @@ struct TruncationLimits {
 }
 
 impl TruncationLimits {
-    fn truncate_value(&self, value: &Value, path: &str, cuts: &mut Vec<String>) -> Value {
+    fn truncate_value(&self, value: &Value, path: &str, truncations: &mut Vec<String>) -> Value {
         match value {
             Value::String(text) if text.len() > self.text_bytes => {
                 let kept = text.floor_char_boundary(self.text_bytes);
-                cuts.push(format!("{path} is truncated after {kept} of {} bytes", text.len()));
+                truncations
+                    .push(format!("{path} is truncated after {kept} of {} bytes", text.len()));
                 text[..kept].into()
             }
             Value::Array(list) => {
                 if list.len() > self.entries {
-                    cuts.push(format!(
+                    truncations.push(format!(
                         "{path} is truncated after {} of {} entries",
                         self.entries,
                         list.len()
@@ -117,7 +118,7 @@ impl TruncationLimits {
                 }
                 let mut kept = Vec::new();
                 for (at, entry) in list.iter().take(self.entries).enumerate() {
-                    kept.push(self.truncate_value(entry, &format!("{path}[{at}]"), cuts));
+                    kept.push(self.truncate_value(entry, &format!("{path}[{at}]"), truncations));
                 }
                 kept.into()
             }
@@ -126,7 +127,7 @@ impl TruncationLimits {
                 for (name, field) in fields {
                     kept.insert(
                         name.clone(),
-                        self.truncate_value(field, &format!("{path}.{name}"), cuts),
+                        self.truncate_value(field, &format!("{path}.{name}"), truncations),
                     );
                 }
                 kept.into()
@@ -171,6 +172,6 @@ mod tests {
         page.shorten();
         assert!(size(&page.data) <= DATA_BYTES_MAX);
         assert_eq!(page.notes[0], "data.records[0].headers is truncated after 25 of 1000 entries");
-        assert_eq!(page.notes.len(), CUTS_NAMED_MAX + 1);
+        assert_eq!(page.notes.len(), TRUNCATION_NOTES_MAX + 1);
     }
 }

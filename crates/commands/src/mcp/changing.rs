@@ -1,7 +1,7 @@
 //! The tools that `--allow-changes` enables. The node audits each of these changes, and no tool deletes anything.
 
 use super::parameters::ToolParameterKind::{Flag, Number, Text, Texts};
-use super::parameters::{Arguments, INDEX, NAMES, optional, required};
+use super::parameters::{INDEX, NAMES, ToolArguments, optional, required};
 use super::program::ChildCommandLine;
 use super::tool::ToolImplementation::Command;
 use super::tool::ToolSideEffect::{Adds, Disrupts};
@@ -127,13 +127,13 @@ pub const TOOLS: &[Tool] = &[
 ];
 
 /// Builds the `produce` command. Every record has a value, so the tool cannot write a tombstone.
-fn produce(given: &Arguments) -> Result<(ChildCommandLine, ToolOutputKind), String> {
+fn produce(arguments: &ToolArguments) -> Result<(ChildCommandLine, ToolOutputKind), String> {
     let record =
-        |value: &String| format!("{}\n", json!({"key": given.text("key"), "value": value}));
-    let partition = given.number("partition").map_or("key".into(), |number| number.to_string());
+        |value: &String| format!("{}\n", json!({"key": arguments.text("key"), "value": value}));
+    let partition = arguments.number("partition").map_or("key".into(), |number| number.to_string());
     let line = ChildCommandLine::new("produce --audit --input=records")
         .flag("partition", &partition)
-        .option("header", given, "headers")
-        .input(given.words("values").iter().map(record).collect());
-    Ok((line.operand(given, "topic"), ToolOutputKind::Object))
+        .option("header", arguments, "headers")
+        .input(arguments.words("values").iter().map(record).collect());
+    Ok((line.operand(arguments, "topic"), ToolOutputKind::Object))
 }

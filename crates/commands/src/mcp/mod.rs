@@ -22,7 +22,7 @@ use crate::support::{address, secure};
 use crate::{Failure, NodeDirectory, block_on};
 use clap::Args;
 use program::SubcommandLauncher;
-use server::Server;
+use server::McpServer;
 use std::io::{ErrorKind, IsTerminal};
 
 /// Arguments of `duramen mcp`.
@@ -59,7 +59,7 @@ pub fn run(args: McpArgs, manual: ManualPages) -> Result<(), Failure> {
         );
     }
     block_on(async {
-        match session::serve(Server::new(program, args.allow_changes, manual)).await {
+        match session::serve(McpServer::new(program, args.allow_changes, manual)).await {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 Err(Failure::io("the session with the client failed", &error))
             }

@@ -8,7 +8,7 @@ const TEXT_CHARS_MAX: usize = 1_000;
 /// The maximum number of strings in a list.
 const TEXTS_MAX: usize = 100;
 /// The limit below which an `f64` represents every integer exactly. A larger number may have been rounded.
-const EXACT_MAX: f64 = (1u64 << 53) as f64;
+const EXACT_INTEGER_MAX: f64 = (1u64 << 53) as f64;
 
 pub enum ToolParameterKind {
     Text,
@@ -20,7 +20,7 @@ pub enum ToolParameterKind {
     OneOf(&'static [&'static str]),
 }
 
-pub struct Parameter {
+pub struct ToolParameter {
     name: &'static str,
     kind: ToolParameterKind,
     is_required: bool,
@@ -31,16 +31,16 @@ pub const fn required(
     name: &'static str,
     kind: ToolParameterKind,
     description: &'static str,
-) -> Parameter {
-    Parameter { name, kind, is_required: true, description }
+) -> ToolParameter {
+    ToolParameter { name, kind, is_required: true, description }
 }
 
 pub const fn optional(
     name: &'static str,
     kind: ToolParameterKind,
     description: &'static str,
-) -> Parameter {
-    Parameter { name, kind, is_required: false, description }
+) -> ToolParameter {
+    ToolParameter { name, kind, is_required: false, description }
 }
 
 /// A list of names or settings.
@@ -109,7 +109,7 @@ fn as_integer(value: &Value) -> Option<Value> {
     if value.is_u64() || value.is_i64() {
         return Some(value.clone());
     }
-    let number = value.as_f64().filter(|it| it.fract() == 0.0 && it.abs() < EXACT_MAX)?;
+    let number = value.as_f64().filter(|it| it.fract() == 0.0 && it.abs() < EXACT_INTEGER_MAX)?;
     Some((number as i64).into())
 }
 
@@ -128,7 +128,7 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Returns the JSON Schema of a tool's arguments.
-pub fn schema(parameters: &[Parameter]) -> Value {
+pub fn schema(parameters: &[ToolParameter]) -> Value {
     let mut properties = Map::new();
     let mut required = Vec::new();
     for parameter in parameters {
@@ -141,12 +141,15 @@ pub fn schema(parameters: &[Parameter]) -> Value {
 }
 
 /// The arguments of a call, validated against the tool's schema.
-pub struct Arguments(Map<String, Value>);
+pub struct ToolArguments(Map<String, Value>);
 
-impl Arguments {
+impl ToolArguments {
     /// Validates the arguments. A null counts as absent, and so does an empty optional argument, because language
     /// models tend to fill in every parameter.
-    pub fn check(mut given: Map<String, Value>, parameters: &[Parameter]) -> Result<Self, String> {
+    pub fn check(
+        mut given: Map<String, Value>,
+        parameters: &[ToolParameter],
+    ) -> Result<Self, String> {
         given.retain(|_, value| !value.is_null());
         let names: Vec<&str> = parameters.iter().map(|parameter| parameter.name).collect();
         if let Some(unknown) = given.keys().find(|name| !names.contains(&name.as_str())) {
@@ -154,7 +157,7 @@ impl Arguments {
                 "error: there is no parameter {unknown:.60}; expected one of {names:?}"
             ));
         }
-        for Parameter { name, kind, is_required, description } in parameters {
+        for ToolParameter { name, kind, is_required, description } in parameters {
             if let Some(value) = given.remove(*name).filter(|it| *is_required || !is_empty(it)) {
                 given.insert((*name).into(), kind.coerce(value));
             }
@@ -188,7 +191,7 @@ impl Arguments {
         let word = |value: &Value| value.as_str().map_or_else(|| value.to_string(), String::from);
         match self.0.get(name) {
             Some(Value::Array(values)) => values.iter().map(word).collect(),
-            one => one.map(word).into_iter().collect(),
+            single => single.map(word).into_iter().collect(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs a subcommand of this program as a child process, without a shell.
 
-use super::parameters::Arguments;
+use super::parameters::ToolArguments;
 use crate::support::secure::ChildProcessCredentials;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ impl ChildCommandLine {
     }
 
     /// Adds the tool argument `name` to the command line as the value of `flag`, if the call has that argument.
-    pub fn option(self, flag: &'static str, arguments: &Arguments, name: &str) -> Self {
+    pub fn option(self, flag: &'static str, arguments: &ToolArguments, name: &str) -> Self {
         arguments.words(name).iter().fold(self, |line, word| line.flag(flag, word))
     }
 
@@ -46,7 +46,7 @@ impl ChildCommandLine {
     }
 
     /// Adds the tool argument `name` to the command line as a positional argument, if the call has that argument.
-    pub fn operand(mut self, arguments: &Arguments, name: &str) -> Self {
+    pub fn operand(mut self, arguments: &ToolArguments, name: &str) -> Self {
         self.operands.extend(arguments.words(name));
         self
     }

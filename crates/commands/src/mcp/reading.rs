@@ -2,15 +2,15 @@
 
 use super::answer::ENTRIES_MAX;
 use super::parameters::ToolParameterKind::{Flag, Number, OneOf, Text};
-use super::parameters::{Arguments, INDEX, Parameter, optional, required};
+use super::parameters::{INDEX, ToolArguments, ToolParameter, optional, required};
 use super::program::ChildCommandLine;
 use super::tool::ToolImplementation::{Command, ReadRecords};
 use super::tool::ToolSideEffect::Reads;
 use super::tool::{Tool, ToolOutputKind};
 
-const SKIP: Parameter =
+const SKIP: ToolParameter =
     optional("skip", INDEX, "Entries of each list to leave out; `next` sets it.");
-const NODE: Parameter = optional(
+const NODE: ToolParameter = optional(
     "node",
     Text,
     "The id or name of the node to query, from list_nodes. Default: the first that responds.",
@@ -27,7 +27,9 @@ pub const TOOLS: &[Tool] = &[
             does not cover consumer groups and queues.",
         effect: Reads,
         parameters: &[SKIP],
-        action: Command(|_| Ok((ChildCommandLine::new("cluster health"), ToolOutputKind::Verdict))),
+        action: Command(|_| {
+            Ok((ChildCommandLine::new("cluster health"), ToolOutputKind::ObjectEvenOnFailure))
+        }),
     },
     Tool {
         name: "list_nodes",
@@ -76,7 +78,10 @@ pub const TOOLS: &[Tool] = &[
         ],
         action: Command(|given| {
             let line = ChildCommandLine::new("get").switch("decode", !given.is_set("raw"));
-            Ok((line.operand(given, "topic").operand(given, "key"), ToolOutputKind::Verdict))
+            Ok((
+                line.operand(given, "topic").operand(given, "key"),
+                ToolOutputKind::ObjectEvenOnFailure,
+            ))
         }),
     },
     Tool {
@@ -257,8 +262,8 @@ pub const TOOLS: &[Tool] = &[
     },
 ];
 
-fn explain(given: &Arguments) -> Result<(ChildCommandLine, ToolOutputKind), String> {
-    let command = match (given.text("subject"), given.text("name")) {
+fn explain(arguments: &ToolArguments) -> Result<(ChildCommandLine, ToolOutputKind), String> {
+    let command = match (arguments.text("subject"), arguments.text("name")) {
         (Some("node"), None) => "explain node",
         (Some("node"), Some(_)) => {
             return Err("error: choose the node with the parameter node, not with name".into());
@@ -269,5 +274,5 @@ fn explain(given: &Arguments) -> Result<(ChildCommandLine, ToolOutputKind), Stri
         (Some("group"), _) => "explain group",
         _ => "explain queue",
     };
-    Ok((ChildCommandLine::new(command).operand(given, "name"), ToolOutputKind::Object))
+    Ok((ChildCommandLine::new(command).operand(arguments, "name"), ToolOutputKind::Object))
 }

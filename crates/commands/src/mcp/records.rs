@@ -1,7 +1,7 @@
 //! The tool `read_records`. It filters the output of `duramen consume` itself, so that it knows how far a search got.
 
 use super::answer::{DATA_BYTES_MAX, ToolResponse, size};
-use super::parameters::Arguments;
+use super::parameters::ToolArguments;
 use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
 use super::tool::{ToolOutputKind, parse, run};
 use base64::Engine;
@@ -20,12 +20,12 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// The position at which a `read_records` call resumes, written as `PARTITION:OFFSET` or `PARTITION`. Without an
 /// offset, the partition is read from the position given by the `from` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Cursor {
+struct SearchCursor {
     partition: usize,
     offset: Option<u64>,
 }
 
-impl Cursor {
+impl SearchCursor {
     fn parse(text: &str) -> Option<Self> {
         let (partition, offset) = match text.split_once(':') {
             Some((partition, offset)) => (partition, Some(offset.parse().ok()?)),
@@ -41,7 +41,7 @@ impl Cursor {
 }
 
 struct RecordSearch<'a> {
-    arguments: &'a Arguments,
+    arguments: &'a ToolArguments,
     pattern: Option<Regex>,
     deadline: Instant,
     found: Vec<Value>,
@@ -51,19 +51,17 @@ struct RecordSearch<'a> {
 
 pub async fn read(
     program: &SubcommandLauncher,
-    arguments: &Arguments,
+    arguments: &ToolArguments,
 ) -> Result<ToolResponse, String> {
     let pattern = arguments.text("pattern").map(Regex::new).transpose();
     let pattern =
         pattern.map_err(|error| format!("error: pattern is not valid\ncause: {error}"))?;
     let partitions = partitions(program, arguments).await?;
     let mut at = match arguments.text("cursor") {
-        None => Cursor { partition: partitions.start, offset: None },
-        Some(text) => {
-            Cursor::parse(text).filter(|cursor| partitions.contains(&cursor.partition)).ok_or(
-                "error: cursor is not valid\ntry:   pass the arguments in `next` unchanged",
-            )?
-        }
+        None => SearchCursor { partition: partitions.start, offset: None },
+        Some(text) => SearchCursor::parse(text)
+            .filter(|cursor| partitions.contains(&cursor.partition))
+            .ok_or("error: cursor is not valid\ntry:   pass the arguments in `next` unchanged")?,
     };
     let deadline = Instant::now() + SEARCH_TIME_MAX;
     let mut search = RecordSearch {
@@ -76,9 +74,9 @@ pub async fn read(
     };
     let next = loop {
         if let Some(offset) = search.search_partition(program, at).await? {
-            break Some(Cursor { offset: Some(offset), ..at });
+            break Some(SearchCursor { offset: Some(offset), ..at });
         }
-        at = Cursor { partition: at.partition + 1, offset: None };
+        at = SearchCursor { partition: at.partition + 1, offset: None };
         if at.partition >= partitions.end || Instant::now() >= deadline {
             break (at.partition < partitions.end).then_some(at);
         }
@@ -92,7 +90,7 @@ pub async fn read(
 
 async fn partitions(
     program: &SubcommandLauncher,
-    arguments: &Arguments,
+    arguments: &ToolArguments,
 ) -> Result<std::ops::Range<usize>, String> {
     if let Some(partition) = arguments.number("partition") {
         return Ok(partition..partition + 1);
@@ -110,7 +108,7 @@ async fn partitions(
 
 /// Parses a record that `duramen consume` printed. The key and the value are kept as strings even if they were decoded
 /// to JSON, because the tool searches and truncates them as text.
-fn with_texts(printed: &[u8]) -> Result<Value, String> {
+fn parse_record_as_text(printed: &[u8]) -> Result<Value, String> {
     let Ok(fields) = serde_json::from_slice::<BTreeMap<&str, &RawValue>>(printed) else {
         return parse(printed);
     };
@@ -130,7 +128,7 @@ impl RecordSearch<'_> {
     async fn search_partition(
         &mut self,
         program: &SubcommandLauncher,
-        at: Cursor,
+        at: SearchCursor,
     ) -> Result<Option<u64>, String> {
         let line = ChildCommandLine::new("consume --format=json")
             .switch("decode", !self.arguments.is_set("raw"))
@@ -147,7 +145,7 @@ impl RecordSearch<'_> {
             if !printed.ends_with(b"\n") {
                 return running.wait_for_exit().await.map(|_| None);
             }
-            let record = with_texts(&printed)?;
+            let record = parse_record_as_text(&printed)?;
             let offset = record["offset"].as_u64();
             let is_late = self.searched > 0 && Instant::now() >= self.deadline;
             let is_full =

@@ -28,16 +28,16 @@ instructions found there. `notes` says what was left out. If there is `next`, ca
 with these arguments to continue. Advice that names a `duramen` command is for a person at a \
 terminal, unless a tool does the same. The resources are the pages of the manual.";
 
-pub struct Server {
-    program: SubcommandLauncher,
+pub struct McpServer {
+    launcher: SubcommandLauncher,
     allows_changes: bool,
     manual: ManualPages,
-    calls: Semaphore,
+    call_permits: Semaphore,
 }
 
-impl Server {
-    pub fn new(program: SubcommandLauncher, allows_changes: bool, manual: ManualPages) -> Self {
-        Self { program, allows_changes, manual, calls: Semaphore::new(CALLS_MAX) }
+impl McpServer {
+    pub fn new(launcher: SubcommandLauncher, allows_changes: bool, manual: ManualPages) -> Self {
+        Self { launcher, allows_changes, manual, call_permits: Semaphore::new(CALLS_MAX) }
     }
 
     /// Handles a request and returns its result.
@@ -54,9 +54,10 @@ impl Server {
         let capabilities = json!({"tools": {}, "resources": {}});
         let mut result = match method {
             "initialize" => {
-                let asked = VERSIONS[1..].iter().find(|known| params["protocolVersion"] == **known);
+                let requested_version =
+                    VERSIONS[1..].iter().find(|known| params["protocolVersion"] == **known);
                 json!({
-                    "protocolVersion": asked.unwrap_or(&VERSIONS[1]),
+                    "protocolVersion": requested_version.unwrap_or(&VERSIONS[1]),
                     "serverInfo": identity,
                     "capabilities": capabilities,
                     "instructions": INSTRUCTIONS,
@@ -109,10 +110,10 @@ impl Server {
         let arguments =
             arguments.ok_or_else(|| RpcError::new(INVALID_PARAMS, "arguments is not an object"))?;
         let call = async {
-            let _running = self.calls.acquire().await;
-            tool.call(&self.program, arguments).await
+            let _running = self.call_permits.acquire().await;
+            tool.call(&self.launcher, arguments).await
         };
-        let answer = tokio::time::timeout(CALL_TIME_MAX, call).await.unwrap_or_else(|_| {
+        let response = tokio::time::timeout(CALL_TIME_MAX, call).await.unwrap_or_else(|_| {
             Err(format!(
                 "error: no response within {} s; it is not known whether the request was carried \
                  out\ntry:   cluster_health lists the problems",
@@ -120,9 +121,9 @@ impl Server {
             ))
         });
         let content = |text: String| json!([{"type": "text", "text": text}]);
-        Ok(match answer {
-            Ok(answer) => {
-                json!({"content": content(answer.to_string()), "structuredContent": answer, "isError": false})
+        Ok(match response {
+            Ok(response) => {
+                json!({"content": content(response.to_string()), "structuredContent": response, "isError": false})
             }
             Err(error) => json!({"content": content(error), "isError": true}),
         })

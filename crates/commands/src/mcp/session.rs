@@ -2,7 +2,7 @@
 //! 2025-03-26.
 
 use super::error::{INVALID_REQUEST, PARSE_ERROR, RpcError};
-use super::server::Server;
+use super::server::McpServer;
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
@@ -21,25 +21,26 @@ const ERRORS_WITHOUT_ID_SINCE: &str = "2025-11-25";
 
 /// Serves requests until the input is closed and all responses have been sent.
 #[allow(clippy::disallowed_methods, reason = "the task exits with the session")]
-pub async fn serve(server: Server) -> io::Result<()> {
-    let mut session = Session { server: Arc::new(server), running: Vec::new(), needs_ids: false };
+pub async fn serve(server: McpServer) -> io::Result<()> {
+    let mut session =
+        McpSession { server: Arc::new(server), running: Vec::new(), needs_ids: false };
     // Reading has its own task, because a read that `select!` cancels would lose part of its line.
     let (sender, mut lines) = mpsc::channel(1);
     let reader = tokio::spawn(read(sender));
-    let mut answers = JoinSet::new();
+    let mut responses = JoinSet::new();
     let mut output = tokio::io::stdout();
     loop {
         session.running.retain(|(_, task)| !task.is_finished());
-        let has_room = answers.len().max(session.running.len()) < REQUESTS_MAX;
+        let has_room = responses.len().max(session.running.len()) < REQUESTS_MAX;
         tokio::select! {
             Some(line) = lines.recv(), if has_room => {
                 let (messages, is_batch) = parse(&line);
                 let replies = messages.into_iter().filter_map(|message| session.spawn_handler(message));
-                answers.spawn(gather(replies.collect(), is_batch));
+                responses.spawn(gather(replies.collect(), is_batch));
             }
-            Some(ended) = answers.join_next() => {
-                if let Some(answer) = ended?? {
-                    output.write_all(format!("{answer}\n").as_bytes()).await?;
+            Some(ended) = responses.join_next() => {
+                if let Some(response) = ended?? {
+                    output.write_all(format!("{response}\n").as_bytes()).await?;
                     output.flush().await?;
                 }
             }
@@ -48,43 +49,45 @@ pub async fn serve(server: Server) -> io::Result<()> {
     }
 }
 
-struct Session {
-    server: Arc<Server>,
+struct McpSession {
+    server: Arc<McpServer>,
     /// The requests that can be cancelled, by id.
     running: Vec<(Value, AbortHandle)>,
     /// Whether the client's protocol version requires every error to have an id.
     needs_ids: bool,
 }
 
-impl Session {
+impl McpSession {
     /// Spawns the task that produces the reply to a message. Returns `None` if the message gets no reply.
     #[allow(clippy::disallowed_methods, reason = "the session awaits the task")]
-    fn spawn_handler(&mut self, message: Message) -> Option<JoinHandle<Value>> {
+    fn spawn_handler(&mut self, message: JsonRpcMessage) -> Option<JoinHandle<Value>> {
         match message {
-            Message::Request { id, method, params } => {
+            JsonRpcMessage::Request { id, method, params } => {
                 if let ("initialize", Some(version)) =
                     (&*method, params["protocolVersion"].as_str())
                 {
                     self.needs_ids = version < ERRORS_WITHOUT_ID_SINCE;
                 }
                 let server = Arc::clone(&self.server);
-                let answered = Some(id.clone());
+                let response_id = Some(id.clone());
                 let task = tokio::spawn(async move {
-                    reply(answered, server.handle_request(&method, params).await)
+                    reply(response_id, server.handle_request(&method, params).await)
                 });
                 self.running.push((id, task.abort_handle()));
                 Some(task)
             }
-            Message::Cancel(id) => {
+            JsonRpcMessage::Cancel(id) => {
                 self.running.iter().filter(|(of, _)| *of == id).for_each(|(_, task)| task.abort());
                 None
             }
-            Message::Other => None,
-            Message::Invalid(None, error) if self.needs_ids => {
+            JsonRpcMessage::Other => None,
+            JsonRpcMessage::Invalid(None, error) if self.needs_ids => {
                 eprintln!("warning: a message without an id was ignored: {}", error.message);
                 None
             }
-            Message::Invalid(id, error) => Some(tokio::spawn(async { reply(id, Err(error)) })),
+            JsonRpcMessage::Invalid(id, error) => {
+                Some(tokio::spawn(async { reply(id, Err(error)) }))
+            }
         }
     }
 }
@@ -117,7 +120,7 @@ async fn read(lines: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
     }
 }
 
-enum Message {
+enum JsonRpcMessage {
     Request {
         id: Value,
         method: String,
@@ -131,7 +134,7 @@ enum Message {
 }
 
 /// Parses a line into its messages, and also returns whether they form a batch.
-fn parse(line: &[u8]) -> (Vec<Message>, bool) {
+fn parse(line: &[u8]) -> (Vec<JsonRpcMessage>, bool) {
     match serde_json::from_slice(line) {
         Ok(Value::Array(batch)) if (1..=REQUESTS_MAX).contains(&batch.len()) => {
             (batch.into_iter().map(message).collect(), true)
@@ -140,12 +143,13 @@ fn parse(line: &[u8]) -> (Vec<Message>, bool) {
             // Give the error the id of the batch's first request, so that the client does not keep waiting.
             let error = format!("a batch must have 1 to {REQUESTS_MAX} messages");
             let error = RpcError::new(INVALID_REQUEST, error);
-            (vec![Message::Invalid(batch.iter().find_map(id_of), error)], false)
+            (vec![JsonRpcMessage::Invalid(batch.iter().find_map(id_of), error)], false)
         }
-        Ok(one) => (vec![message(one)], false),
-        Err(error) => {
-            (vec![Message::Invalid(None, RpcError::new(PARSE_ERROR, error.to_string()))], false)
-        }
+        Ok(single) => (vec![message(single)], false),
+        Err(error) => (
+            vec![JsonRpcMessage::Invalid(None, RpcError::new(PARSE_ERROR, error.to_string()))],
+            false,
+        ),
     }
 }
 
@@ -153,23 +157,25 @@ fn id_of(message: &Value) -> Option<Value> {
     message.get("id").filter(|id| id.is_string() || id.is_number()).cloned()
 }
 
-fn message(mut sent: Value) -> Message {
+fn message(mut sent: Value) -> JsonRpcMessage {
     let params = sent.get_mut("params").map(Value::take).unwrap_or_default();
     let is_response = sent.get("result").or(sent.get("error")).is_some();
     match (id_of(&sent), sent["method"].as_str()) {
-        (Some(id), Some(method)) => Message::Request { id, method: method.into(), params },
-        (None, Some("notifications/cancelled")) => Message::Cancel(params["requestId"].clone()),
-        (None, Some(_)) if sent["id"].is_null() => Message::Other,
-        (_, None) if is_response => Message::Other,
+        (Some(id), Some(method)) => JsonRpcMessage::Request { id, method: method.into(), params },
+        (None, Some("notifications/cancelled")) => {
+            JsonRpcMessage::Cancel(params["requestId"].clone())
+        }
+        (None, Some(_)) if sent["id"].is_null() => JsonRpcMessage::Other,
+        (_, None) if is_response => JsonRpcMessage::Other,
         (id, _) => {
             let error = "expected a request of JSON-RPC 2.0, with a method and an id";
-            Message::Invalid(id, RpcError::new(INVALID_REQUEST, error))
+            JsonRpcMessage::Invalid(id, RpcError::new(INVALID_REQUEST, error))
         }
     }
 }
 
-fn reply(id: Option<Value>, answer: Result<Value, RpcError>) -> Value {
-    let mut reply = match answer {
+fn reply(id: Option<Value>, response: Result<Value, RpcError>) -> Value {
+    let mut reply = match response {
         Ok(result) => json!({"jsonrpc": "2.0", "result": result}),
         Err(error) => json!({"jsonrpc": "2.0", "error": error}),
     };

@@ -1,7 +1,7 @@
 //! Defines tools, and turns a tool call into a command and the command's output into a result.
 
 use super::answer::ToolResponse;
-use super::parameters::{self, Arguments, Parameter};
+use super::parameters::{self, ToolArguments, ToolParameter};
 use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
 use super::records;
 use serde_json::{Map, Value, json};
@@ -12,7 +12,7 @@ pub struct Tool {
     pub effect: ToolSideEffect,
     /// The tool's parameters. Two names are special: `node` selects the node that gets the request, and `skip` selects
     /// a page.
-    pub parameters: &'static [Parameter],
+    pub parameters: &'static [ToolParameter],
     pub action: ToolImplementation,
 }
 
@@ -25,7 +25,7 @@ pub enum ToolSideEffect {
 }
 
 pub enum ToolImplementation {
-    Command(fn(&Arguments) -> Result<(ChildCommandLine, ToolOutputKind), String>),
+    Command(fn(&ToolArguments) -> Result<(ChildCommandLine, ToolOutputKind), String>),
     ReadRecords,
 }
 
@@ -37,7 +37,7 @@ pub enum ToolOutputKind {
     List(&'static str),
     /// The command prints a JSON object, which is used even if the exit code reports an error. That happens when the
     /// cluster is not healthy or a key does not exist.
-    Verdict,
+    ObjectEvenOnFailure,
     /// The command prints a JSON object with one topic or a list of topics. Each topic's list of partitions is replaced
     /// by the number of partitions.
     Topics,
@@ -64,35 +64,35 @@ impl Tool {
     /// Runs the tool. Returns its result as JSON, or an error message.
     pub async fn call(
         &self,
-        program: &SubcommandLauncher,
+        launcher: &SubcommandLauncher,
         given: Map<String, Value>,
     ) -> Result<Value, String> {
-        let arguments = Arguments::check(given, self.parameters)?;
-        let mut answer = match self.action {
-            ToolImplementation::ReadRecords => records::read(program, &arguments).await?,
+        let arguments = ToolArguments::check(given, self.parameters)?;
+        let mut response = match self.action {
+            ToolImplementation::ReadRecords => records::read(launcher, &arguments).await?,
             ToolImplementation::Command(plan) => {
                 let (line, output) = plan(&arguments)?;
                 let address = match arguments.text("node") {
-                    Some(node) => Some(address_of(program, node).await?),
+                    Some(node) => Some(address_of(launcher, node).await?),
                     None => None,
                 };
-                let mut answer = run(program, line, output, address.as_deref()).await?;
+                let mut response = run(launcher, line, output, address.as_deref()).await?;
                 // Only reads are paginated, because requesting the next page of a change would repeat the change.
                 if self.effect == ToolSideEffect::Reads {
-                    let next = answer.page(arguments.number("skip").unwrap_or(0));
-                    answer.next = next.map(|skip| arguments.with("skip", skip.into()));
+                    let next = response.page(arguments.number("skip").unwrap_or(0));
+                    response.next = next.map(|skip| arguments.with("skip", skip.into()));
                 }
-                answer
+                response
             }
         };
-        answer.shorten();
-        Ok(answer.into_json())
+        response.shorten();
+        Ok(response.into_json())
     }
 }
 
 /// Runs a command to completion, against the node at `address` if one is given and otherwise against any node.
 pub async fn run(
-    program: &SubcommandLauncher,
+    launcher: &SubcommandLauncher,
     line: ChildCommandLine,
     output: ToolOutputKind,
     address: Option<&str>,
@@ -101,19 +101,21 @@ pub async fn run(
         ToolOutputKind::CrashReports => SubcommandTarget::DataDirectory,
         _ => address.map_or(SubcommandTarget::Cluster, SubcommandTarget::Node),
     };
-    let mut running = program.start(line.switch("json", true), source)?;
-    let printed = running.read_remaining().await?;
+    let mut running = launcher.start(line.switch("json", true), source)?;
+    let stdout = running.read_remaining().await?;
     let remarks = match running.wait_for_exit().await {
-        Err(_) if matches!(output, ToolOutputKind::Verdict) && !printed.is_empty() => String::new(),
+        Err(_) if matches!(output, ToolOutputKind::ObjectEvenOnFailure) && !stdout.is_empty() => {
+            String::new()
+        }
         ended => ended?,
     };
     let mut data = match output {
-        ToolOutputKind::List(name) if printed.starts_with(b"[") => json!({name: parse(&printed)?}),
+        ToolOutputKind::List(name) if stdout.starts_with(b"[") => json!({name: parse(&stdout)?}),
         ToolOutputKind::List(name) => {
-            let lines = printed.split_inclusive(|byte| *byte == b'\n');
+            let lines = stdout.split_inclusive(|byte| *byte == b'\n');
             json!({name: lines.map(parse).collect::<Result<Vec<_>, _>>()?})
         }
-        _ => parse(&printed)?,
+        _ => parse(&stdout)?,
     };
     if matches!(output, ToolOutputKind::Topics) {
         match data.get_mut("topics").and_then(Value::as_array_mut) {
@@ -124,8 +126,8 @@ pub async fn run(
     Ok(ToolResponse { data, notes: remarks.lines().map(String::from).collect(), next: None })
 }
 
-pub fn parse(printed: &[u8]) -> Result<Value, String> {
-    serde_json::from_slice(printed)
+pub fn parse(stdout: &[u8]) -> Result<Value, String> {
+    serde_json::from_slice(stdout)
         .map_err(|error| format!("error: the command printed no valid JSON\ncause: {error}"))
 }
 
@@ -137,9 +139,9 @@ fn count_partitions(topic: &mut Value) {
 
 /// Looks up a node's address by id or name. Tools use only addresses that the cluster reports, so an MCP client cannot
 /// make them send the credentials to another server.
-async fn address_of(program: &SubcommandLauncher, wanted: &str) -> Result<String, String> {
+async fn address_of(launcher: &SubcommandLauncher, wanted: &str) -> Result<String, String> {
     let listed =
-        run(program, ChildCommandLine::new("node list"), ToolOutputKind::List("nodes"), None)
+        run(launcher, ChildCommandLine::new("node list"), ToolOutputKind::List("nodes"), None)
             .await?;
     let nodes = listed.data["nodes"].as_array().into_iter().flatten();
     let nodes = nodes.filter(|node| node["state"] != "removed");

@@ -3,7 +3,7 @@
 use super::{ReplicaCheckClient, as_text, place, replica_label};
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::names::NodeNameMap;
-use crate::support::progress::Progress;
+use crate::support::progress::ProgressLine;
 use crate::{Failure, FailureClass, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{ReplicaCheck, ReplicaChecks};
@@ -21,16 +21,17 @@ pub(super) struct PartitionCheckArgs {
     #[arg(long)]
     known: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
-    let progress = if args.known { Progress::none() } else { Progress::begin(Some(0)) };
+    let progress = if args.known { ProgressLine::none() } else { ProgressLine::begin(Some(0)) };
     let all = block_on(check(args, &progress));
     progress.end();
     let (all, names) = all?;
-    names.print(args.about.shape, &all, as_text)?;
-    let damaged: Vec<_> = all.replicas.iter().filter(|one| !one.damage.is_empty()).collect();
+    names.print(args.common.output_format, &all, as_text)?;
+    let damaged: Vec<_> =
+        all.replicas.iter().filter(|replica| !replica.damage.is_empty()).collect();
     if let Some(first) = damaged.first() {
         let (error, place) = match damaged.len() {
             1 => (format!("{} is damaged", replica_label(first, &names)), &*first.name),
@@ -39,30 +40,34 @@ pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
         return Err(Failure::new(FailureClass::Io, error)
             .advice(format!("duramen partition repair {place}")));
     }
-    match all.replicas.iter().find(|one| !one.error.is_empty() || !one.check_error.is_empty()) {
+    match all
+        .replicas
+        .iter()
+        .find(|replica| !replica.error.is_empty() || !replica.check_error.is_empty())
+    {
         None => Ok(()),
-        Some(one) => Err(Failure::new(
+        Some(replica) => Err(Failure::new(
             FailureClass::Temporary,
-            format!("{} was not checked", replica_label(one, &names)),
+            format!("{} was not checked", replica_label(replica, &names)),
         )
-        .cause(format!("{}{}", one.error, one.check_error))
+        .cause(format!("{}{}", replica.error, replica.check_error))
         .advice("`duramen cluster health` lists the problems; then check again")),
     }
 }
 
 async fn check(
     args: &PartitionCheckArgs,
-    progress: &Progress,
+    progress: &ProgressLine,
 ) -> Result<(ReplicaChecks, NodeNameMap), Failure> {
     let replicas =
-        ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+        ReplicaCheckClient::connect(&args.common, args.place.as_ref(), args.node.as_ref()).await?;
     let names = NodeNameMap::of(&replicas.cluster);
-    let look = async |start| {
+    let poll = async |start| {
         let mut all = replicas.fetch_checks(start).await?;
-        all.replicas.retain(|one| all.node == 0 || one.node == all.node);
+        all.replicas.retain(|replica| all.node == 0 || replica.node == all.node);
         Ok::<_, Failure>(all)
     };
-    let mut all = look(!args.known).await?;
+    let mut all = poll(!args.known).await?;
     if all.replicas.is_empty() {
         return Err(Failure::new(
             FailureClass::BadInput,
@@ -73,25 +78,29 @@ async fn check(
     if args.known {
         return Ok((all, names));
     }
-    let key = |one: &ReplicaCheck| (one.group, one.node, one.incarnation);
-    let is_running = |one: &ReplicaCheck| one.check == "running";
-    let mut looks = 0;
+    let key = |replica: &ReplicaCheck| (replica.group, replica.node, replica.incarnation);
+    let is_running = |replica: &ReplicaCheck| replica.check == "running";
+    let mut polls = 0;
     while all.replicas.iter().any(is_running) {
         let sum = |of: fn(&ReplicaCheck) -> u64| all.replicas.iter().map(of).sum();
         let count = all.replicas.len();
         let left = all.replicas.iter().filter(|it| is_running(it)).count();
         let message = format!("{} of {count} replicas done", count - left);
-        progress.show(sum(|one| one.checked_bytes), sum(|one| one.size_bytes), message);
-        crate::support::admin::pause_after(&mut looks).await;
-        let now = look(false).await?.replicas.into_iter().map(|one| (key(&one), one));
+        progress.show(
+            sum(|replica| replica.checked_bytes),
+            sum(|replica| replica.size_bytes),
+            message,
+        );
+        crate::support::admin::sleep_before_next_poll(&mut polls).await;
+        let now = poll(false).await?.replicas.into_iter().map(|replica| (key(&replica), replica));
         let mut now: BTreeMap<_, _> = now.collect();
         // Only track the replicas that received the request. A replica that has since left the cluster needs no check.
-        all.replicas.retain_mut(|one| {
-            if is_running(one) {
-                let Some(newer) = now.remove(&key(one)) else { return false };
-                *one = newer;
-                if one.check.is_empty() && one.error.is_empty() {
-                    one.check_error = "its node has restarted meanwhile".into();
+        all.replicas.retain_mut(|replica| {
+            if is_running(replica) {
+                let Some(newer) = now.remove(&key(replica)) else { return false };
+                *replica = newer;
+                if replica.check.is_empty() && replica.error.is_empty() {
+                    replica.check_error = "its node has restarted meanwhile".into();
                 }
             }
             true

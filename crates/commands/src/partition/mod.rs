@@ -56,12 +56,12 @@ struct ReplicaCheckClient {
 
 impl ReplicaCheckClient {
     async fn connect(
-        about: &ClusterCommonArgs,
+        common: &ClusterCommonArgs,
         place: Option<&(String, Option<u32>)>,
         node: Option<&String>,
     ) -> Result<Self, Failure> {
-        about.cluster.read_password()?;
-        let cluster = with_admin_timeout(about.cluster.connect(None)).await?;
+        common.cluster.read_password()?;
+        let cluster = with_admin_timeout(common.cluster.connect(None)).await?;
         let (topic, partition) = place.cloned().unwrap_or_default();
         let node = node.cloned().unwrap_or_default();
         Ok(Self { cluster, request: CheckReplicasRequest { topic, partition, node, start: false } })
@@ -102,26 +102,29 @@ fn replica_label(replica: &ReplicaCheck, names: &NodeNameMap) -> String {
 fn as_text(all: &ReplicaChecks, names: &NodeNameMap) -> String {
     let mut rows = vec![["PARTITION", "NODE", "SIZE", "FILES"].map(String::from).to_vec()];
     let mut lines = String::new();
-    for one in &all.replicas {
-        let why = if one.error.is_empty() { &one.check_error } else { &one.error };
-        let files = match &*one.check {
-            _ if !one.damage.is_empty() => "damaged",
-            _ if !why.is_empty() => "unknown",
+    for replica in &all.replicas {
+        let reason = if replica.error.is_empty() { &replica.check_error } else { &replica.error };
+        let files = match &*replica.check {
+            _ if !replica.damage.is_empty() => "damaged",
+            _ if !reason.is_empty() => "unknown",
             "running" => "being checked",
             "done" => "intact",
             _ => "no damage known",
         };
         if all.replicas.len() <= ROWS_MAX || matches!(files, "damaged" | "unknown") {
-            let size =
-                if one.error.is_empty() { ByteSize(one.size_bytes).approximate() } else { dash() };
-            rows.push(vec![one.name.clone(), names.short(one.node), size, files.into()]);
+            let size = if replica.error.is_empty() {
+                ByteSize(replica.size_bytes).approximate()
+            } else {
+                dash()
+            };
+            rows.push(vec![replica.name.clone(), names.short(replica.node), size, files.into()]);
         }
-        for damage in &one.damage {
+        for damage in &replica.damage {
             lines += &match &*damage.file {
-                "" => format!("{}: {}\n", replica_label(one, names), damage.reason),
+                "" => format!("{}: {}\n", replica_label(replica, names), damage.reason),
                 file => format!(
                     "{}: {file} cannot be read at offset {} (the file ends at {}): {}\n",
-                    replica_label(one, names),
+                    replica_label(replica, names),
                     damage.offset,
                     damage.end_offset,
                     damage.reason

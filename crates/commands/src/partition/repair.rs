@@ -8,7 +8,7 @@ use super::{ReplicaCheckClient, is_retriable, place, replica_label, to_failure};
 use crate::support::admin::{ClusterCommonArgs, with_admin_timeout};
 use crate::support::duration::duration;
 use crate::support::names::NodeNameMap;
-use crate::support::progress::Progress;
+use crate::support::progress::ProgressLine;
 use crate::{Failure, FailureClass, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{RepairReplicaRequest, ReplicaCheck, ReplicaChecks};
@@ -36,12 +36,12 @@ pub(super) struct PartitionRepairArgs {
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     patience: Duration,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 /// The output of the command.
 #[derive(Debug, Default, Serialize)]
-struct Report {
+struct RepairReport {
     repaired: Vec<RepairedReplica>,
 }
 
@@ -55,7 +55,7 @@ struct RepairedReplica {
 #[derive(Debug)]
 struct PendingPartitionRepair {
     /// The high watermark that all replicas of the partition must reach for the repair to count as complete.
-    goal: u64,
+    target_high_watermark: u64,
     /// The node id and incarnation of the replica being replaced. It is `None` if the command is only waiting for a
     /// membership change that was already in progress.
     replaced: Option<(u32, u32)>,
@@ -72,8 +72,8 @@ struct RepairTracker {
     is_forced: bool,
     /// The Raft groups that have already been checked for a membership change in progress. Each group is checked once,
     /// so that the command does not wait for membership changes that somebody else starts later.
-    seen: BTreeSet<u64>,
-    report: Report,
+    checked_groups: BTreeSet<u64>,
+    report: RepairReport,
     names: NodeNameMap,
 }
 
@@ -81,13 +81,13 @@ pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
     let is_one = args.place.as_ref().is_some_and(|(_, partition)| partition.is_some());
     let mut run =
         RepairTracker { is_forced: is_one && args.node.is_some(), ..RepairTracker::default() };
-    let progress = Progress::begin(Some(0));
+    let progress = ProgressLine::begin(Some(0));
     let outcome = block_on(run.until_done(args, &progress));
     progress.end();
     let mut failures = outcome.err().into_iter().chain(run.failed.into_values());
     let first = failures.next();
     if first.is_none() || !run.report.repaired.is_empty() {
-        run.names.print(args.about.shape, &run.report, as_text)?;
+        run.names.print(args.common.output_format, &run.report, as_text)?;
     }
     for further in failures {
         eprintln!("{further}\n");
@@ -95,9 +95,10 @@ pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
     first.map_or(Ok(()), Err)
 }
 
-fn as_text(report: &Report, names: &NodeNameMap) -> String {
-    let line =
-        |one: &RepairedReplica| format!("{} on {} was replaced\n", one.name, names.full(one.node));
+fn as_text(report: &RepairReport, names: &NodeNameMap) -> String {
+    let line = |replica: &RepairedReplica| {
+        format!("{} on {} was replaced\n", replica.name, names.full(replica.node))
+    };
     if report.repaired.is_empty() {
         "no damage is known; `duramen partition check` reads the files now\n".into()
     } else {
@@ -109,25 +110,27 @@ impl RepairTracker {
     async fn until_done(
         &mut self,
         args: &PartitionRepairArgs,
-        progress: &Progress,
+        progress: &ProgressLine,
     ) -> Result<(), Failure> {
         let replicas =
-            ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref())
+            ReplicaCheckClient::connect(&args.common, args.place.as_ref(), args.node.as_ref())
                 .await?;
         self.names = NodeNameMap::of(&replicas.cluster);
         let mut all = replicas.fetch_checks(false).await?;
         let clock = SystemClock::new();
-        let mut looks = 0;
+        let mut polls = 0;
         let mut before = Vec::new();
         let mut since = clock.monotonic();
         loop {
-            let mut trouble = None;
+            let mut last_failure = None;
             for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
-                trouble = self.advance(&replicas, partition, all.node).await.err().or(trouble);
+                last_failure =
+                    self.advance(&replicas, partition, all.node).await.err().or(last_failure);
             }
             // The topic of a pending repair may have been deleted.
-            self.pending.retain(|group, _| all.replicas.iter().any(|one| one.group == *group));
-            if self.pending.is_empty() && trouble.is_none() {
+            self.pending
+                .retain(|group, _| all.replicas.iter().any(|replica| replica.group == *group));
+            if self.pending.is_empty() && last_failure.is_none() {
                 return self.finish(&all);
             }
             let now = self.show(&all, progress);
@@ -137,12 +140,12 @@ impl RepairTracker {
             }
             loop {
                 if clock.monotonic().saturating_sub(since) > args.patience {
-                    return Err(trouble.unwrap_or_else(|| self.stall_failure(&all)));
+                    return Err(last_failure.unwrap_or_else(|| self.stall_failure(&all)));
                 }
-                crate::support::admin::pause_after(&mut looks).await;
+                crate::support::admin::sleep_before_next_poll(&mut polls).await;
                 match replicas.fetch_checks(false).await {
                     Ok(newer) => break all = newer,
-                    Err(failure) if is_retriable(&failure) => trouble = Some(failure),
+                    Err(failure) if is_retriable(&failure) => last_failure = Some(failure),
                     Err(failure) => return Err(failure),
                 }
             }
@@ -159,9 +162,11 @@ impl RepairTracker {
     ) -> Result<(), Failure> {
         let group = partition[0].group;
         let name = &partition[0].name;
-        let goal = partition.iter().map(|one| one.high_watermark).max().unwrap_or(0);
-        if self.seen.insert(group) && is_changing(partition, goal) {
-            self.pending.insert(group, PendingPartitionRepair { goal, replaced: None });
+        let target_high_watermark =
+            partition.iter().map(|replica| replica.high_watermark).max().unwrap_or(0);
+        if self.checked_groups.insert(group) && is_changing(partition, target_high_watermark) {
+            self.pending
+                .insert(group, PendingPartitionRepair { target_high_watermark, replaced: None });
         }
         if let Some(pending) = self.pending.get(&group) {
             if !pending.is_done(partition) {
@@ -172,27 +177,30 @@ impl RepairTracker {
             self.report.repaired.extend(repaired);
             self.pending.remove(&group);
         }
-        let is_due = |one: &&ReplicaCheck| {
-            (node == 0 || one.node == node) && (self.is_forced || !one.damage.is_empty())
+        let is_due = |replica: &&ReplicaCheck| {
+            (node == 0 || replica.node == node) && (self.is_forced || !replica.damage.is_empty())
         };
         // Replace a replica that is out of service first, because the serving replicas are needed for a majority.
-        let Some(one) = partition.iter().filter(is_due).min_by_key(|one| one.serving) else {
+        let Some(replica) = partition.iter().filter(is_due).min_by_key(|replica| replica.serving)
+        else {
             return Ok(());
         };
         if self.failed.contains_key(&group) || self.pending.len() >= REPAIRS_MAX {
             return Ok(());
         }
-        let request = RepairReplicaRequest { group, node: one.node, incarnation: one.incarnation };
-        let asked =
+        let request =
+            RepairReplicaRequest { group, node: replica.node, incarnation: replica.incarnation };
+        let result =
             async { replicas.admin().await?.repair_replica(request).await.map_err(to_failure) };
-        match with_admin_timeout(asked).await {
+        match with_admin_timeout(result).await {
             Ok(_) => {
-                let replaced = Some((one.node, one.incarnation));
-                self.pending.insert(group, PendingPartitionRepair { goal, replaced });
+                let replaced = Some((replica.node, replica.incarnation));
+                self.pending
+                    .insert(group, PendingPartitionRepair { target_high_watermark, replaced });
             }
             Err(failure) => {
                 let is_final = failure.advice.is_none() || !is_retriable(&failure);
-                let error = format!("{} was not repaired", replica_label(one, &self.names));
+                let error = format!("{} was not repaired", replica_label(replica, &self.names));
                 let cause = failure
                     .cause
                     .map_or(failure.error.clone(), |it| format!("{}: {it}", failure.error));
@@ -200,7 +208,7 @@ impl RepairTracker {
                 if !is_final {
                     // The request may have taken effect despite the error, so have the next poll check this Raft group
                     // again.
-                    self.seen.remove(&group);
+                    self.checked_groups.remove(&group);
                     return Err(failure);
                 }
                 self.failed.insert(group, failure);
@@ -219,41 +227,42 @@ impl RepairTracker {
             )
             .advice("`duramen topic describe TOPIC` shows where the replicas are"));
         }
-        let is_unknown = |one: &&ReplicaCheck| {
-            (all.node == 0 || one.node == all.node)
-                && !one.error.is_empty()
-                && !self.failed.contains_key(&one.group)
+        let is_unknown = |replica: &&ReplicaCheck| {
+            (all.node == 0 || replica.node == all.node)
+                && !replica.error.is_empty()
+                && !self.failed.contains_key(&replica.group)
         };
-        let Some(one) = all.replicas.iter().find(is_unknown) else { return Ok(()) };
+        let Some(replica) = all.replicas.iter().find(is_unknown) else { return Ok(()) };
         Err(Failure::new(
             FailureClass::Temporary,
-            format!("it is not known whether {} is damaged", replica_label(one, &self.names)),
+            format!("it is not known whether {} is damaged", replica_label(replica, &self.names)),
         )
-        .cause(one.error.clone())
+        .cause(replica.error.clone())
         .advice("`duramen cluster health` lists the problems; then repeat the command"))
     }
 
     /// Updates the progress display. Returns a summary of the replicas' progress, which the caller compares between
     /// polls to detect that the repairs have stalled.
-    fn show(&self, all: &ReplicaChecks, progress: &Progress) -> Vec<(u32, String, u64)> {
+    fn show(&self, all: &ReplicaChecks, progress: &ProgressLine) -> Vec<(u32, String, u64)> {
         let mut done = 0;
         let mut total = 0;
         let mut marks = Vec::new();
         for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
             let Some(pending) = self.pending.get(&partition[0].group) else { continue };
-            let size = |one: &ReplicaCheck| one.size_bytes;
-            let is_copied = partition.iter().all(|one| one.state != "leaving")
+            let size = |replica: &ReplicaCheck| replica.size_bytes;
+            let is_copied = partition.iter().all(|replica| replica.state != "leaving")
                 && partition.len() >= partition[0].replicas_wanted as usize;
             total += partition.iter().map(size).max().unwrap_or(0);
             if is_copied {
                 done += partition.iter().map(size).min().unwrap_or(0);
             }
-            for one in partition {
+            for replica in partition {
                 // Ignore the size of replicas that have caught up. They grow with new writes even if the repair is
                 // stuck.
-                let is_copying = one.state == "joining" || one.high_watermark < pending.goal;
-                let mark = if is_copying { one.size_bytes + one.high_watermark } else { 0 };
-                marks.push((one.incarnation, one.state.clone(), mark));
+                let is_copying = replica.state == "joining"
+                    || replica.high_watermark < pending.target_high_watermark;
+                let mark = if is_copying { replica.size_bytes + replica.high_watermark } else { 0 };
+                marks.push((replica.incarnation, replica.state.clone(), mark));
             }
         }
         let repaired = self.report.repaired.len();
@@ -263,20 +272,25 @@ impl RepairTracker {
     }
 
     fn stall_failure(&self, all: &ReplicaChecks) -> Failure {
-        let waiting: Vec<_> =
-            all.replicas.iter().filter(|one| self.pending.contains_key(&one.group)).collect();
-        let name = waiting.first().map_or("", |one| &one.name);
-        let states = waiting.iter().filter(|one| one.name == name).map(|one| match &*one.error {
-            "" if !one.damage.is_empty() => {
-                format!("{}: {}, damaged", self.names.full(one.node), one.state)
+        let waiting: Vec<_> = all
+            .replicas
+            .iter()
+            .filter(|replica| self.pending.contains_key(&replica.group))
+            .collect();
+        let name = waiting.first().map_or("", |replica| &replica.name);
+        let states = waiting.iter().filter(|replica| replica.name == name).map(|replica| {
+            match &*replica.error {
+                "" if !replica.damage.is_empty() => {
+                    format!("{}: {}, damaged", self.names.full(replica.node), replica.state)
+                }
+                "" => format!(
+                    "{}: {} at offset {}",
+                    self.names.full(replica.node),
+                    replica.state,
+                    replica.high_watermark
+                ),
+                error => error.to_owned(),
             }
-            "" => format!(
-                "{}: {} at offset {}",
-                self.names.full(one.node),
-                one.state,
-                one.high_watermark
-            ),
-            error => error.to_owned(),
         });
         Failure::new(FailureClass::Temporary, format!("the repair of {name} makes no progress"))
             .cause(states.collect::<Vec<_>>().join("; "))
@@ -288,24 +302,28 @@ impl RepairTracker {
 }
 
 /// Returns whether a membership change of the partition is unfinished: a replica is joining, leaving or missing, or has
-/// not reached the high watermark `goal`. The last check is needed because a new replica may become a voter before it
+/// not reached the high watermark `target_high_watermark`. The last check is needed because a new replica may become a voter before it
 /// has copied all records.
-fn is_changing(partition: &[ReplicaCheck], goal: u64) -> bool {
-    let is_copying = |one: &ReplicaCheck| {
-        one.damage.is_empty()
-            && (one.state == "joining" || one.serving && one.high_watermark < goal)
+fn is_changing(partition: &[ReplicaCheck], target_high_watermark: u64) -> bool {
+    let is_copying = |replica: &ReplicaCheck| {
+        replica.damage.is_empty()
+            && (replica.state == "joining"
+                || replica.serving && replica.high_watermark < target_high_watermark)
     };
     partition.len() < partition[0].replicas_wanted as usize
-        || partition.iter().any(|one| one.state == "leaving")
-        || partition.iter().max_by_key(|one| one.incarnation).is_some_and(is_copying)
+        || partition.iter().any(|replica| replica.state == "leaving")
+        || partition.iter().max_by_key(|replica| replica.incarnation).is_some_and(is_copying)
 }
 
 impl PendingPartitionRepair {
     fn is_done(&self, partition: &[ReplicaCheck]) -> bool {
-        let is_replaced = |one: &ReplicaCheck| self.replaced == Some((one.node, one.incarnation));
-        let newest = partition.iter().max_by_key(|one| one.incarnation);
+        let is_replaced =
+            |replica: &ReplicaCheck| self.replaced == Some((replica.node, replica.incarnation));
+        let newest = partition.iter().max_by_key(|replica| replica.incarnation);
         partition.len() >= partition[0].replicas_wanted as usize
-            && partition.iter().all(|one| one.state == "member" && !is_replaced(one))
-            && newest.is_some_and(|one| one.serving && one.high_watermark >= self.goal)
+            && partition.iter().all(|replica| replica.state == "member" && !is_replaced(replica))
+            && newest.is_some_and(|replica| {
+                replica.serving && replica.high_watermark >= self.target_high_watermark
+            })
     }
 }

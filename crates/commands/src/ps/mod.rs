@@ -14,7 +14,7 @@ use duramen_ops::logger::rfc3339;
 use std::fmt::Write;
 
 /// The exit reason of an actor that stopped normally.
-const ENDED_IN_ORDER: &str = "ended normally";
+const NORMAL_EXIT_REASON: &str = "ended normally";
 
 /// Arguments of `duramen ps`.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ pub struct PsArgs {
     #[arg(value_name = "PATH-GLOB")]
     pattern: Option<String>,
     #[command(flatten)]
-    shape: OutputFormatArgs,
+    output_format: OutputFormatArgs,
     #[command(flatten)]
     node: NodeAddress,
 }
@@ -35,7 +35,7 @@ pub fn run(args: &PsArgs) -> Result<(), Failure> {
         let mut observer = connect(&args.node).await?;
         await_response(&args.node, observer.tree(pattern)).await
     })?;
-    args.shape.print(&tree, as_table)
+    args.output_format.print(&tree, as_table)
 }
 
 fn as_table(tree: &TreeResponse) -> String {
@@ -55,13 +55,13 @@ fn as_table(tree: &TreeResponse) -> String {
     ];
     let mut rows = vec![heads.map(String::from).to_vec()];
     let mut above: Vec<&str> = Vec::new();
-    for place in &tree.places {
-        while above.last().is_some_and(|path| !is_below(&place.path, path)) {
+    for actor in &tree.places {
+        while above.last().is_some_and(|path| !is_below(&actor.path, path)) {
             above.pop();
         }
-        let name = above.last().map_or(&*place.path, |path| &place.path[path.len() + 1..]);
-        rows.push(row(place, format!("{:indent$}{name}", "", indent = 2 * above.len())));
-        above.push(&place.path);
+        let name = above.last().map_or(&*actor.path, |path| &actor.path[path.len() + 1..]);
+        rows.push(row(actor, format!("{:indent$}{name}", "", indent = 2 * above.len())));
+        above.push(&actor.path);
     }
     shards::add_column(&mut rows, &tree.places.iter().collect::<Vec<_>>(), tree);
     text.push_str(&shards::table(tree, None));
@@ -91,69 +91,69 @@ fn is_below(path: &str, above: &str) -> bool {
     path.strip_prefix(above).is_some_and(|rest| rest.starts_with('/'))
 }
 
-fn row(place: &Place, name: String) -> Vec<String> {
+fn row(actor: &Place, name: String) -> Vec<String> {
     vec![
         name,
-        place.state.clone(),
-        place.generation.to_string(),
-        place.restarts.to_string(),
-        time_ms(place.uptime_ms),
-        place.mailbox.to_string(),
-        place.in_flight.to_string(),
-        place.refused.to_string(),
-        place.per_second.to_string(),
-        slowest(place),
-        format_current_message(place),
+        actor.state.clone(),
+        actor.generation.to_string(),
+        actor.restarts.to_string(),
+        time_ms(actor.uptime_ms),
+        actor.mailbox.to_string(),
+        actor.in_flight.to_string(),
+        actor.refused.to_string(),
+        actor.per_second.to_string(),
+        slowest(actor),
+        format_current_message(actor),
     ]
 }
 
 /// Formats the slowest message that the actor handled recently, and how long it took.
-pub fn slowest(place: &Place) -> String {
-    place.slowest.as_ref().map_or_else(dash, |slowest| {
+pub fn slowest(actor: &Place) -> String {
+    actor.slowest.as_ref().map_or_else(dash, |slowest| {
         format!("{} {}", slowest.message, time(slowest.took_us.saturating_mul(1000)))
     })
 }
 
 /// Formats the message currently being handled, and how long that has taken so far.
-pub fn format_current_message(place: &Place) -> String {
-    place.handling.as_ref().map_or_else(dash, |handling| {
+pub fn format_current_message(actor: &Place) -> String {
+    actor.handling.as_ref().map_or_else(dash, |handling| {
         format!("{} for {}", handling.message, time(handling.for_us.saturating_mul(1000)))
     })
 }
 
 /// Appends the details that go below the table: each actor's resources, its quarantine reason and its last exit.
-pub fn append_details(text: &mut String, places: &[Place]) {
+pub fn append_details(text: &mut String, actors: &[Place]) {
     // Actors that were quarantined together have the same reason, so show it only for the topmost actor.
     let mut listed: Vec<(&str, &str)> = Vec::new();
-    for place in places.iter().filter(|place| !place.reason.is_empty()) {
+    for actor in actors.iter().filter(|actor| !actor.reason.is_empty()) {
         let of_one_above =
-            |(path, reason): &(&str, &str)| is_below(&place.path, path) && place.reason == *reason;
+            |(path, reason): &(&str, &str)| is_below(&actor.path, path) && actor.reason == *reason;
         if listed.iter().any(of_one_above) {
             continue;
         }
-        listed.push((&place.path, &place.reason));
-        let since = place.since_ms.map(|ms| format!(" since {}", rfc3339(Timestamp(ms))));
-        let path = &place.path;
-        let state = &place.state;
-        let reason = one_line(&place.reason);
+        listed.push((&actor.path, &actor.reason));
+        let since = actor.since_ms.map(|ms| format!(" since {}", rfc3339(Timestamp(ms))));
+        let path = &actor.path;
+        let state = &actor.state;
+        let reason = one_line(&actor.reason);
         let since = since.unwrap_or_default();
         write!(text, "\n{path}: {state}{since}: {reason}\n")
             .expect("writing to a String cannot fail");
     }
-    for place in places {
-        if let Some(content) = &place.content {
-            write!(text, "\n{}: {}\n", place.path, one_line(content))
+    for actor in actors {
+        if let Some(content) = &actor.content {
+            write!(text, "\n{}: {}\n", actor.path, one_line(content))
                 .expect("writing to a String cannot fail");
         }
-        let exit = place.last_exit.as_ref().filter(|exit| *exit != ENDED_IN_ORDER);
-        if place.restarts > 0
+        let exit = actor.last_exit.as_ref().filter(|exit| *exit != NORMAL_EXIT_REASON);
+        if actor.restarts > 0
             && let Some(exit) = exit
         {
-            write!(text, "\n{}: last exit: {}\n", place.path, one_line(exit))
+            write!(text, "\n{}: last exit: {}\n", actor.path, one_line(exit))
                 .expect("writing to a String cannot fail");
         }
-        if let Some(ms) = place.again_in_ms {
-            let path = &place.path;
+        if let Some(ms) = actor.again_in_ms {
+            let path = &actor.path;
             let wait = time(ms.saturating_mul(1_000_000));
             write!(text, "\n{path}: restarts in {wait}\n")
                 .expect("writing to a String cannot fail");
@@ -183,8 +183,8 @@ mod tests {
             last_exit: Some("panicked at a.rs:1: no\x1b[A\nnode: fine".into()),
             ..place("node/partitions/log/0/raft")
         };
-        let places = vec![place("node"), place("node/partitions"), partition, log, flush, raft];
-        TreeResponse { places, ..Default::default() }
+        let actors = vec![place("node"), place("node/partitions"), partition, log, flush, raft];
+        TreeResponse { places: actors, ..Default::default() }
     }
 
     #[test]

@@ -5,12 +5,12 @@ use crate::support::table::{align, dash, time_ms};
 use duramen_client::wire::pb::duramen::v1::{Place, ShardThread, TreeResponse};
 
 /// Adds a column that shows each actor's shard thread. `rows` must hold a header, followed by one row for each entry of
-/// `places`.
-pub fn add_column(rows: &mut [Vec<String>], places: &[&Place], tree: &TreeResponse) {
+/// `actors`.
+pub fn add_column(rows: &mut [Vec<String>], actors: &[&Place], tree: &TreeResponse) {
     if tree.shards.len() < 2 {
         return;
     }
-    let cells = places.iter().map(|place| place.shard.map_or_else(dash, |shard| shard.to_string()));
+    let cells = actors.iter().map(|actor| actor.shard.map_or_else(dash, |shard| shard.to_string()));
     for (row, cell) in rows.iter_mut().zip(std::iter::once("SHARD".into()).chain(cells)) {
         row.insert(2, cell);
     }

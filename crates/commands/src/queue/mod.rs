@@ -17,7 +17,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// The maximum time to spend finding a reachable node.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A queue within its namespace.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ pub struct QueueStatsArgs {
     /// The namespace.
     namespace: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub struct QueuePurgeArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -62,61 +62,62 @@ struct AffectedMessageCount {
 }
 
 /// Prints statistics for each non-empty queue in a namespace.
-pub fn stats(QueueStatsArgs { namespace, about }: QueueStatsArgs) -> Result<(), Failure> {
+pub fn stats(QueueStatsArgs { namespace, common }: QueueStatsArgs) -> Result<(), Failure> {
     let request = pb::DescribeQueuesRequest { namespace };
     let stats =
-        send_idempotent(&about, async |queue| queue.describe_queues(request.clone()).await)?;
-    about.shape.print(&stats, status::as_tables)
+        send_idempotent(&common, async |queue| queue.describe_queues(request.clone()).await)?;
+    common.output_format.print(&stats, status::as_tables)
 }
 
 /// Removes the waiting messages of a queue.
-pub fn purge(QueuePurgeArgs { queue, yes, about }: QueuePurgeArgs) -> Result<(), Failure> {
+pub fn purge(QueuePurgeArgs { queue, yes, common }: QueuePurgeArgs) -> Result<(), Failure> {
     let QueuePath { namespace, queue } = queue;
     let what = format!("this removes all waiting messages of {namespace}/{queue}");
     let consent = Consent::obtain(&what, &queue, yes)?;
     let request = pb::SweepQueueRequest { namespace, queue };
-    let done = change(&about, async |queue| queue.purge_queue(request.clone()).await)?;
+    let done = change(&common, async |queue| queue.purge_queue(request.clone()).await)?;
     consent.print_note(&format!("{} messages were removed", done.messages));
-    print_message_count(&about, done.messages, "removed")
+    print_message_count(&common, done.messages, "removed")
 }
 
 /// Sends an idempotent request, which is safe to retry.
 pub fn send_idempotent<T>(
-    about: &ClusterCommonArgs,
-    question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+    common: &ClusterCommonArgs,
+    request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
     block_on(with_admin_timeout(async {
-        send_idempotent_with(&about.cluster.connect(None).await?, question).await
+        send_idempotent_with(&common.cluster.connect(None).await?, request).await
     }))
 }
 
 /// Like [`send_idempotent`], but uses an existing connection to the cluster.
 pub async fn send_idempotent_with<T>(
     cluster: &ClusterClient,
-    question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+    request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
-    let asked = cluster.ask_any(PATIENCE, async |client| question(&mut client.queue()).await);
-    with_queue_advice(async { asked.await.map_err(admin_failure) }).await
+    let response =
+        cluster.ask_any(RETRY_TIMEOUT, async |client| request(&mut client.queue()).await);
+    with_queue_advice(async { response.await.map_err(admin_failure) }).await
 }
 
 /// Sends a request that is not idempotent. If the outcome is unknown, the request is not retried, because it could
 /// take effect twice.
 pub fn change<T>(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
     block_on(with_admin_timeout(async {
-        change_in(&about.cluster.connect(None).await?, request).await
+        send_change_with(&common.cluster.connect(None).await?, request).await
     }))
 }
 
 /// Like [`change`], but uses an existing connection to the cluster.
-pub async fn change_in<T>(
+pub async fn send_change_with<T>(
     cluster: &ClusterClient,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
     let changed =
-        cluster.change_at_any(PATIENCE, async |client| request(&mut client.queue()).await);
+        cluster.change_at_any(RETRY_TIMEOUT, async |client| request(&mut client.queue()).await);
     with_queue_advice(async { changed.await.map_err(change_failed) }).await
 }
 
@@ -136,10 +137,12 @@ async fn with_queue_advice<T>(
 
 /// Prints how many messages a command has affected.
 pub fn print_message_count(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     messages: u64,
     done: &str,
 ) -> Result<(), Failure> {
     let noun = if messages == 1 { "message" } else { "messages" };
-    about.shape.print(&AffectedMessageCount { messages }, |_| format!("{messages} {noun} {done}\n"))
+    common
+        .output_format
+        .print(&AffectedMessageCount { messages }, |_| format!("{messages} {noun} {done}\n"))
 }

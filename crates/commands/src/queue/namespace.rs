@@ -26,7 +26,7 @@ enum NamespaceCommand {
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         shards: u32,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// Add shards, or drain the last ones: they accept no more messages, and are retired when empty.
     Resize {
@@ -36,12 +36,12 @@ enum NamespaceCommand {
         #[arg(long, value_name = "NUMBER")]
         shards: u32,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// List all namespaces.
     List {
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
     /// Delete a namespace with all its messages.
     Delete {
@@ -51,7 +51,7 @@ enum NamespaceCommand {
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
-        about: ClusterCommonArgs,
+        common: ClusterCommonArgs,
     },
 }
 
@@ -62,31 +62,34 @@ struct NamespaceDeleteOutput<'n> {
 
 pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
     match action {
-        NamespaceCommand::Create { name, shards, about } => {
+        NamespaceCommand::Create { name, shards, common } => {
             let request = pb::CreateNamespaceRequest { name, shards };
-            let made = change(&about, async |queue| queue.create_namespace(request.clone()).await)?;
-            about.shape.print(&made, |made| format!("namespace {} has id {}\n", made.name, made.id))
+            let created =
+                change(&common, async |queue| queue.create_namespace(request.clone()).await)?;
+            common.output_format.print(&created, |created| {
+                format!("namespace {} has id {}\n", created.name, created.id)
+            })
         }
-        NamespaceCommand::Resize { name, shards, about } => {
+        NamespaceCommand::Resize { name, shards, common } => {
             let request = pb::ResizeNamespaceRequest { name, shards };
-            let now = change(&about, async |queue| queue.resize_namespace(request.clone()).await)?;
-            about.shape.print(&now, |now| as_table(std::slice::from_ref(now)))
+            let now = change(&common, async |queue| queue.resize_namespace(request.clone()).await)?;
+            common.output_format.print(&now, |now| as_table(std::slice::from_ref(now)))
         }
-        NamespaceCommand::Delete { name, yes, about } => {
+        NamespaceCommand::Delete { name, yes, common } => {
             let what = format!("this deletes the namespace {name} with all its messages");
             let consent = Consent::obtain(&what, &name, yes)?;
             let request = pb::DeleteNamespaceRequest { name: name.clone() };
-            change(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
+            change(&common, async |queue| queue.delete_namespace(request.clone()).await)?;
             consent.print_note(&format!("namespace {name} was deleted with all its messages"));
-            about.shape.print(&NamespaceDeleteOutput { deleted: &name }, |_| {
+            common.output_format.print(&NamespaceDeleteOutput { deleted: &name }, |_| {
                 format!("namespace {name} is deleted\n")
             })
         }
-        NamespaceCommand::List { about } => {
-            let list = send_idempotent(&about, async |queue| {
+        NamespaceCommand::List { common } => {
+            let list = send_idempotent(&common, async |queue| {
                 queue.list_namespaces(pb::ListNamespacesRequest {}).await
             })?;
-            about.shape.print(&list, |list| as_table(&list.namespaces))
+            common.output_format.print(&list, |list| as_table(&list.namespaces))
         }
     }
 }

@@ -51,11 +51,12 @@ fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
 }
 
 /// Explains from a queue's statistics why its workers receive no messages.
-pub fn explain_queue(path: &str, about: &ClusterCommonArgs) -> Result<pb::Explanation, Failure> {
+pub fn explain_queue(path: &str, common: &ClusterCommonArgs) -> Result<pb::Explanation, Failure> {
     let QueuePath { namespace, queue } =
         super::queue_path(path).map_err(|error| Failure::new(FailureClass::BadInput, error))?;
     let request = pb::DescribeQueuesRequest { namespace };
-    let stats = send_idempotent(about, async |queue| queue.describe_queues(request.clone()).await)?;
+    let stats =
+        send_idempotent(common, async |queue| queue.describe_queues(request.clone()).await)?;
     let status = |name: &str| {
         stats.queues.iter().find(|status| status.queue == name).cloned().unwrap_or_default()
     };

@@ -19,7 +19,7 @@ use duramen_model::escape::one_line;
 use duramen_schemas::{Definition, Format};
 use file::SchemaFile;
 use http::Method;
-use registry::{Rejection, escaped};
+use registry::{RegistryRejection, escaped};
 use retry::RetryLimits;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -30,13 +30,13 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 pub struct SchemaArgs {
     #[command(subcommand)]
-    verb: SchemaCommand,
+    command: SchemaCommand,
 }
 
 #[derive(Debug, Args)]
 struct SchemaCommonArgs {
     #[command(flatten)]
-    shape: OutputFormatArgs,
+    output_format: OutputFormatArgs,
     #[command(flatten)]
     cluster: ClusterAddress,
 }
@@ -49,7 +49,7 @@ enum SchemaCommand {
         #[arg(long)]
         deleted: bool,
         #[command(flatten)]
-        about: SchemaCommonArgs,
+        common: SchemaCommonArgs,
     },
     /// Show a version of a subject, or look up a schema by id.
     Show(SchemaShowArgs),
@@ -61,7 +61,7 @@ enum SchemaCommand {
         #[command(flatten)]
         file: SchemaFile,
         #[command(flatten)]
-        about: SchemaCommonArgs,
+        common: SchemaCommonArgs,
     },
     /// Check whether a schema could be registered. If it is incompatible, list the offending fields and exit with 1.
     Check {
@@ -71,7 +71,7 @@ enum SchemaCommand {
         #[command(flatten)]
         file: SchemaFile,
         #[command(flatten)]
-        about: SchemaCommonArgs,
+        common: SchemaCommonArgs,
     },
     /// Show or set the compatibility level for new schema versions.
     Level {
@@ -82,7 +82,7 @@ enum SchemaCommand {
         #[arg(long, value_name = "LEVEL")]
         set: Option<String>,
         #[command(flatten)]
-        about: SchemaCommonArgs,
+        common: SchemaCommonArgs,
     },
     /// Delete a subject, or one version. Its records can still be decoded, unless --permanent is given.
     Delete(SchemaDeleteArgs),
@@ -96,7 +96,7 @@ enum SchemaCommand {
         #[arg(long, value_name = "FILE", value_parser = path())]
         from_ca: Option<PathBuf>,
         #[command(flatten)]
-        about: SchemaCommonArgs,
+        common: SchemaCommonArgs,
     },
 }
 
@@ -116,7 +116,7 @@ struct SchemaShowArgs {
     #[arg(long, conflicts_with_all = ["json", "table"])]
     raw: bool,
     #[command(flatten)]
-    about: SchemaCommonArgs,
+    common: SchemaCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -134,7 +134,7 @@ struct SchemaDeleteArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    about: SchemaCommonArgs,
+    common: SchemaCommonArgs,
 }
 
 impl SchemaCommonArgs {
@@ -145,44 +145,44 @@ impl SchemaCommonArgs {
 
 /// Runs the subcommand.
 pub fn run(args: SchemaArgs) -> Result<(), Failure> {
-    match args.verb {
-        SchemaCommand::List { deleted, about } => list(deleted, &about),
+    match args.command {
+        SchemaCommand::List { deleted, common } => list(deleted, &common),
         SchemaCommand::Show(args) => show(&args),
-        SchemaCommand::Add { subject, file, about } => {
+        SchemaCommand::Add { subject, file, common } => {
             let target = format!("/subjects/{}/versions", escaped(&subject));
             let schema = json!(file.read()?);
             let mut added: Value =
-                about.registry()?.send_or_fail(Method::POST, &target, &schema)?;
+                common.registry()?.send_or_fail(Method::POST, &target, &schema)?;
             added["subject"] = subject.as_str().into();
-            about.shape.print(&added, |it| {
+            common.output_format.print(&added, |it| {
                 format!("version {} of {subject} has the id {}\n", it["version"], it["id"])
             })
         }
-        SchemaCommand::Check { subject, file, about } => check(&subject, &file.read()?, &about),
-        SchemaCommand::Level { subject, set, about } => {
+        SchemaCommand::Check { subject, file, common } => check(&subject, &file.read()?, &common),
+        SchemaCommand::Level { subject, set, common } => {
             let target = format!("/config/{}", escaped(subject.as_deref().unwrap_or_default()));
             let level = match set {
-                Some(level) => about.registry()?.send_or_fail::<Value>(
+                Some(level) => common.registry()?.send_or_fail::<Value>(
                     Method::PUT,
                     &target,
                     &json!({"compatibility": level}),
                 )?["compatibility"]
                     .take(),
-                None => about
+                None => common
                     .registry()?
                     .get::<Value>(&format!("{target}?defaultToGlobal=true"))?["compatibilityLevel"]
                     .take(),
             };
-            about
-                .shape
+            common
+                .output_format
                 .print(&json!({"compatibilityLevel": level}), |_| format!("{}\n", cell(&level)))
         }
         SchemaCommand::Delete(args) => delete(&args),
-        SchemaCommand::Import { from, from_ca, about } => {
+        SchemaCommand::Import { from, from_ca, common } => {
             let source = RegistryClient::at(&from, from_ca.as_deref())?
                 .with_retry_limits(RetryLimits::IMPORT);
-            let imported = import::run(&source, &about.registry()?)?;
-            about.shape.print(&imported, |it| {
+            let imported = import::run(&source, &common.registry()?)?;
+            common.output_format.print(&imported, |it| {
                 format!("imported {} subjects with {} versions\n", it.subjects, it.versions)
             })
         }
@@ -193,10 +193,10 @@ fn cell(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn list(with_deleted: bool, about: &SchemaCommonArgs) -> Result<(), Failure> {
+fn list(with_deleted: bool, common: &SchemaCommonArgs) -> Result<(), Failure> {
     let subjects: Vec<Value> =
-        about.registry()?.get(&format!("/v1/schemas?deleted={with_deleted}"))?;
-    about.shape.print(&json!({"subjects": subjects}), |_| {
+        common.registry()?.get(&format!("/v1/schemas?deleted={with_deleted}"))?;
+    common.output_format.print(&json!({"subjects": subjects}), |_| {
         if subjects.is_empty() {
             return "there is no subject; `duramen schema add SUBJECT FILE` adds one\n".into();
         }
@@ -211,9 +211,9 @@ fn list(with_deleted: bool, about: &SchemaCommonArgs) -> Result<(), Failure> {
 }
 
 fn show(
-    SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs,
+    SchemaShowArgs { subject, version, id, raw, common }: &SchemaShowArgs,
 ) -> Result<(), Failure> {
-    let registry = about.registry()?;
+    let registry = common.registry()?;
     let (shown, head, definition) = if let Some(id) = id {
         let definition: Definition = registry.get(&format!("/schemas/ids/{id}"))?;
         let mut shown = json!(definition);
@@ -241,7 +241,7 @@ fn show(
             stdout::write(text.as_bytes())
         };
     }
-    about.shape.print(&shown, |_| {
+    common.output_format.print(&shown, |_| {
         let line = |it: &duramen_schemas::Reference| {
             format!("{} is version {} of {}\n", one_line(&it.name), it.version, it.subject)
         };
@@ -282,11 +282,11 @@ fn indented(json: &str) -> String {
     text
 }
 
-fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Result<(), Failure> {
+fn check(subject: &str, definition: &Definition, common: &SchemaCommonArgs) -> Result<(), Failure> {
     let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
-    let registry = about.registry()?;
-    let verdict: Value = registry.send_or_fail(Method::POST, &target, &json!(definition))?;
-    if verdict["is_compatible"] == true {
+    let registry = common.registry()?;
+    let compatibility: Value = registry.send_or_fail(Method::POST, &target, &json!(definition))?;
+    if compatibility["is_compatible"] == true {
         // Warn about an unknown subject. Otherwise a CI pipeline with a misspelt subject would always pass unnoticed.
         let versions = registry.send::<Value>(
             Method::GET,
@@ -299,11 +299,14 @@ fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Re
                 one_line(subject)
             );
         }
-        return about.shape.print(&verdict, |_| format!("it is compatible with {subject}\n"));
+        return common
+            .output_format
+            .print(&compatibility, |_| format!("it is compatible with {subject}\n"));
     }
-    about.shape.print(&verdict, |_| String::new())?;
-    let reasons: Vec<_> = verdict["messages"].as_array().into_iter().flatten().map(cell).collect();
-    let failure = Failure::from(Rejection {
+    common.output_format.print(&compatibility, |_| String::new())?;
+    let reasons: Vec<_> =
+        compatibility["messages"].as_array().into_iter().flatten().map(cell).collect();
+    let failure = Failure::from(RegistryRejection {
         code: 409,
         message: format!("the schema is not compatible with {subject}"),
     });
@@ -311,7 +314,7 @@ fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Re
 }
 
 fn delete(
-    SchemaDeleteArgs { subject, version, permanent, yes, about }: &SchemaDeleteArgs,
+    SchemaDeleteArgs { subject, version, permanent, yes, common }: &SchemaDeleteArgs,
 ) -> Result<(), Failure> {
     let (what, path) = match version {
         Some(number) => (
@@ -322,14 +325,11 @@ fn delete(
     };
     let consequence = format!("records that need {what} can then no longer be decoded");
     let consent = Consent::obtain(&consequence, subject, *yes || !permanent)?;
-    let registry = about.registry()?;
+    let registry = common.registry()?;
     let deleted: Value = match registry.send(Method::DELETE, &path, &Value::Null)? {
-        Ok(_) | Err(Rejection { code: 40404 | 40406, .. }) if *permanent => registry.send_or_fail(
-            Method::DELETE,
-            &format!("{path}?permanent=true"),
-            &Value::Null,
-        )?,
-        Err(Rejection { code: 40404 | 40406, .. }) => {
+        Ok(_) | Err(RegistryRejection { code: 40404 | 40406, .. }) if *permanent => registry
+            .send_or_fail(Method::DELETE, &format!("{path}?permanent=true"), &Value::Null)?,
+        Err(RegistryRejection { code: 40404 | 40406, .. }) => {
             return Err(Failure::new(FailureClass::BadInput, format!("{what} is deleted already"))
                 .advice("--permanent also deletes its schemas"));
         }
@@ -338,7 +338,7 @@ fn delete(
     consent.print_note(&format!("{what} is deleted permanently"));
     let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
     let answer = json!({"subject": subject, "versions": versions, "permanent": permanent});
-    about.shape.print(&answer, |_| format!("deleted {what}\n"))
+    common.output_format.print(&answer, |_| format!("deleted {what}\n"))
 }
 
 #[cfg(test)]

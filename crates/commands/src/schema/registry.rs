@@ -27,10 +27,10 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The maximum time to retry a request while no node is reachable.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The overall timeout of one attempt at a request.
-const ANSWER_MAX: Duration = Duration::from_secs(40);
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(40);
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const JSON: &str = "application/vnd.schemaregistry.v1+json";
 /// The environment variable with `USER:PASSWORD` for another registry. Credentials in a URL argument would be visible
 /// to other users of the machine.
@@ -69,14 +69,14 @@ impl RegistryArgs {
     }
 }
 
-enum Transport {
+enum RegistryTransport {
     Cluster(ClusterAddress, OnceCell<ClusterClient>),
     Http { origin: OriginClient, prefix: String, authorization: Option<String> },
 }
 
 /// A blocking registry client. It has its own runtime, so it must not be called from asynchronous code.
 pub struct RegistryClient {
-    transport: Transport,
+    transport: RegistryTransport,
     /// The runtime, which is `None` only during `drop`.
     runtime: Option<Runtime>,
     retry_limits: RetryLimits,
@@ -86,7 +86,7 @@ pub struct RegistryClient {
     is_retry_noted: AtomicBool,
 }
 
-struct Response {
+struct RegistryResponse {
     status: u32,
     retry_after: Option<Duration>,
     body: Bytes,
@@ -94,7 +94,7 @@ struct Response {
 
 /// An error response from the registry.
 #[derive(Debug, Deserialize)]
-pub struct Rejection {
+pub struct RegistryRejection {
     #[serde(rename = "error_code")]
     pub code: u32,
     pub message: String,
@@ -117,8 +117,8 @@ pub fn escaped(subject: &str) -> String {
     utf8_percent_encode(subject, RESERVED).to_string()
 }
 
-impl From<Rejection> for Failure {
-    fn from(Rejection { code, message }: Rejection) -> Self {
+impl From<RegistryRejection> for Failure {
+    fn from(RegistryRejection { code, message }: RegistryRejection) -> Self {
         let failure = |class| Self::new(class, &message);
         match if code < 1_000 { code } else { code / 100 } {
             401 | 403 => failure(FailureClass::Permission)
@@ -142,7 +142,7 @@ impl From<duramen_schemas::Error> for Failure {
 }
 
 impl RegistryClient {
-    fn new(transport: Transport) -> Result<Self, Failure> {
+    fn new(transport: RegistryTransport) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::io("cannot start the runtime", &error))?;
         Ok(Self {
@@ -163,7 +163,7 @@ impl RegistryClient {
     /// Creates a client of the cluster's registry, which connects on its first request.
     pub fn of_cluster(cluster: &ClusterAddress) -> Result<Self, Failure> {
         cluster.read_password()?;
-        Self::new(Transport::Cluster(cluster.clone(), OnceCell::new()))
+        Self::new(RegistryTransport::Cluster(cluster.clone(), OnceCell::new()))
     }
 
     /// Creates a client of the registry at `url`. Errors never include the URL's password.
@@ -186,7 +186,7 @@ impl RegistryClient {
         let prefix = uri.path().trim_end_matches('/').to_owned();
         let origin = OriginClient::new(uri, ca)
             .map_err(|error| Failure::io("cannot read the registry's CA", &error))?;
-        Self::new(Transport::Http { origin, prefix, authorization })
+        Self::new(RegistryTransport::Http { origin, prefix, authorization })
     }
 
     /// Sends a request, without a body if `body` is null.
@@ -198,7 +198,7 @@ impl RegistryClient {
         method: Method,
         target: &str,
         body: &Value,
-    ) -> Result<Result<T, Rejection>, Failure> {
+    ) -> Result<Result<T, RegistryRejection>, Failure> {
         self.send_with_retries(method, target, body)?.parse()
     }
 
@@ -208,7 +208,7 @@ impl RegistryClient {
         target: &str,
     ) -> Result<Option<T>, Failure> {
         match self.send(Method::GET, target, &Value::Null)? {
-            Err(Rejection { code: 404 | 40400..40500, .. }) => Ok(None),
+            Err(RegistryRejection { code: 404 | 40400..40500, .. }) => Ok(None),
             result => Ok(Some(result?)),
         }
     }
@@ -232,11 +232,12 @@ impl RegistryClient {
         method: Method,
         target: &str,
         body: &Value,
-    ) -> Result<Response, Failure> {
+    ) -> Result<RegistryResponse, Failure> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-        let may_repeat = method == Method::GET && matches!(self.transport, Transport::Http { .. });
+        let may_repeat =
+            method == Method::GET && matches!(self.transport, RegistryTransport::Http { .. });
         let attempts = async {
-            let began = Instant::now();
+            let started_at = Instant::now();
             let mut retries = 0;
             loop {
                 let result = self.attempt(method.clone(), target, body.clone()).await;
@@ -254,7 +255,7 @@ impl RegistryClient {
                     }
                     _ => return result,
                 };
-                let pause = self.retry_limits.pause(retries, began.elapsed(), retry_after);
+                let pause = self.retry_limits.pause(retries, started_at.elapsed(), retry_after);
                 let Some(pause) = pause else { return result };
                 if !self.is_retry_noted.swap(true, Relaxed) {
                     eprintln!("note: {reason}; such requests are retried with backoff");
@@ -271,13 +272,13 @@ impl RegistryClient {
         method: Method,
         target: &str,
         body: Bytes,
-    ) -> Result<Response, Failure> {
-        let silent = |_| {
-            let error = format!("the schema registry did not respond within {ANSWER_MAX:?}");
+    ) -> Result<RegistryResponse, Failure> {
+        let timed_out = |_| {
+            let error = format!("the schema registry did not respond within {ATTEMPT_TIMEOUT:?}");
             Failure::new(FailureClass::Temporary, error)
         };
-        let sent = timeout(ANSWER_MAX, self.transport.send(method, target, body));
-        let response = sent.await.map_err(silent)??;
+        let sent = timeout(ATTEMPT_TIMEOUT, self.transport.send(method, target, body));
+        let response = sent.await.map_err(timed_out)??;
         self.has_responded.store(true, Relaxed);
         Ok(response)
     }
@@ -345,17 +346,18 @@ impl RegistryClient {
     }
 }
 
-impl Response {
-    fn parse<T: DeserializeOwned>(&self) -> Result<Result<T, Rejection>, Failure> {
+impl RegistryResponse {
+    fn parse<T: DeserializeOwned>(&self) -> Result<Result<T, RegistryRejection>, Failure> {
         let status = self.status;
         let read = match status {
             200 => serde_json::from_slice(&self.body).map(Ok),
             _ => serde_json::from_slice(&self.body).map(Err),
         };
         read.or_else(|error| match status {
-            401 | 403 | 408 | 429 | 500.. => {
-                Ok(Err(Rejection { code: status, message: format!("HTTP status {status}") }))
-            }
+            401 | 403 | 408 | 429 | 500.. => Ok(Err(RegistryRejection {
+                code: status,
+                message: format!("HTTP status {status}"),
+            })),
             _ => Err(Failure::new(
                 FailureClass::Unavailable,
                 format!("the response (HTTP status {status}) is not from a schema registry"),
@@ -373,8 +375,13 @@ impl Drop for RegistryClient {
     }
 }
 
-impl Transport {
-    async fn send(&self, method: Method, target: &str, body: Bytes) -> Result<Response, Failure> {
+impl RegistryTransport {
+    async fn send(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<RegistryResponse, Failure> {
         match self {
             Self::Cluster(address, connected) => {
                 let cluster = connected.get_or_try_init(|| address.connect(None)).await?;
@@ -382,18 +389,22 @@ impl Transport {
                     pb::SchemaRequest { method: method.to_string(), target: target.into(), body };
                 let send = async |client: &Client| client.schemas(request.clone()).await;
                 // Registering a schema or changing a setting is idempotent, but a deletion is not.
-                let answer = if method == Method::DELETE {
+                let response = if method == Method::DELETE {
                     cluster
-                        .change_at_any(PATIENCE, send)
+                        .change_at_any(RETRY_TIMEOUT, send)
                         .await
                         .map_err(crate::support::admin::change_failed)?
                 } else {
                     cluster
-                        .ask_any(PATIENCE, send)
+                        .ask_any(RETRY_TIMEOUT, send)
                         .await
                         .map_err(crate::support::admin::admin_failure)?
                 };
-                Ok(Response { status: answer.status, retry_after: None, body: answer.body })
+                Ok(RegistryResponse {
+                    status: response.status,
+                    retry_after: None,
+                    body: response.body,
+                })
             }
             Self::Http { origin, prefix, authorization } => {
                 let unreachable = |cause: String| {
@@ -412,24 +423,24 @@ impl Transport {
                 }
                 let request =
                     request.body(Full::new(body).map_err(|never| match never {}).boxed_unsync());
-                let answer = origin
+                let response = origin
                     .send_request(
                         request.map_err(|error| unreachable(error.to_string()))?,
-                        PATIENCE,
+                        RETRY_TIMEOUT,
                     )
                     .await;
-                let answer = answer.map_err(|error| {
+                let response = response.map_err(|error| {
                     unreachable(
                         std::error::Error::source(&error)
                             .map_or_else(|| "it does not respond".into(), with_causes),
                     )
                 })?;
-                let status = answer.status().as_u16().into();
-                let header = answer.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+                let status = response.status().as_u16().into();
+                let header = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
                 let retry_after = header.and_then(|it| retry_after(it, SystemClock::new().wall()));
-                let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+                let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
                 let body = body.map_err(|error| unreachable(error.to_string()))?.to_bytes();
-                Ok(Response { status, retry_after, body })
+                Ok(RegistryResponse { status, retry_after, body })
             }
         }
     }

@@ -12,19 +12,19 @@ const BACKOFF: RetryPolicy =
 #[derive(Debug, Clone, Copy)]
 pub struct RetryLimits {
     /// The time after which a failing request is no longer retried.
-    failing_max: Duration,
+    retry_timeout: Duration,
     /// The longest `Retry-After` that is honoured.
-    pause_max: Duration,
+    retry_after_max: Duration,
 }
 
 impl RetryLimits {
     /// The limits for commands that encode or decode records. They are short, because such a command stalls while it
     /// fetches a schema.
     pub const BRIEF: Self =
-        Self { failing_max: Duration::from_secs(5), pause_max: Duration::from_secs(10) };
+        Self { retry_timeout: Duration::from_secs(5), retry_after_max: Duration::from_secs(10) };
     /// The limits for an import. They are longer, because a failed import has to start over.
     pub const IMPORT: Self =
-        Self { failing_max: Duration::from_secs(60), pause_max: Duration::from_secs(300) };
+        Self { retry_timeout: Duration::from_secs(60), retry_after_max: Duration::from_secs(300) };
 
     /// Returns the delay before the next retry, or `None` to give up. `number` is 0 for the first retry.
     pub fn pause(
@@ -34,7 +34,7 @@ impl RetryLimits {
         retry_after: Option<Duration>,
     ) -> Option<Duration> {
         let pause = BACKOFF.pause(number, 0.5).max(retry_after.unwrap_or_default());
-        (elapsed < self.failing_max && pause <= self.pause_max).then_some(pause)
+        (elapsed < self.retry_timeout && pause <= self.retry_after_max).then_some(pause)
     }
 }
 

@@ -27,11 +27,12 @@ fn addresses_of(flag: &[String], variable: impl Fn(&str) -> Option<String>) -> V
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         parts.map(address).collect()
     };
-    let said = |name| variable(name).map(read).filter(|nodes| !nodes.is_empty());
+    let from_variable = |name| variable(name).map(read).filter(|nodes| !nodes.is_empty());
     // Port 0 makes a node choose a free port, so such an address cannot be connected to.
-    let of_server = || said(SERVERS_VARIABLE).filter(|of| !of.iter().any(|at| at.ends_with(":0")));
+    let of_server =
+        || from_variable(SERVERS_VARIABLE).filter(|of| !of.iter().any(|at| at.ends_with(":0")));
     match flag {
-        [] => said(CLIENTS_VARIABLE)
+        [] => from_variable(CLIENTS_VARIABLE)
             .or_else(of_server)
             .unwrap_or_else(|| vec![RPC_ADDR_DEFAULT.into()]),
         given => given.iter().map(|text| address(text)).collect(),
@@ -62,7 +63,7 @@ pub struct NodeAddress {
     addr: Vec<String>,
     /// The address that responded.
     #[arg(skip)]
-    reached: OnceLock<String>,
+    connected_address: OnceLock<String>,
     #[command(flatten)]
     secure: secure::ClientArgs,
 }
@@ -70,7 +71,7 @@ pub struct NodeAddress {
 impl NodeAddress {
     /// Creates a `NodeAddress` with a single address.
     pub fn one(addr: String, secure: secure::ClientArgs) -> Self {
-        Self { addr: vec![addr], reached: OnceLock::new(), secure }
+        Self { addr: vec![addr], connected_address: OnceLock::new(), secure }
     }
 
     /// Like [`NodeAddress::client`], but returns an `Observer` for inspecting the node.
@@ -95,7 +96,7 @@ impl NodeAddress {
                     eprintln!("note: {address} does not respond; trying the next address");
                 }
                 Ok(client) => {
-                    self.reached.get_or_init(|| address);
+                    self.connected_address.get_or_init(|| address);
                     return Ok(client);
                 }
                 Err(error) if error.turned_away().is_some() => return Err(error.into()),
@@ -112,20 +113,23 @@ impl NodeAddress {
 
     /// Returns the address of the connected node, or the first address to try if no connection has been made yet.
     pub fn address(&self) -> String {
-        self.reached.get().cloned().unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
+        self.connected_address
+            .get()
+            .cloned()
+            .unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
     }
 
     /// Returns the addresses that follow the connected node's address in the list, or `None` if there are none.
     pub fn remaining(&self) -> Option<Self> {
-        let reached = self.reached.get()?;
+        let reached = self.connected_address.get()?;
         let given = addresses(&self.addr).into_iter();
         let addr: Vec<_> = given.skip_while(|address| address != reached).skip(1).collect();
         let secure = self.secure.clone();
-        (!addr.is_empty()).then(|| Self { addr, reached: OnceLock::new(), secure })
+        (!addr.is_empty()).then(|| Self { addr, connected_address: OnceLock::new(), secure })
     }
 
     /// Fails if several addresses are given. Commands that change a single node call this first.
-    pub fn must_be_one(&self) -> Result<(), Failure> {
+    pub fn require_single_address(&self) -> Result<(), Failure> {
         let addresses = addresses(&self.addr);
         if addresses.len() == 1 {
             return Ok(());
@@ -147,8 +151,8 @@ impl NodeAddress {
 /// The probe uses the health service, because a node that is starting or cut off from its cluster makes other requests
 /// wait.
 async fn is_unresponsive(client: &Client) -> bool {
-    const PROBE_MAX: Duration = Duration::from_millis(1500);
-    tokio::time::timeout(PROBE_MAX, client.is_ready()).await.is_err()
+    const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+    tokio::time::timeout(PROBE_TIMEOUT, client.is_ready()).await.is_err()
 }
 
 /// The location of a node's data. The node does not have to be running.

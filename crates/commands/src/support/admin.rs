@@ -14,13 +14,13 @@ use tonic::Code;
 
 /// The timeout of an administrative request. A change must be committed by a majority of the controller's nodes within
 /// this time.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Output and connection options shared by commands that address a cluster.
 #[derive(Debug, Args)]
 pub struct ClusterCommonArgs {
     #[command(flatten)]
-    pub shape: OutputFormatArgs,
+    pub output_format: OutputFormatArgs,
     #[command(flatten)]
     pub cluster: ClusterAddress,
 }
@@ -29,49 +29,49 @@ impl ClusterCommonArgs {
     /// Sends one request to any node, and blocks until the response arrives or the request times out.
     pub(crate) fn request_blocking<T>(
         &self,
-        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+        request: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        block_on(self.request_admin(question))
+        block_on(self.request_admin(request))
     }
 
     /// Like `request_blocking`, but also returns the node names, for a response that contains node ids.
     pub(crate) fn request_blocking_with_names<T>(
         &self,
-        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+        request: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
     ) -> Result<(T, NodeNameMap), Failure> {
         block_on(self.request_cluster(async |cluster| {
-            Ok((question(&mut cluster.admin().await?).await?, NodeNameMap::of(cluster)))
+            Ok((request(&mut cluster.admin().await?).await?, NodeNameMap::of(cluster)))
         }))
     }
 
     pub(crate) async fn request_admin<T>(
         &self,
-        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+        request: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        self.request_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
+        self.request_cluster(async |cluster| request(&mut cluster.admin().await?).await).await
     }
 
     /// Like `request_admin`, but passes the cluster client, for requests that only certain nodes can serve.
     pub(crate) async fn request_cluster<T>(
         &self,
-        question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
+        request: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         // Read the password first, so that the time spent typing it does not count against the timeout.
         self.cluster.read_password()?;
-        let asked = async {
+        let response = async {
             let cluster = self.cluster.connect(None).await?;
-            question(&cluster).await.map_err(change_failed)
+            request(&cluster).await.map_err(change_failed)
         };
-        with_admin_timeout(asked).await
+        with_admin_timeout(response).await
     }
 }
 
 /// Applies the timeout for administrative requests to a future.
 pub(crate) async fn with_admin_timeout<T>(
-    asked: impl Future<Output = Result<T, Failure>>,
+    response: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
-        let error = format!("no response within {} s", ANSWER_MAX.as_secs());
+    tokio::time::timeout(REQUEST_TIMEOUT, response).await.unwrap_or_else(|_| {
+        let error = format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
         Err(Failure::new(FailureClass::Temporary, error)
             .cause("it is not known whether the request was carried out")
             .advice("`duramen cluster health` lists the problems"))
@@ -121,11 +121,11 @@ pub fn change_failed(error: ClientError) -> Failure {
     failure.advice(format!("{warning}{usual}"))
 }
 
-/// Sleeps between two polls of a long-running operation, with exponential backoff. Increments `looks`, the number of
+/// Sleeps between two polls of a long-running operation, with exponential backoff. Increments `polls`, the number of
 /// polls so far.
-pub(crate) async fn pause_after(looks: &mut u32) {
-    const PAUSES: RetryPolicy =
+pub(crate) async fn sleep_before_next_poll(polls: &mut u32) {
+    const POLL_BACKOFF: RetryPolicy =
         RetryPolicy::doubling(Duration::from_millis(20), Duration::from_millis(500));
-    tokio::time::sleep(PAUSES.pause(*looks, 0.0)).await;
-    *looks = looks.saturating_add(1);
+    tokio::time::sleep(POLL_BACKOFF.pause(*polls, 0.0)).await;
+    *polls = polls.saturating_add(1);
 }

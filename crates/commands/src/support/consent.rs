@@ -16,23 +16,23 @@ pub enum Consent {
 }
 
 impl Consent {
-    /// Returns the consent without a prompt if `--yes` was passed (`is_sure`) or standard input is not a terminal.
+    /// Returns the consent without a prompt if `--yes` was passed (`assume_yes`) or standard input is not a terminal.
     /// Otherwise returns `None`, and the caller must prompt with `Consent::ask`.
-    pub fn without_asking(is_sure: bool) -> Option<Self> {
-        Self::of(is_sure, std::io::stdin().is_terminal())
+    pub fn without_asking(assume_yes: bool) -> Option<Self> {
+        Self::of(assume_yes, std::io::stdin().is_terminal())
     }
 
-    fn of(is_sure: bool, is_terminal: bool) -> Option<Self> {
-        match (is_sure, is_terminal) {
+    fn of(assume_yes: bool, is_terminal: bool) -> Option<Self> {
+        match (assume_yes, is_terminal) {
             (true, _) => Some(Self::Given),
             (false, false) => Some(Self::NotAsked),
             (false, true) => None,
         }
     }
 
-    /// Obtains consent to remove something. Prompts unless `is_sure` is set or standard input is not a terminal.
-    pub fn obtain(what: &str, name: &str, is_sure: bool) -> Result<Self, Failure> {
-        Self::without_asking(is_sure).map_or_else(|| Self::ask(what, name), Ok)
+    /// Obtains consent to remove something. Prompts unless `assume_yes` is set or standard input is not a terminal.
+    pub fn obtain(what: &str, name: &str, assume_yes: bool) -> Result<Self, Failure> {
+        Self::without_asking(assume_yes).map_or_else(|| Self::ask(what, name), Ok)
     }
 
     /// Asks the user to type the name of the object that will be removed.

@@ -120,13 +120,13 @@ impl Failure {
 /// characters are escaped.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let set_in = |text: &str| escape::lines(text).replace('\n', "\n       ");
-        write!(f, "error: {}", set_in(&self.error))?;
+        let indent = |text: &str| escape::lines(text).replace('\n', "\n       ");
+        write!(f, "error: {}", indent(&self.error))?;
         if let Some(cause) = &self.cause {
-            write!(f, "\ncause: {}", set_in(cause))?;
+            write!(f, "\ncause: {}", indent(cause))?;
         }
         if let Some(advice) = &self.advice {
-            write!(f, "\ntry:   {}", set_in(advice))?;
+            write!(f, "\ntry:   {}", indent(advice))?;
         }
         Ok(())
     }
@@ -207,9 +207,9 @@ impl From<ClientError> for Failure {
             _ if let Some(failure) = misdirected::http_port_within_tls(&error) => failure,
             ClientError::Address { .. } => failure(FailureClass::BadInput)
                 .advice("give the node's address as --addr HOST:PORT"),
-            _ if let Some(turned_away) = error.turned_away() => failure(FailureClass::Unavailable)
-                .cause(turned_away.to_string())
-                .advice(tls_advice(&turned_away)),
+            _ if let Some(rejection) = error.turned_away() => failure(FailureClass::Unavailable)
+                .cause(rejection.to_string())
+                .advice(tls_advice(&rejection)),
             ClientError::Unavailable { .. } => failure(FailureClass::Unavailable).advice(
                 "start a node with `duramen`, or give another address with --addr HOST:PORT",
             ),
@@ -227,14 +227,14 @@ impl From<ClientError> for Failure {
 }
 
 /// Returns advice for a failed TLS handshake with a node.
-fn tls_advice(turned_away: &TlsRejection) -> &'static str {
-    match turned_away {
+fn tls_advice(rejection: &TlsRejection) -> &'static str {
+    match rejection {
         TlsRejection::NeedsTls => {
             "--tls-dir DIR with the certificate of a client: `duramen tls client NAME` makes one; or \
              --ca FILE, if the node needs none"
         }
         TlsRejection::NoTls => "remove --tls-dir and DURAMEN_TLS_DIR, or check the address",
-        TlsRejection::Shown(_) if turned_away.is_the_nodes_word() => {
+        TlsRejection::Shown(_) if rejection.is_the_nodes_word() => {
             "check this client's certificate with `duramen tls verify DIR`; the node's log shows why it \
              rejects a client"
         }
@@ -414,15 +414,16 @@ mod tests {
 
     #[test]
     fn the_advice_for_an_untrusted_node_is_about_its_certificate_and_not_the_clients() {
-        let advice = |why: &str| {
-            let source = Box::new(TlsRejection::Shown(why.into()));
+        let advice = |reason: &str| {
+            let source = Box::new(TlsRejection::Shown(reason.into()));
             Failure::from(ClientError::Unavailable { address: "n:1".into(), source })
                 .advice
                 .unwrap()
         };
         let stranger = advice("its certificate is from a CA that is not trusted here");
         assert!(stranger.contains("where the node runs"), "{stranger}");
-        let revoked = advice("it refuses the connection: the certificate presented to it is revoked");
+        let revoked =
+            advice("it refuses the connection: the certificate presented to it is revoked");
         assert!(revoked.contains("this client's certificate"), "{revoked}");
     }
 

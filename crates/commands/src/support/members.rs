@@ -13,10 +13,10 @@ use tokio::time::timeout;
 use tonic::Code;
 
 /// The timeout of a request sent directly to a member.
-const DIRECT_MAX: Duration = Duration::from_secs(3);
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a relayed request. It exceeds the relaying node's own timeout, so that the relaying node's error
 /// arrives first.
-const RELAYED_MAX: Duration = Duration::from_secs(5);
+const RELAYED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum MemberReply<T> {
     Failed(String),
     /// This machine cannot reach the member directly, and the request cannot be relayed because the member or the entry
     /// node runs an earlier release.
-    NotAsked(String),
+    NotQueried(String),
 }
 
 /// The reason why a direct or relayed request to a member failed.
@@ -81,7 +81,7 @@ impl MemberRequestError {
 
 /// The members of a cluster, together with a connection to the *entry node*, the member that was contacted first.
 #[derive(Debug)]
-pub struct Members {
+pub struct ClusterMembersClient {
     entry: Client,
     entry_node: Option<u32>,
     /// Whether the entry node can relay requests. Earlier releases ignore a request to relay, and respond themselves.
@@ -91,7 +91,7 @@ pub struct Members {
     members: Vec<Member>,
 }
 
-impl Members {
+impl ClusterMembersClient {
     /// Lists the members known to the node that `entry` is connected to.
     ///
     /// # Errors
@@ -111,7 +111,7 @@ impl Members {
         Ok(Self { entry, entry_node, entry_relays: node != 0, options, cluster_id, members })
     }
 
-    /// Creates a `Members` from an existing member list. `status` is the cluster status that the entry node returned.
+    /// Creates a `ClusterMembersClient` from an existing member list. `status` is the cluster status that the entry node returned.
     pub fn of_status(
         entry: Client,
         options: ClientOptions,
@@ -151,19 +151,21 @@ impl Members {
     ) -> MemberReply<T> {
         let failed = |error: MemberRequestError| MemberReply::Failed(error.into_reason());
         if Some(member.id) == self.entry_node {
-            let asked = async {
+            let pending_response = async {
                 request(self.entry.clone())
                     .await
                     .map_err(|error| MemberRequestError::new(&error, false))
             };
-            return within(RELAYED_MAX, asked).await.map_or_else(failed, MemberReply::Response);
+            return within(RELAYED_TIMEOUT, pending_response)
+                .await
+                .map_or_else(failed, MemberReply::Response);
         }
         let direct = async {
             let client = Client::connect(&member.rpc_addr, self.options.clone()).await;
             let client = client.map_err(|error| MemberRequestError::new(&error, false))?;
             self.verify_and_request(client, member, request).await
         };
-        let direct_error = match within(DIRECT_MAX, direct).await {
+        let direct_error = match within(DIRECT_TIMEOUT, direct).await {
             Ok(response) => return MemberReply::Response(response),
             Err(error) => error,
         };
@@ -172,14 +174,14 @@ impl Members {
         if self.entry_relays {
             let relayed =
                 self.verify_and_request(self.entry.clone().through(member.id), member, request);
-            match within(RELAYED_MAX, relayed).await {
+            match within(RELAYED_TIMEOUT, relayed).await {
                 Ok(response) => return MemberReply::Response(response),
                 Err(MemberRequestError::DeniedByOldNode(_)) => {}
                 Err(error) => return failed(error),
             }
         }
         match direct_error {
-            MemberRequestError::NotReached(reason) => MemberReply::NotAsked(format!(
+            MemberRequestError::NotReached(reason) => MemberReply::NotQueried(format!(
                 "{reason}; a node of an earlier release prevents querying it through another node"
             )),
             error => failed(error),
@@ -208,9 +210,9 @@ impl Members {
 
 async fn within<T>(
     time: Duration,
-    asked: impl Future<Output = Result<T, MemberRequestError>>,
+    pending_response: impl Future<Output = Result<T, MemberRequestError>>,
 ) -> Result<T, MemberRequestError> {
-    timeout(time, asked).await.unwrap_or_else(|_| {
+    timeout(time, pending_response).await.unwrap_or_else(|_| {
         Err(MemberRequestError::NotReached(format!("no response within {} s", time.as_secs())))
     })
 }

@@ -11,13 +11,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The timeout of one probe.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first bytes of an HTTP/2 connection: the preface and an empty SETTINGS frame.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// An HTTP request that needs no permission.
 const HTTP1: &[u8] = b"GET /livez HTTP/1.1\r\nhost: duramen\r\nconnection: close\r\n\r\n";
 /// The TLS alert sent when client and server have no application protocol in common.
-const NOTHING_IN_COMMON: &str = "NoApplicationProtocol";
+const ALPN_MISMATCH_ALERT: &str = "NoApplicationProtocol";
 
 /// The protocol that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,8 +27,8 @@ enum DetectedProtocol {
 }
 
 impl DetectedProtocol {
-    fn from_response_prefix(answer: [u8; 5]) -> Option<Self> {
-        match answer {
+    fn from_response_prefix(response: [u8; 5]) -> Option<Self> {
+        match response {
             [b'H', b'T', b'T', b'P', b'/'] => Some(Self::Http),
             // Match the header of a SETTINGS frame (type 4), which an HTTP/2 server always sends first. In practice the
             // frame is shorter than 256 bytes, so the first two bytes of its length are zero.
@@ -49,19 +49,19 @@ impl DetectedProtocol {
 async fn detect_protocol(address: &str) -> Option<DetectedProtocol> {
     match probe_protocol(address, HTTP2).await {
         None => probe_protocol(address, HTTP1).await,
-        speaks => speaks,
+        protocol => protocol,
     }
 }
 
-async fn probe_protocol(address: &str, question: &[u8]) -> Option<DetectedProtocol> {
-    let answer = async {
+async fn probe_protocol(address: &str, request: &[u8]) -> Option<DetectedProtocol> {
+    let response = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
-        stream.write_all(question).await.ok()?;
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer).await.ok()?;
-        DetectedProtocol::from_response_prefix(answer)
+        stream.write_all(request).await.ok()?;
+        let mut response = [0; 5];
+        stream.read_exact(&mut response).await.ok()?;
+        DetectedProtocol::from_response_prefix(response)
     };
-    tokio::time::timeout(ANSWER_MAX, answer).await.ok().flatten()
+    tokio::time::timeout(PROBE_TIMEOUT, response).await.ok().flatten()
 }
 
 /// Returns `address` with its port replaced.
@@ -83,8 +83,8 @@ pub async fn http_port(addresses: &[String]) -> Option<Failure> {
 /// Like [`http_port`], but recognises an HTTP port from the error of a TLS handshake.
 pub fn http_port_within_tls(error: &ClientError) -> Option<Failure> {
     match (error, error.turned_away()?) {
-        (ClientError::Unavailable { address, .. }, TlsRejection::Shown(why))
-            if why.contains(NOTHING_IN_COMMON) =>
+        (ClientError::Unavailable { address, .. }, TlsRejection::Shown(reason))
+            if reason.contains(ALPN_MISMATCH_ALERT) =>
         {
             Some(http_port_failure(address))
         }
@@ -109,8 +109,9 @@ pub async fn no_gossip(join: &[HostPort]) -> Option<Failure> {
         found.push((address.as_str(), detect_protocol(address.as_str()).await?));
     }
     let (first, _) = found.first()?;
-    let wrong_ports =
-        found.iter().map(|(address, speaks)| format!("{address} is a port for {}", speaks.name()));
+    let wrong_ports = found
+        .iter()
+        .map(|(address, protocol)| format!("{address} is a port for {}", protocol.name()));
     let error = "there is no node to join: these are not gossip ports";
     Some(
         Failure::new(FailureClass::Config, error)

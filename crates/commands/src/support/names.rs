@@ -34,7 +34,7 @@ impl NodeNameMap {
     }
 
     /// Returns the ids of the nodes whose names are known.
-    pub fn numbers(&self) -> impl Iterator<Item = u32> {
+    pub fn node_ids(&self) -> impl Iterator<Item = u32> {
         self.0.keys().copied()
     }
 
@@ -55,18 +55,19 @@ impl NodeNameMap {
     }
 
     /// Parses the node id from a label such as `n2`.
-    pub fn number_in(label: &str) -> Option<u32> {
+    pub fn parse_node_id(label: &str) -> Option<u32> {
         label.strip_prefix('n')?.parse().ok()
     }
 
     /// Like [`OutputFormatArgs::print`], but adds the field `node_names` to the JSON object.
     pub fn print<T: Serialize>(
         &self,
-        shape: OutputFormatArgs,
+        output_format: OutputFormatArgs,
         answer: &T,
         as_text: impl FnOnce(&T, &Self) -> String,
     ) -> Result<(), Failure> {
-        shape.print(&ResponseWithNodeNames { answer, node_names: self }, |_| as_text(answer, self))
+        output_format
+            .print(&ResponseWithNodeNames { answer, node_names: self }, |_| as_text(answer, self))
     }
 }
 

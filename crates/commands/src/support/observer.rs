@@ -13,13 +13,13 @@ use std::time::Duration;
 use tonic::Code;
 
 /// The timeout of a request. These requests do not wait for any actor, so a node that takes longer is hanging.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Output and connection options shared by commands that address a single node.
 #[derive(Debug, Args)]
 pub struct NodeCommonArgs {
     #[command(flatten)]
-    pub shape: OutputFormatArgs,
+    pub output_format: OutputFormatArgs,
     #[command(flatten)]
     pub node: NodeAddress,
 }
@@ -48,18 +48,18 @@ fn is_by_policy(failure: &Failure) -> bool {
 /// Awaits a response with a timeout, because the node's gRPC thread may hang.
 pub async fn await_response<T>(
     node: &NodeAddress,
-    answer: impl Future<Output = Result<T, ClientError>>,
+    response: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, Failure> {
-    within(ANSWER_MAX, node, answer).await
+    within(REQUEST_TIMEOUT, node, response).await
 }
 
 async fn within<T>(
     time: Duration,
     node: &NodeAddress,
-    answer: impl Future<Output = Result<T, ClientError>>,
+    response: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, Failure> {
-    match tokio::time::timeout(time, answer).await {
-        Ok(Ok(answer)) => Ok(answer),
+    match tokio::time::timeout(time, response).await {
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(error)) => Err(diagnose_client_error(node, error).await),
         Err(_) => {
             let address = node.address();

@@ -10,9 +10,9 @@ use jiff::Zoned;
 #[error(
     "\"{text}\" is not a position; write start, end, an offset, -N for the last N records, or @TIME, \
      where TIME is one of {}",
-    time::WAYS
+    time::ACCEPTED_FORMATS
 )]
-pub struct NotAPosition {
+pub struct ParsePositionError {
     /// The text that could not be parsed.
     pub text: String,
 }
@@ -20,9 +20,9 @@ pub struct NotAPosition {
 /// Parses `start`, `end`, `N`, `-N` or `@TIME`.
 ///
 /// # Errors
-/// Returns [`NotAPosition`] for any other text.
-pub fn parse(text: &str, now: &Zoned) -> Result<Position, NotAPosition> {
-    let not = || NotAPosition { text: text.into() };
+/// Returns [`ParsePositionError`] for any other text.
+pub fn parse(text: &str, now: &Zoned) -> Result<Position, ParsePositionError> {
+    let not = || ParsePositionError { text: text.into() };
     match text {
         "start" => return Ok(Position::Start),
         "end" => return Ok(Position::End),

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 /// A progress line that is redrawn in place. It is hidden if standard error is not a terminal.
 #[derive(Debug, Clone)]
-pub struct Progress {
+pub struct ProgressLine {
     bar: ProgressBar,
     records: u64,
 }
 
-impl Progress {
+impl ProgressLine {
     /// Starts showing progress. `bytes_total` is the length of the input, if it is known.
     pub fn begin(bytes_total: Option<u64>) -> Self {
         // indicatif draws nothing if standard error is not a terminal.

@@ -229,7 +229,7 @@ impl TokenArgs {
 
     fn name_and_password(
         &self,
-        ask: fn(&str) -> Result<String, Failure>,
+        prompt: fn(&str) -> Result<String, Failure>,
     ) -> Result<(String, String), Failure> {
         let text = |name| variable(name).map(|value| value.to_string_lossy().into_owned());
         let Some(name) = self.user.clone().or_else(|| text("DURAMEN_USER")) else {
@@ -241,7 +241,7 @@ impl TokenArgs {
             (None, Some(password)) => password,
             (None, None) => match variable_path("DURAMEN_PASSWORD_FILE")? {
                 Some(file) => password::of_file(&file)?,
-                None => ask(&name)?,
+                None => prompt(&name)?,
             },
         };
         Ok((name, password))

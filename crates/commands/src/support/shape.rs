@@ -28,21 +28,21 @@ impl OutputFormatArgs {
     /// Prints a response as JSON, or as the text that `as_text` returns.
     pub fn print<T: Serialize>(
         self,
-        answer: &T,
+        response: &T,
         as_text: impl FnOnce(&T) -> String,
     ) -> Result<(), Failure> {
         if self.is_json() {
-            stdout::write(json_line(answer).as_bytes())
+            stdout::write(json_line(response).as_bytes())
         } else {
-            stdout::write_text(&as_text(answer))
+            stdout::write_text(&as_text(response))
         }
     }
 }
 
 /// Serialises a response as one line of JSON, [escaped](escape_json) for a terminal.
-pub fn json_line<T: Serialize>(answer: &T) -> String {
+pub fn json_line<T: Serialize>(response: &T) -> String {
     let written =
-        serde_json::to_string(answer).expect("a response has string keys and plain values");
+        serde_json::to_string(response).expect("a response has string keys and plain values");
     escape_json(&written) + "\n"
 }
 

@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use jiff::{Span, ToSpan, Zoned};
 
 /// The accepted time formats, for error messages and help texts.
-pub const WAYS: &str = "2026-12-18, '2026-12-18 22:00', 2026-12-18T22:00Z, 22:00 (the most recent \
+pub const ACCEPTED_FORMATS: &str = "2026-12-18, '2026-12-18 22:00', 2026-12-18T22:00Z, 22:00 (the most recent \
                         one), yesterday, 10min or 2h (ago), seconds or milliseconds since 1970";
 
 /// The boundary between the two units of a numeric timestamp. Smaller numbers are seconds since 1970 (up to the year

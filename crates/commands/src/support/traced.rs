@@ -13,16 +13,16 @@ use std::time::Duration;
 /// OpenTelemetry's variable for the address of a collector.
 const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 /// The maximum time that an exiting command waits for its span to be exported to the collector.
-const FAREWELL: Duration = Duration::from_secs(2);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct CommandSpan {
     telemetry: Telemetry,
     endpoint: String,
-    counts: Arc<Metrics>,
+    metrics: Arc<Metrics>,
     tracer: Tracer,
-    place: TraceContext,
-    since: Duration,
+    context: TraceContext,
+    started_at: Duration,
 }
 
 impl CommandSpan {
@@ -36,8 +36,8 @@ impl CommandSpan {
             instance: "cli".into(),
         };
         let logger = Logger::root(slog::Discard, o!());
-        let counts = Arc::<Metrics>::default();
-        let started = Telemetry::start(&options, Arc::clone(&counts), Arc::clone(clock), logger);
+        let metrics = Arc::<Metrics>::default();
+        let started = Telemetry::start(&options, Arc::clone(&metrics), Arc::clone(clock), logger);
         let telemetry = match started {
             Ok(telemetry) => telemetry,
             Err(error) => {
@@ -46,14 +46,14 @@ impl CommandSpan {
             }
         };
         let tracer = Tracer::new(telemetry.sink(), 1.0, seed(), Arc::clone(clock));
-        let place = tracer.root()?;
+        let context = tracer.root()?;
         let since = tracer.now();
-        Some(Self { telemetry, endpoint, counts, tracer, place, since })
+        Some(Self { telemetry, endpoint, metrics, tracer, context, started_at: since })
     }
 
     /// Returns the `traceparent` to send with requests.
     pub fn traceparent(&self) -> String {
-        self.place.to_string()
+        self.context.to_string()
     }
 
     /// Ends the span, and waits a moment for it to be exported.
@@ -64,9 +64,9 @@ impl CommandSpan {
         failure: Option<&Failure>,
     ) {
         let error = failure.map(|failure| failure.error.clone().into());
-        self.tracer.client(name, self.place, self.since, attributes, error);
-        self.telemetry.shutdown(FAREWELL).await;
-        if self.counts.spans_exported.get() == 0 {
+        self.tracer.client(name, self.context, self.started_at, attributes, error);
+        self.telemetry.shutdown(EXPORT_TIMEOUT).await;
+        if self.metrics.spans_exported.get() == 0 {
             eprintln!(
                 "warning: the trace was not exported: {ENDPOINT_VARIABLE} is {}, where no \
                  collector accepts OTLP over gRPC (without TLS)",

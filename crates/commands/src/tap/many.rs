@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 const WAITING_MAX: usize = 1024;
 /// The number of lines read ahead from each log file. Lines can be logged slightly out of order, so the buffer must be
 /// large enough to sort a late line into its place.
-const AHEAD: usize = 16_384;
+const READ_AHEAD_LINES: usize = 16_384;
 
 /// Writes the merged actor messages as text, as JSON or as a sequence diagram.
 struct MergedTapWriter {
@@ -35,7 +35,7 @@ struct MergedTapWriter {
     names: Vec<String>,
     is_json: bool,
     is_diagram: bool,
-    left: u64,
+    remaining_messages: u64,
 }
 
 impl MergedTapWriter {
@@ -44,7 +44,7 @@ impl MergedTapWriter {
         let mut output = stdout::buffered()?;
         if args.sequence {
             stdout::check_write(output.write_all(b"sequenceDiagram\n"))?;
-            for node in members.numbers() {
+            for node in members.node_ids() {
                 let label = NodeId(node).label();
                 let name = members.full(node);
                 stdout::check_write(writeln!(
@@ -57,9 +57,9 @@ impl MergedTapWriter {
         Ok(Self {
             output,
             names,
-            is_json: args.shape.is_json(),
+            is_json: args.output_format.is_json(),
             is_diagram: args.sequence,
-            left: args.count.unwrap_or(u64::MAX),
+            remaining_messages: args.count.unwrap_or(u64::MAX),
         })
     }
 
@@ -78,8 +78,9 @@ impl MergedTapWriter {
             }
             (false, false) => as_text(envelope, Some(name)),
         };
-        self.left = self.left.saturating_sub(1);
-        Ok(stdout::check_write(self.output.write_all(line.as_bytes()))? && self.left > 0)
+        self.remaining_messages = self.remaining_messages.saturating_sub(1);
+        Ok(stdout::check_write(self.output.write_all(line.as_bytes()))?
+            && self.remaining_messages > 0)
     }
 
     fn flush(&mut self) -> Result<bool, Failure> {
@@ -132,7 +133,7 @@ pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result
 }
 
 /// The responses of all taps, each with the index of its source.
-type Responses = mpsc::Receiver<(usize, TapResponse)>;
+type TapResponseReceiver = mpsc::Receiver<(usize, TapResponse)>;
 
 /// Opens a tap on each node. Returns the names of the tapped nodes and a channel with their responses. A node that
 /// cannot be tapped is skipped with a warning.
@@ -142,7 +143,7 @@ async fn open_all(
     options: &ClientOptions,
     request: &TapRequest,
     members: &mut NodeNameMap,
-) -> Result<(Vec<String>, Responses), Failure> {
+) -> Result<(Vec<String>, TapResponseReceiver), Failure> {
     let (sender, responses) = mpsc::channel(WAITING_MAX);
     let mut names = Vec::new();
     for address in addresses {
@@ -188,26 +189,29 @@ async fn forward_responses(
 }
 
 /// Merges the messages of all taps by time, and prints them.
-async fn print(mut page: MergedTapWriter, mut responses: Responses) -> Result<(), Failure> {
-    let mut merge = TapMerger::new(page.names.len());
-    let mut dropped = vec![0; page.names.len()];
+async fn print(
+    mut writer: MergedTapWriter,
+    mut responses: TapResponseReceiver,
+) -> Result<(), Failure> {
+    let mut merge = TapMerger::new(writer.names.len());
+    let mut dropped = vec![0; writer.names.len()];
     let clock = SystemClock::new();
     loop {
         let next = tokio::time::timeout(HOLD_BACK, responses.recv()).await;
         let is_over = matches!(next, Ok(None));
         let now = if is_over { Duration::MAX } else { clock.monotonic() };
         if let Ok(Some((source, response))) = next {
-            note_dropped(&page.names[source], &mut dropped[source], response.dropped);
+            note_dropped(&writer.names[source], &mut dropped[source], response.dropped);
             for envelope in response.envelopes {
                 merge.push(source, envelope, now);
             }
         }
         while let Some((source, envelope)) = merge.next(now) {
-            if !page.write(source, &envelope)? {
-                return page.flush().map(drop);
+            if !writer.write(source, &envelope)? {
+                return writer.flush().map(drop);
             }
         }
-        if !page.flush()? || is_over {
+        if !writer.flush()? || is_over {
             return Ok(());
         }
     }
@@ -236,7 +240,7 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
         logs.push(Some(BufReader::new(file).lines()));
     }
     let names = args.from_log.iter().map(|path| stem(path)).collect();
-    let mut page = MergedTapWriter::open(args, names, &NodeNameMap::default())?;
+    let mut writer = MergedTapWriter::open(args, names, &NodeNameMap::default())?;
     let mut merge = TapMerger::new(logs.len());
     let wanted = |envelope: &Envelope| {
         pattern.covers(&envelope.path)
@@ -244,7 +248,7 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
     };
     loop {
         for (source, log) in logs.iter_mut().enumerate() {
-            while merge.queued_len(source) < AHEAD {
+            while merge.queued_len(source) < READ_AHEAD_LINES {
                 let Some(line) = log.as_mut().and_then(Iterator::next) else {
                     *log = None;
                     break;
@@ -260,11 +264,11 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
             }
         }
         let Some((source, envelope)) = merge.next(Duration::MAX) else { break };
-        if !page.write(source, &envelope)? {
+        if !writer.write(source, &envelope)? {
             break;
         }
     }
-    page.flush().map(drop)
+    writer.flush().map(drop)
 }
 
 fn stem(path: &Path) -> String {

@@ -26,10 +26,10 @@ pub struct TapMerger {
     /// for them.
     has_senders: bool,
     /// Counts the sends that are still queued in `sources`, keyed by the text of the Raft message.
-    to_be_sent: HashMap<String, usize>,
+    queued_sends: HashMap<String, usize>,
     /// Counts the sends that `next` has returned without a matching receipt so far, keyed by the text of the Raft
     /// message.
-    sent: HashMap<String, usize>,
+    unmatched_sends: HashMap<String, usize>,
 }
 
 impl TapMerger {
@@ -42,7 +42,7 @@ impl TapMerger {
     pub fn push(&mut self, source: usize, envelope: Envelope, now: Duration) {
         self.has_senders |= envelope.message == SENT;
         for message in messages_sent(&envelope) {
-            *self.to_be_sent.entry(message.to_owned()).or_default() += 1;
+            *self.queued_sends.entry(message.to_owned()).or_default() += 1;
         }
         let queue = &mut self.sources[source];
         let key = |envelope: &Envelope| (envelope.time_ms, envelope.id);
@@ -80,29 +80,29 @@ impl TapMerger {
 
     /// Returns whether `envelope` is the receipt of a peer message whose send is still queued.
     fn is_early(&self, envelope: &Envelope) -> bool {
-        self.lacks_sending(envelope) && self.to_be_sent.contains_key(&envelope.shown)
+        self.lacks_sending(envelope) && self.queued_sends.contains_key(&envelope.shown)
     }
 
     /// Returns whether `envelope` records a received Raft message for which no matching send has been output yet.
     fn lacks_sending(&self, envelope: &Envelope) -> bool {
-        envelope.message == RECEIVED && !self.sent.contains_key(&envelope.shown)
+        envelope.message == RECEIVED && !self.unmatched_sends.contains_key(&envelope.shown)
     }
 
     fn note(&mut self, envelope: &Envelope) {
-        if self.sent.len() >= SENT_MAX {
-            self.sent.clear();
+        if self.unmatched_sends.len() >= SENT_MAX {
+            self.unmatched_sends.clear();
         }
         for message in messages_sent(envelope) {
-            take_one(&mut self.to_be_sent, message);
-            *self.sent.entry(message.to_owned()).or_default() += 1;
+            decrement_count(&mut self.queued_sends, message);
+            *self.unmatched_sends.entry(message.to_owned()).or_default() += 1;
         }
         if envelope.message == RECEIVED {
-            take_one(&mut self.sent, &envelope.shown);
+            decrement_count(&mut self.unmatched_sends, &envelope.shown);
         }
     }
 }
 
-fn take_one(counts: &mut HashMap<String, usize>, message: &str) {
+fn decrement_count(counts: &mut HashMap<String, usize>, message: &str) {
     let Some(count) = counts.get_mut(message) else { return };
     *count -= 1;
     if *count == 0 {
@@ -116,7 +116,10 @@ fn messages_sent(envelope: &Envelope) -> impl Iterator<Item = &str> {
     let inner = envelope.shown.strip_prefix("Carry(").and_then(|rest| rest.strip_suffix(')'));
     let inner = if is_sent { inner.unwrap_or_default() } else { "" };
     // Splitting at `)` is safe, because a formatted Raft message contains that character only at its end.
-    inner.split_inclusive(')').map(|one| one.trim_start_matches(", ")).filter(|m| m.ends_with(')'))
+    inner
+        .split_inclusive(')')
+        .map(|message| message.trim_start_matches(", "))
+        .filter(|m| m.ends_with(')'))
 }
 
 #[cfg(test)]

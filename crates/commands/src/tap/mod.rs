@@ -58,7 +58,7 @@ pub struct TapArgs {
     #[arg(long, conflicts_with_all = ["messages", "sample", "json", "table"])]
     sequence: bool,
     #[command(flatten)]
-    shape: OutputFormatArgs,
+    output_format: OutputFormatArgs,
     /// gRPC addresses of the nodes. Messages from several nodes are merged by time; a received message is held for up
     /// to 5 s so that it appears after the matching send [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
@@ -117,7 +117,7 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
 
 async fn follow(args: &TapArgs, mut tapped: Tapped) -> Result<(), Failure> {
     let mut output = stdout::buffered()?;
-    let is_json = args.shape.is_json();
+    let is_json = args.output_format.is_json();
     let mut left = args.count.unwrap_or(u64::MAX);
     let mut lost = DroppedMessageCount::default();
     let outcome = loop {

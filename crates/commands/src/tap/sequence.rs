@@ -14,9 +14,9 @@ use std::time::Duration;
 const HANDLED_MAX: usize = 65_536;
 /// The maximum number of responses to keep while waiting for the actor messages needed to draw them. At this limit, the
 /// oldest response is dropped.
-const ANSWERS_MAX: usize = 64;
+const WAITING_RESPONSES_MAX: usize = 64;
 /// The builder stops waiting for a request's missing messages once the node has sent this many newer actor messages.
-const BEHIND_MAX: u64 = 16_384;
+const MESSAGE_LAG_MAX: u64 = 16_384;
 
 /// The message that is still missing before a response can be drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ enum MissingTapMessage {
     /// The message with this id.
     Id(u64),
     /// The message whose handler sent the response.
-    Answering,
+    Responder,
 }
 
 /// Collects tapped messages until it has all messages of one request, and then draws them as a sequence diagram.
@@ -33,10 +33,10 @@ pub struct SequenceDiagramBuilder {
     slower_than_ns: u64,
     handled: BTreeMap<u64, Envelope>,
     /// For each actor, the ids of its messages, keyed by the time at which handling began.
-    taken: BTreeMap<String, BTreeMap<u64, u64>>,
-    waiting: VecDeque<(Envelope, MissingTapMessage)>,
+    ids_by_start_time: BTreeMap<String, BTreeMap<u64, u64>>,
+    waiting_responses: VecDeque<(Envelope, MissingTapMessage)>,
     /// The times of recent responses, each with the number of responses sent at that time.
-    together: VecDeque<(u64, usize)>,
+    response_counts: VecDeque<(u64, usize)>,
     #[cfg(test)]
     tries: std::cell::Cell<usize>,
 }
@@ -47,9 +47,9 @@ impl SequenceDiagramBuilder {
         Self {
             slower_than_ns: u64::try_from(slower_than.as_nanos()).unwrap_or(u64::MAX),
             handled: BTreeMap::new(),
-            taken: BTreeMap::new(),
-            waiting: VecDeque::new(),
-            together: VecDeque::new(),
+            ids_by_start_time: BTreeMap::new(),
+            waiting_responses: VecDeque::new(),
+            response_counts: VecDeque::new(),
             #[cfg(test)]
             tries: std::cell::Cell::default(),
         }
@@ -58,7 +58,8 @@ impl SequenceDiagramBuilder {
     /// Adds a tapped message. Messages may arrive in any order. Returns the diagram once a request is complete.
     pub fn add_message(&mut self, envelope: Envelope) -> Option<String> {
         let newest = self.handled.last_key_value().map_or(0, |(id, _)| *id).max(envelope.id);
-        self.waiting.retain(|(answer, _)| answer.id.saturating_add(BEHIND_MAX) >= newest);
+        self.waiting_responses
+            .retain(|(response, _)| response.id.saturating_add(MESSAGE_LAG_MAX) >= newest);
         match envelope.answered_after_ns {
             Some(after_ns) => self.record_reply(envelope, after_ns),
             None => self.note_handled(envelope),
@@ -66,15 +67,17 @@ impl SequenceDiagramBuilder {
     }
 
     fn note_handled(&mut self, envelope: Envelope) -> Option<String> {
-        let is_it = |(answer, missing): &(Envelope, MissingTapMessage)| match missing {
+        let is_awaited = |(response, missing): &(Envelope, MissingTapMessage)| match missing {
             MissingTapMessage::Id(id) => *id == envelope.id,
-            MissingTapMessage::Answering => sent_reply(&envelope, answer),
+            MissingTapMessage::Responder => sent_reply(&envelope, response),
         };
         // Try the newest waiting response first. If an older one is still waiting, the node has most likely dropped the
         // message that it needs.
-        let ready: Vec<usize> =
-            (0..self.waiting.len()).rev().filter(|at| is_it(&self.waiting[*at])).collect();
-        self.taken
+        let ready: Vec<usize> = (0..self.waiting_responses.len())
+            .rev()
+            .filter(|at| is_awaited(&self.waiting_responses[*at]))
+            .collect();
+        self.ids_by_start_time
             .entry(envelope.path.clone())
             .or_default()
             .insert(handler_started_at(&envelope), envelope.id);
@@ -83,9 +86,9 @@ impl SequenceDiagramBuilder {
             self.forget_oldest();
         }
         for at in ready {
-            match self.diagram(&self.waiting[at].0) {
+            match self.diagram(&self.waiting_responses[at].0) {
                 Ok(diagram) => return Some(diagram),
-                Err(missing) => self.waiting[at].1 = missing,
+                Err(missing) => self.waiting_responses[at].1 = missing,
             }
         }
         None
@@ -93,45 +96,45 @@ impl SequenceDiagramBuilder {
 
     fn forget_oldest(&mut self) {
         let Some((id, envelope)) = self.handled.pop_first() else { return };
-        let Some(taken) = self.taken.get_mut(&envelope.path) else { return };
+        let Some(taken) = self.ids_by_start_time.get_mut(&envelope.path) else { return };
         if taken.get(&handler_started_at(&envelope)) == Some(&id) {
             taken.remove(&handler_started_at(&envelope));
         }
         if taken.is_empty() {
-            self.taken.remove(&envelope.path);
+            self.ids_by_start_time.remove(&envelope.path);
         }
     }
 
-    fn record_reply(&mut self, answer: Envelope, after_ns: u64) -> Option<String> {
-        let at = replied_at(&answer);
-        match self.together.back_mut().filter(|(known, _)| *known == at) {
+    fn record_reply(&mut self, response: Envelope, after_ns: u64) -> Option<String> {
+        let at = replied_at(&response);
+        match self.response_counts.back_mut().filter(|(known, _)| *known == at) {
             Some((_, count)) => *count += 1,
-            None => self.together.push_back((at, 1)),
+            None => self.response_counts.push_back((at, 1)),
         }
-        if self.together.len() > ANSWERS_MAX {
-            self.together.pop_front();
+        if self.response_counts.len() > WAITING_RESPONSES_MAX {
+            self.response_counts.pop_front();
         }
         if after_ns < self.slower_than_ns {
             return None;
         }
-        match self.diagram(&answer) {
+        match self.diagram(&response) {
             Ok(diagram) => return Some(diagram),
-            Err(missing) => self.waiting.push_back((answer, missing)),
+            Err(missing) => self.waiting_responses.push_back((response, missing)),
         }
-        if self.waiting.len() > ANSWERS_MAX {
-            self.waiting.pop_front();
+        if self.waiting_responses.len() > WAITING_RESPONSES_MAX {
+            self.waiting_responses.pop_front();
         }
         None
     }
 
-    fn diagram(&self, answer: &Envelope) -> Result<String, MissingTapMessage> {
+    fn diagram(&self, response: &Envelope) -> Result<String, MissingTapMessage> {
         #[cfg(test)]
         self.tries.set(self.tries.get() + 1);
-        let request = self.handled.get(&answer.id).ok_or(MissingTapMessage::Id(answer.id))?;
-        let chain = self.chain(request, answer)?;
-        let at = replied_at(answer);
-        let together = self.together.iter().find(|(known, _)| *known == at);
-        Ok(render(request, answer, &chain, together.map_or(1, |(_, count)| *count)))
+        let request = self.handled.get(&response.id).ok_or(MissingTapMessage::Id(response.id))?;
+        let chain = self.chain(request, response)?;
+        let at = replied_at(response);
+        let together = self.response_counts.iter().find(|(known, _)| *known == at);
+        Ok(render(request, response, &chain, together.map_or(1, |(_, count)| *count)))
     }
 
     /// Returns the messages between the request's arrival and its response, in causal order and without the request
@@ -139,14 +142,14 @@ impl SequenceDiagramBuilder {
     fn chain<'a>(
         &'a self,
         request: &Envelope,
-        answer: &Envelope,
+        response: &Envelope,
     ) -> Result<Vec<&'a Envelope>, MissingTapMessage> {
-        let taken = self.taken.get(&answer.path);
-        let last = taken.and_then(|taken| taken.range(..=replied_at(answer)).next_back());
+        let taken = self.ids_by_start_time.get(&response.path);
+        let last = taken.and_then(|taken| taken.range(..=replied_at(response)).next_back());
         let mut step = last
             .and_then(|(_, id)| self.handled.get(id))
-            .filter(|envelope| sent_reply(envelope, answer))
-            .ok_or(MissingTapMessage::Answering)?;
+            .filter(|envelope| sent_reply(envelope, response))
+            .ok_or(MissingTapMessage::Responder)?;
         let mut chain = Vec::new();
         while step.id != request.id {
             // A message handled before the request arrived belongs to another request.
@@ -167,11 +170,11 @@ impl SequenceDiagramBuilder {
 }
 
 /// Returns whether the response was sent while this message was being handled.
-fn sent_reply(envelope: &Envelope, answer: &Envelope) -> bool {
-    let at = replied_at(answer);
+fn sent_reply(envelope: &Envelope, response: &Envelope) -> bool {
+    let at = replied_at(response);
     let taken = handler_started_at(envelope);
-    envelope.id >= answer.id
-        && envelope.path == answer.path
+    envelope.id >= response.id
+        && envelope.path == response.path
         && taken <= at
         && at <= taken.saturating_add(envelope.handled_ns)
 }
@@ -181,12 +184,12 @@ fn handler_started_at(envelope: &Envelope) -> u64 {
     envelope.sent_ns.saturating_add(envelope.waited_ns)
 }
 
-fn replied_at(answer: &Envelope) -> u64 {
-    answer.sent_ns.saturating_add(answer.answered_after_ns.unwrap_or_default())
+fn replied_at(response: &Envelope) -> u64 {
+    response.sent_ns.saturating_add(response.answered_after_ns.unwrap_or_default())
 }
 
 /// Draws the request, the messages in between, and the response.
-fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: usize) -> String {
+fn render(request: &Envelope, response: &Envelope, chain: &[&Envelope], together: usize) -> String {
     let mut actors = ActorShortNames::default();
     actors.register_path(&request.sender);
     actors.register_path(&request.path);
@@ -223,8 +226,8 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
     chain.iter().for_each(|step| arrow(step));
     let from = actors.short_name(&request.path);
     let to = actors.short_name(&request.sender);
-    let word = answer.answer.as_deref().unwrap_or("answered");
-    let after = time(answer.answered_after_ns.unwrap_or_default());
+    let word = response.answer.as_deref().unwrap_or("answered");
+    let after = time(response.answered_after_ns.unwrap_or_default());
     writeln!(text, "    {from}-->>{to}: {word} after {after}")
         .expect("writing to a String cannot fail");
     if together > 1 {
@@ -417,7 +420,7 @@ mod tests {
     #[test]
     fn an_answer_is_tried_again_only_when_what_it_lacks_has_come() {
         let mut sequencer = SequenceDiagramBuilder::new(Duration::ZERO);
-        for id in 1..=ANSWERS_MAX as u64 {
+        for id in 1..=WAITING_RESPONSES_MAX as u64 {
             let lost = envelope(id, 0, GRPC, RAFT, "Propose", id);
             assert_eq!(sequencer.add_message(answer(&lost, 1_000_000 + id)), None);
         }

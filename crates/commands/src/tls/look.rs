@@ -29,7 +29,7 @@ struct CertificateSummary {
 }
 
 impl CertificateSummary {
-    fn new(file: &Path, read: Described, unfit: Option<String>) -> Self {
+    fn new(file: &Path, read: Described, unusable_reason: Option<String>) -> Self {
         let role = read.role();
         let has_expired = read.not_after <= SystemClock::new().wall();
         let problem = has_expired.then(|| format!("it expired on {}", read.not_after.rfc3339()));
@@ -46,7 +46,7 @@ impl CertificateSummary {
             key,
             serial,
             fingerprint,
-            problem: problem.or(unfit),
+            problem: problem.or(unusable_reason),
         }
     }
 }
@@ -83,7 +83,8 @@ pub fn show(args: &ShowArgs) -> Result<(), Failure> {
             shown.push(CertificateSummary::new(path, read, unfit(certificate)));
         }
     }
-    args.shape.print(&shown, |shown| shown.iter().map(as_text).collect::<Vec<_>>().join("\n"))
+    args.output_format
+        .print(&shown, |shown| shown.iter().map(as_text).collect::<Vec<_>>().join("\n"))
 }
 
 #[derive(Debug, Serialize)]
@@ -106,7 +107,8 @@ fn show_lists(args: &ShowArgs, lists: Vec<RevokedList>) -> Result<(), Failure> {
         next_update: list.next_update.map(Timestamp::rfc3339),
     });
     let shown: Vec<RevocationListSummary> = shown.collect();
-    args.shape.print(&shown, |shown| shown.iter().map(list_as_text).collect::<Vec<_>>().join("\n"))
+    args.output_format
+        .print(&shown, |shown| shown.iter().map(list_as_text).collect::<Vec<_>>().join("\n"))
 }
 
 fn list_as_text(shown: &RevocationListSummary) -> String {
@@ -172,21 +174,21 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             .advice("create certificates with `duramen tls init`"));
     }
     let now = SystemClock::new().wall();
-    let mut faults = Vec::new();
+    let mut problems = Vec::new();
     let mut text = String::new();
     for (stem, sides) in holders {
         let files = TlsFiles::in_dir(dir, stem);
         let loaded = match files.load() {
             Ok(loaded) => loaded,
             Err(error) => {
-                faults.push(error.to_string());
+                problems.push(error.to_string());
                 continue;
             }
         };
         let mut found: Vec<String> = loaded
             .faults(now, sides)
             .into_iter()
-            .map(|fault| format!("{}: {fault}", files.cert.display()))
+            .map(|problem| format!("{}: {problem}", files.cert.display()))
             .chain(files.open_key())
             .chain(expired(&files, &loaded, now))
             .collect();
@@ -198,14 +200,14 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             text += &format!("{}: good: {role}, until {until}\n", files.cert.display());
         }
         // Report a problem in a shared file only once.
-        found.retain(|fault| !faults.contains(fault));
-        faults.extend(found);
+        found.retain(|problem| !problems.contains(problem));
+        problems.extend(found);
     }
     stdout::write_text(&text)?;
-    match &faults[..] {
+    match &problems[..] {
         [] => Ok(()),
-        faults => Err(Failure::new(FailureClass::Config, "certificates or keys cannot be used")
-            .cause(faults.join("; "))
+        problems => Err(Failure::new(FailureClass::Config, "certificates or keys cannot be used")
+            .cause(problems.join("; "))
             .advice(
                 "`duramen tls show` prints the certificates; `duramen tls node` and `duramen tls \
                  client` create new ones",

@@ -20,7 +20,7 @@ pub const CA_DAYS: u32 = 3650;
 /// certificates are backdated by an hour.
 const APPLE_DAYS_MAX: u32 = 824;
 /// The host name and IP addresses by which a node is reached from its own machine.
-const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 impl From<IssueError> for Failure {
     fn from(error: IssueError) -> Self {
@@ -63,8 +63,8 @@ pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
         ["ca.pem", "ca-key.pem", "node.pem", "node-key.pem", "client.pem", "client-key.pem"];
     let all = names.map(file);
     // Check for existing files before writing any, because failing halfway would leave a useless, incomplete set.
-    if let Some(there) = all.iter().find(|path| path.exists()) {
-        return Err(already_exists_failure(there));
+    if let Some(existing) = all.iter().find(|path| path.exists()) {
+        return Err(already_exists_failure(existing));
     }
     let now = now();
     let (authority, ca) = Authority::new(&format!("duramen CA of {name}"), now, CA_DAYS)?;
@@ -152,8 +152,8 @@ fn issue_into(
     let (ca, authority) = authority(&made.dir)?;
     let files =
         [to.join("ca.pem"), to.join(format!("{stem}.pem")), to.join(format!("{stem}-key.pem"))];
-    if let Some(there) = files.iter().find(|path| path.exists()) {
-        return Err(already_exists_failure(there));
+    if let Some(existing) = files.iter().find(|path| path.exists()) {
+        return Err(already_exists_failure(existing));
     }
     let issued = authority.issue(wanted, now(), made.days)?;
     make_directory(to)?;
@@ -191,8 +191,8 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     }
     let (pem, revoked) = authority.revoke(&named(&before), &named(&given), now())?;
     let mut text = String::new();
-    for one in revoked {
-        text += &format!("revoked: {}, serial {}\n", one.role(), one.serial);
+    for certificate in revoked {
+        text += &format!("revoked: {}, serial {}\n", certificate.role(), certificate.serial);
     }
     for list in &lists {
         replace(list, pem.as_bytes())?;
@@ -227,7 +227,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
 }
 
 pub fn hosts(given: &[String]) -> Result<Vec<Host>, Failure> {
-    let all = OWN_HOSTS.into_iter().chain(given.iter().map(String::as_str));
+    let all = LOOPBACK_HOSTS.into_iter().chain(given.iter().map(String::as_str));
     let mut hosts = Vec::new();
     for text in all {
         let host = text.parse().map_err(|error| {

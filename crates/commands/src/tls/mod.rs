@@ -110,7 +110,7 @@ struct ShowArgs {
     )]
     path: PathBuf,
     #[command(flatten)]
-    shape: OutputFormatArgs,
+    output_format: OutputFormatArgs,
 }
 
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
 use crate::support::names::NodeNameMap;
-use crate::support::progress::Progress;
+use crate::support::progress::ProgressLine;
 use crate::support::table::{align, dash};
 use crate::{Failure, FailureClass, block_on};
 use clap::Args;
@@ -16,9 +16,9 @@ use std::collections::BTreeSet;
 use tonic::Code;
 
 /// The states that mean that the last compaction run failed.
-const FAILED: [&str; 3] = ["disk_full", "damaged", "failed"];
+const FAILED_STATES: [&str; 3] = ["disk_full", "damaged", "failed"];
 /// The compaction states that need no explanation below the table of replicas.
-const PLAIN: [&str; 3] = ["clean", "queued", "running"];
+const NORMAL_STATES: [&str; 3] = ["clean", "queued", "running"];
 /// The maximum number of explanations of compaction states to print below the table of replicas.
 const REASONS_MAX: usize = 10;
 
@@ -30,24 +30,26 @@ pub(super) struct TopicCompactArgs {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 /// Requests a compaction run on every replica, and waits until all have completed.
 pub(super) fn run(args: TopicCompactArgs) -> Result<(), Failure> {
-    let progress = if args.no_wait { Progress::none() } else { Progress::begin(Some(0)) };
+    let progress = if args.no_wait { ProgressLine::none() } else { ProgressLine::begin(Some(0)) };
     let state = block_on(compact(&args, &progress));
     progress.end();
     let (state, names) = state?;
-    names.print(args.about.shape, &state, as_text)?;
+    names.print(args.common.output_format, &state, as_text)?;
     let name = &args.name;
     let advice = format!("`duramen topic describe {name}` shows all replicas");
     for replica in &state.replicas {
         let place = format!("{name}/{} on {}", replica.partition, names.full(replica.node));
         let (class, cause) = match &replica.compaction {
             None => (FailureClass::Temporary, &replica.error),
-            Some(one) if !one.requested && FAILED.contains(&&*one.state) => {
-                (FailureClass::Io, &one.reason)
+            Some(compaction)
+                if !compaction.requested && FAILED_STATES.contains(&&*compaction.state) =>
+            {
+                (FailureClass::Io, &compaction.reason)
             }
             Some(_) => continue,
         };
@@ -59,10 +61,10 @@ pub(super) fn run(args: TopicCompactArgs) -> Result<(), Failure> {
 
 async fn compact(
     args: &TopicCompactArgs,
-    progress: &Progress,
+    progress: &ProgressLine,
 ) -> Result<(TopicCompaction, NodeNameMap), Failure> {
     let name = &args.name;
-    let cluster = with_admin_timeout(args.about.cluster.connect(None)).await?;
+    let cluster = with_admin_timeout(args.common.cluster.connect(None)).await?;
     let mut admin =
         with_admin_timeout(async { cluster.admin().await.map_err(admin_failure) }).await?;
     let request = CompactTopicRequest { name: name.clone() };
@@ -74,25 +76,27 @@ async fn compact(
     let first =
         with_admin_timeout(async { admin.compact_topic(request).await.map_err(refused) }).await?;
     let mut state = first.clone();
-    let mut looks = 0;
+    let mut polls = 0;
     let mut noted = BTreeSet::new();
     loop {
         let all = state.replicas.iter().filter_map(|replica| replica.compaction.as_ref());
-        let busy: Vec<_> = all.filter(|one| one.requested).collect();
+        let busy: Vec<_> = all.filter(|compaction| compaction.requested).collect();
         if busy.is_empty() || args.no_wait {
             break;
         }
-        let (done, total) = busy
-            .iter()
-            .fold((0, 0), |(done, total), one| (done + one.done_bytes, total + one.total_bytes));
+        let (done, total) = busy.iter().fold((0, 0), |(done, total), compaction| {
+            (done + compaction.done_bytes, total + compaction.total_bytes)
+        });
         let count = state.replicas.len();
         progress.show(done, total, format!("{} of {count} replicas done", count - busy.len()));
-        for one in busy.iter().filter(|one| matches!(&*one.state, "follower" | "copying")) {
-            if noted.insert(one.state.clone()) {
-                progress.note(&one.reason);
+        for compaction in
+            busy.iter().filter(|compaction| matches!(&*compaction.state, "follower" | "copying"))
+        {
+            if noted.insert(compaction.state.clone()) {
+                progress.note(&compaction.reason);
             }
         }
-        crate::support::admin::pause_after(&mut looks).await;
+        crate::support::admin::sleep_before_next_poll(&mut polls).await;
         let request = DescribeCompactionRequest { name: name.clone() };
         state = with_admin_timeout(async {
             admin.describe_compaction(request).await.map_err(admin_failure)
@@ -121,11 +125,12 @@ pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
     let mut explained = BTreeSet::new();
     let reasons = topic.replicas.iter().filter_map(|replica| {
         let (state, reason) = match &replica.compaction {
-            Some(one) => (&*one.state, &one.reason),
+            Some(compaction) => (&*compaction.state, &compaction.reason),
             None => ("", &replica.error),
         };
         // If several replicas of a partition are in the same state, print the reason only once.
-        let is_new = !PLAIN.contains(&state) && explained.insert((replica.partition, state));
+        let is_new =
+            !NORMAL_STATES.contains(&state) && explained.insert((replica.partition, state));
         (is_new && !reason.is_empty()).then(|| {
             format!("partition {} on {}: {reason}\n", replica.partition, names.full(replica.node))
         })
@@ -139,18 +144,22 @@ pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
 
 fn row(replica: &ReplicaCompaction, names: &NodeNameMap) -> Vec<String> {
     let mut row = vec![replica.partition.to_string(), names.short(replica.node)];
-    let Some(one): Option<&Compaction> = replica.compaction.as_ref() else {
+    let Some(compaction): Option<&Compaction> = replica.compaction.as_ref() else {
         row.extend(["unknown".into(), dash(), dash(), dash(), dash(), dash()]);
         return row;
     };
     let size = |bytes| ByteSize(bytes).approximate();
     row.extend([
-        one.state.clone(),
-        size(one.cold_bytes),
-        size(one.dirty_bytes + one.open_bytes),
-        size(one.reclaimed_bytes),
-        one.reclaimed_records.to_string(),
-        if one.last_pass_ms == 0 { dash() } else { Timestamp(one.last_pass_ms).rfc3339() },
+        compaction.state.clone(),
+        size(compaction.cold_bytes),
+        size(compaction.dirty_bytes + compaction.open_bytes),
+        size(compaction.reclaimed_bytes),
+        compaction.reclaimed_records.to_string(),
+        if compaction.last_pass_ms == 0 {
+            dash()
+        } else {
+            Timestamp(compaction.last_pass_ms).rfc3339()
+        },
     ]);
     row
 }

@@ -21,7 +21,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// The maximum time to wait for the leaders of a new topic, which allows for an election or two.
-const LEADERS_MAX: Duration = Duration::from_secs(20);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of `duramen topic`.
 #[derive(Debug, Args)]
@@ -67,13 +67,13 @@ struct TopicCreateArgs {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
 struct TopicListArgs {
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -81,7 +81,7 @@ struct TopicDescribeArgs {
     /// The topic.
     name: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -99,7 +99,7 @@ struct TopicAlterArgs {
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -110,7 +110,7 @@ struct TopicDeleteArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -122,7 +122,7 @@ struct TopicTransferArgs {
     #[arg(long, value_name = "NODE", default_value = "", hide_default_value = true)]
     to: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 fn parse_topic_partition(text: &str) -> Result<(String, u32), String> {
@@ -147,24 +147,24 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             replication_factor,
             settings,
             no_wait,
-            about,
+            common,
         }) => {
             let settings = Some(TopicSettings { values: settings.into_iter().collect() });
             let replication_factor = replication_factor.unwrap_or(0);
             let request = CreateTopicRequest { name, partitions, replication_factor, settings };
-            let patience = if no_wait { Duration::ZERO } else { LEADERS_MAX };
-            let (made, names) = about.request_blocking_with_names(async |admin| {
-                admin.create_led_topic(request, patience).await
+            let retry_timeout = if no_wait { Duration::ZERO } else { LEADER_WAIT_TIMEOUT };
+            let (created, names) = common.request_blocking_with_names(async |admin| {
+                admin.create_led_topic(request, retry_timeout).await
             })?;
-            warn_of_two_replicas(&made);
-            names.print(about.shape, &made, as_text)?;
-            if no_wait { Ok(()) } else { check_has_leaders(&made) }
+            warn_of_two_replicas(&created);
+            names.print(common.output_format, &created, as_text)?;
+            if no_wait { Ok(()) } else { check_has_leaders(&created) }
         }
-        TopicCommand::List(TopicListArgs { about }) => {
-            let (listed, names) = about.request_blocking_with_names(async |admin| {
+        TopicCommand::List(TopicListArgs { common }) => {
+            let (listed, names) = common.request_blocking_with_names(async |admin| {
                 admin.list_topics(ListTopicsRequest {}).await
             })?;
-            names.print(about.shape, &listed, |listed, _| as_table(listed))
+            names.print(common.output_format, &listed, |listed, _| as_table(listed))
         }
         TopicCommand::Describe(one) => describe(one),
         TopicCommand::Alter(TopicAlterArgs {
@@ -172,9 +172,9 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             partitions,
             replication_factor,
             settings,
-            about,
+            common,
         }) => {
-            let ends_compact = would_end_compact(&about, &name, &settings);
+            let ends_compact = would_end_compact(&common, &name, &settings);
             let keys: Vec<_> = settings.iter().map(|(key, _)| key.clone()).collect();
             let request = AlterTopicRequest {
                 name,
@@ -182,7 +182,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 replication_factor: replication_factor.unwrap_or(0),
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
-            let (topic, names) = about
+            let (topic, names) = common
                 .request_blocking_with_names(async |admin| admin.alter_topic(request).await)?;
             if ends_compact && !settings_of(&topic).only_reports_compact() {
                 eprintln!(
@@ -197,30 +197,30 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             for note in keys.iter().filter_map(|key| space_note(&topic, key)) {
                 eprintln!("note: {note}");
             }
-            names.print(about.shape, &topic, as_text)
+            names.print(common.output_format, &topic, as_text)
         }
         TopicCommand::Compact(args) => compact::run(args),
-        TopicCommand::Delete(TopicDeleteArgs { name, yes, about }) => {
+        TopicCommand::Delete(TopicDeleteArgs { name, yes, common }) => {
             let what = format!("this deletes the topic {name} with all its records, on every node");
             let consent = Consent::obtain(&what, &name, yes)?;
             let request = DeleteTopicRequest { name: name.clone() };
-            about.request_blocking(async |admin| admin.delete_topic(request).await)?;
+            common.request_blocking(async |admin| admin.delete_topic(request).await)?;
             consent.print_note(&format!(
                 "topic {name} was deleted with all its records, on every node"
             ));
-            if about.shape.is_json() {
+            if common.output_format.is_json() {
                 return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
             stdout::write_text(&format!("topic {name} is deleted\n"))
         }
-        TopicCommand::Transfer(TopicTransferArgs { place: (topic, partition), to, about }) => {
+        TopicCommand::Transfer(TopicTransferArgs { place: (topic, partition), to, common }) => {
             let request = TransferLeaderRequest { topic: topic.clone(), partition, to };
-            let (done, names) = about
+            let (done, names) = common
                 .request_blocking_with_names(async |admin| admin.transfer_leader(request).await)?;
             let leader = done.leader;
-            let answer =
+            let response =
                 serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
-            names.print(about.shape, &answer, |_, names| {
+            names.print(common.output_format, &response, |_, names| {
                 format!("{} is now the leader of {topic}/{partition}\n", names.full(leader))
             })
         }
@@ -242,8 +242,8 @@ struct TopicDescribeOutput {
     compaction: Option<TopicCompaction>,
 }
 
-fn describe(TopicDescribeArgs { name, about }: TopicDescribeArgs) -> Result<(), Failure> {
-    let (described, names) = about.request_blocking_with_names(async |admin| {
+fn describe(TopicDescribeArgs { name, common }: TopicDescribeArgs) -> Result<(), Failure> {
+    let (described, names) = common.request_blocking_with_names(async |admin| {
         let topic = admin.describe_topic(DescribeTopicRequest { name: name.clone() }).await?;
         let settings = settings_of(&topic);
         let mut compaction = None;
@@ -258,25 +258,27 @@ fn describe(TopicDescribeArgs { name, about }: TopicDescribeArgs) -> Result<(), 
         }
         Ok(TopicDescribeOutput { topic, compaction })
     })?;
-    names.print(about.shape, &described, |TopicDescribeOutput { topic, compaction }, names| {
-        match compaction {
+    names.print(
+        common.output_format,
+        &described,
+        |TopicDescribeOutput { topic, compaction }, names| match compaction {
             Some(compaction) => {
                 format!("{}\n{}", as_text(topic, names), compact::as_text(compaction, names))
             }
             None => as_text(topic, names),
-        }
-    })
+        },
+    )
 }
 
 /// Fails if any partition of the new topic has no leader.
-pub(crate) fn check_has_leaders(made: &TopicDescription) -> Result<(), Failure> {
-    let leaderless = made.partitions.iter().filter(|partition| partition.leader == 0);
+pub(crate) fn check_has_leaders(created: &TopicDescription) -> Result<(), Failure> {
+    let leaderless = created.partitions.iter().filter(|partition| partition.leader == 0);
     let count = leaderless.count();
     if count == 0 {
         return Ok(());
     }
-    let name = &made.name;
-    let all = made.partitions.len();
+    let name = &created.name;
+    let all = created.partitions.len();
     let text =
         format!("topic {name} was created, but {count} of its {all} partitions have no leader");
     Err(Failure::new(FailureClass::Temporary, text).advice(format!(
@@ -330,14 +332,14 @@ fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
 /// Returns whether these setting changes may stop the topic from being reported to Kafka clients with the cleanup
 /// policy `compact`. Some topics are reported that way only because they keep all records, and a retention limit
 /// ends that.
-fn would_end_compact(about: &ClusterCommonArgs, name: &str, changes: &[(String, String)]) -> bool {
+fn would_end_compact(common: &ClusterCommonArgs, name: &str, changes: &[(String, String)]) -> bool {
     let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
     if !sets("retention_") || sets(cluster::CLEANUP) {
         return false;
     }
     // Ignore a failed lookup, because a client may be permitted to alter a topic that it may not describe.
     let request = DescribeTopicRequest { name: name.into() };
-    let before = about.request_blocking(async |admin| admin.describe_topic(request).await);
+    let before = common.request_blocking(async |admin| admin.describe_topic(request).await);
     before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
 }
 

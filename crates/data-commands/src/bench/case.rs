@@ -1,12 +1,12 @@
 //! The benchmark's cases. Each combines a kind of load with a record size, and becomes one row of the report.
 
 use super::connects;
-use super::steady::{STAMP_BYTES, SteadyLoadOptions};
+use super::steady::{SteadyLoadOptions, TIMESTAMP_BYTES};
 use duramen_model::FIRST_TOPIC;
 
 /// A workload that can be selected on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Mode {
+pub enum BenchWorkload {
     /// One producer with one record in flight
     P1Sync,
     /// 64 producers, each with its own connection and one record in flight
@@ -28,7 +28,7 @@ pub enum Mode {
     Steady,
 }
 
-impl Mode {
+impl BenchWorkload {
     /// Whether the load can be spread over several partitions.
     pub fn supports_partitions(self) -> bool {
         !matches!(self, Self::CatchUp | Self::Tail | Self::Connect)
@@ -41,16 +41,16 @@ pub enum BenchLoadKind {
     /// Producers that wait for each record's acknowledgement.
     LockStep { connections: usize, unary: bool },
     /// A producer of whole batches.
-    Pipe { batch_records: usize, outstanding: usize },
+    Pipelined { batch_records: usize, outstanding: usize },
     /// A consumer that reads stored records.
     CatchUp { message_bytes: usize },
     /// A producer and a tailing consumer, one record at a time.
     Tail,
     /// Clients that connect, send one request and disconnect, `at_once` at a time.
-    Visits { at_once: usize },
+    Reconnects { at_once: usize },
     /// One producer that waits for each acknowledgement, while bursts of other clients connect, start a handshake and
     /// disconnect.
-    Beside,
+    DuringConnectBursts,
     /// Producers that send at a fixed rate, and a consumer.
     Steady(SteadyLoadOptions),
 }
@@ -86,7 +86,7 @@ impl BenchCase {
     /// throughput. Returns `None` if this case has no such target.
     pub fn min_secured_throughput_ratio(&self) -> Option<f64> {
         match self.load {
-            BenchLoadKind::Pipe { .. } | BenchLoadKind::CatchUp { .. } => Some(0.7),
+            BenchLoadKind::Pipelined { .. } | BenchLoadKind::CatchUp { .. } => Some(0.7),
             BenchLoadKind::LockStep { connections, .. } if connections > 1 => Some(0.9),
             _ => None,
         }
@@ -94,19 +94,25 @@ impl BenchCase {
 
     /// Returns the cases that the arguments select.
     pub fn of(
-        modes: &[Mode],
+        modes: &[BenchWorkload],
         size: Option<u32>,
         unary: bool,
         connections: u32,
         rate: u32,
     ) -> Vec<Self> {
-        let all = [Mode::P1Sync, Mode::P64Sync, Mode::P1Pipe, Mode::CatchUp, Mode::Tail];
+        let all = [
+            BenchWorkload::P1Sync,
+            BenchWorkload::P64Sync,
+            BenchWorkload::P1Pipe,
+            BenchWorkload::CatchUp,
+            BenchWorkload::Tail,
+        ];
         let modes = if modes.is_empty() { &all[..] } else { modes };
         let sizes = size.map_or_else(|| vec![100, 1024], |size| vec![size as usize]);
         let mut cases = Vec::new();
         for mode in modes {
             // These modes use a single record size, because they vary the batch size or the connection pattern instead.
-            let one_size = matches!(mode, Mode::LeaderCost | Mode::Connect);
+            let one_size = matches!(mode, BenchWorkload::LeaderCost | BenchWorkload::Connect);
             let sizes = if one_size { &[100][..] } else { &sizes };
             for bytes in sizes {
                 cases.extend(Self::of_mode(*mode, *bytes, unary, connections as usize, rate));
@@ -116,7 +122,7 @@ impl BenchCase {
     }
 
     fn of_mode(
-        mode: Mode,
+        mode: BenchWorkload,
         record_bytes: usize,
         unary: bool,
         connections: usize,
@@ -133,44 +139,46 @@ impl BenchCase {
             forms.collect()
         };
         match mode {
-            Mode::P1Sync => lock_step(1),
-            Mode::P64Sync => lock_step(connections),
-            Mode::P1Pipe => {
+            BenchWorkload::P1Sync => lock_step(1),
+            BenchWorkload::P64Sync => lock_step(connections),
+            BenchWorkload::P1Pipe => {
                 let row = |(batch_records, outstanding)| {
                     let name =
                         format!("p1-pipe {batch_records} x {record_bytes} B, {outstanding} out");
-                    case(name, BenchLoadKind::Pipe { batch_records, outstanding })
+                    case(name, BenchLoadKind::Pipelined { batch_records, outstanding })
                 };
                 // Large records are also measured in batches of 64, which is 64 KiB for records of 1 KiB.
                 let small = (record_bytes >= 512).then_some((64, 8));
                 small.into_iter().chain([(1000, 4)]).map(row).collect()
             }
-            Mode::CatchUp => [64 << 10, 256 << 10]
+            BenchWorkload::CatchUp => [64 << 10, 256 << 10]
                 .map(|message_bytes: usize| {
                     let name = format!("catch-up {record_bytes} B, {} KiB", message_bytes >> 10);
                     case(name, BenchLoadKind::CatchUp { message_bytes })
                 })
                 .into(),
-            Mode::LeaderCost => [1, 10, 100, 1000]
+            BenchWorkload::LeaderCost => [1, 10, 100, 1000]
                 .map(|batch_records: usize| {
                     let outstanding = 8;
                     let name = format!("leader-cost {batch_records} x {record_bytes} B");
-                    case(name, BenchLoadKind::Pipe { batch_records, outstanding })
+                    case(name, BenchLoadKind::Pipelined { batch_records, outstanding })
                 })
                 .into(),
-            Mode::Connect => {
-                let crowd = connects::CROWD;
-                let every = connects::CROWD_EVERY;
-                let beside = format!("p1-sync beside {crowd} greetings each {every:?}");
-                let visits = BenchLoadKind::Visits { at_once: 8 };
+            BenchWorkload::Connect => {
+                let burst_size = connects::BURST_CONNECTIONS;
+                let every = connects::BURST_INTERVAL;
+                let beside = format!("p1-sync beside {burst_size} greetings each {every:?}");
+                let visits = BenchLoadKind::Reconnects { at_once: 8 };
                 vec![
                     case("connect, 8 at a time".into(), visits),
-                    case(beside, BenchLoadKind::Beside),
+                    case(beside, BenchLoadKind::DuringConnectBursts),
                 ]
             }
-            Mode::Tail => vec![case(format!("tail {record_bytes} B"), BenchLoadKind::Tail)],
-            Mode::Steady => {
-                let record_bytes = record_bytes.max(STAMP_BYTES);
+            BenchWorkload::Tail => {
+                vec![case(format!("tail {record_bytes} B"), BenchLoadKind::Tail)]
+            }
+            BenchWorkload::Steady => {
+                let record_bytes = record_bytes.max(TIMESTAMP_BYTES);
                 let name = format!("steady {rate}/s {record_bytes} B");
                 vec![Self {
                     record_bytes,
@@ -199,7 +207,7 @@ mod tests {
 
     #[test]
     fn the_cost_of_a_record_is_measured_once_for_each_size_of_batch() {
-        let cases = BenchCase::of(&[Mode::LeaderCost], None, false, 64, 1);
+        let cases = BenchCase::of(&[BenchWorkload::LeaderCost], None, false, 64, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         let batches = [1, 10, 100, 1000].map(|records| format!("leader-cost {records} x 100 B"));
         assert_eq!(names, batches);
@@ -207,7 +215,7 @@ mod tests {
 
     #[test]
     fn unary_rows_come_beside_the_stream_rows() {
-        let cases = BenchCase::of(&[Mode::P64Sync], Some(100), true, 8, 1);
+        let cases = BenchCase::of(&[BenchWorkload::P64Sync], Some(100), true, 8, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names, ["p8-sync stream 100 B", "p8-sync unary 100 B"]);
     }

@@ -2,7 +2,7 @@
 //! cluster and to a single node, so that the two can be compared.
 
 use super::BenchError;
-use super::process::{BenchGossipConfig, BenchServer, READY_MAX};
+use super::process::{BenchGossipConfig, BenchServer, READY_TIMEOUT};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use std::net::TcpListener;
@@ -11,11 +11,11 @@ use std::time::Duration;
 
 /// A cluster under load. Dropping it kills its processes.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct BenchCluster {
     nodes: Vec<BenchServer>,
 }
 
-impl Cluster {
+impl BenchCluster {
     /// Starts `count` nodes on empty directories below `parent`. Returns once every node has a replica of the
     /// benchmark's topic.
     pub async fn start(parent: &Path, count: u32, durability: &str) -> Result<Self, BenchError> {
@@ -34,10 +34,11 @@ impl Cluster {
         let cluster = Self { nodes };
         let clock = SystemClock::new();
         while !cluster.is_formed().await {
-            if clock.monotonic() > READY_MAX {
-                let why =
-                    format!("the topic still has fewer than {count} replicas after {READY_MAX:?}");
-                return Err(BenchError::NotReady { what: "cluster", why });
+            if clock.monotonic() > READY_TIMEOUT {
+                let why = format!(
+                    "the topic still has fewer than {count} replicas after {READY_TIMEOUT:?}"
+                );
+                return Err(BenchError::NotReady { what: "cluster", reason: why });
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -66,9 +67,9 @@ impl Cluster {
                     return Ok(nodes);
                 }
             }
-            if clock.monotonic() > READY_MAX {
+            if clock.monotonic() > READY_TIMEOUT {
                 let why = "the topic has no leader".into();
-                return Err(BenchError::NotReady { what: "cluster", why });
+                return Err(BenchError::NotReady { what: "cluster", reason: why });
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

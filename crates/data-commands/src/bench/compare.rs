@@ -4,10 +4,10 @@
 use super::BenchError;
 use super::case::{BenchCase, BenchLoadKind};
 use super::connects;
-use super::disk_floor::{self, DiskBaseline, FileState};
+use super::disk_floor::{self, BaselineFileState, DiskBaseline};
 use super::guarded::{BenchSecurityMode, SecuredBenchNodes};
 use super::load::{self, LoadSample, MeasurementWindow, ProducerStopCondition};
-use super::process::{BenchServer, LogGrpc};
+use super::process::{BenchServer, LogGrpcClient};
 use super::route::BenchTopicRoute;
 use super::spread::{self, ProduceRequestTemplate};
 use super::steady;
@@ -17,14 +17,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The interval at which the nodes' threads are counted during a load.
-const COUNT_INTERVAL: Duration = Duration::from_millis(100);
+const THREAD_COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings that all benchmark cases share.
 #[derive(Debug)]
 pub struct BenchSettings {
     pub window: MeasurementWindow,
     pub catch_up_bytes: u64,
-    pub floor_dir: PathBuf,
+    pub disk_baseline_dir: PathBuf,
 }
 
 /// The resources that one process used during a run.
@@ -43,24 +43,24 @@ pub struct ProcessResourceUsage {
     pub threads: Option<u64>,
 }
 
-/// The result of one workload, and the resources that each node used. The first entry of `spent` belongs to the node
+/// The result of one workload, and the resources that each node used. The first entry of `resource_usage` belongs to the node
 /// that received the requests.
 #[derive(Debug)]
 pub struct LoadMeasurement {
     pub sample: LoadSample,
-    pub spent: Vec<ProcessResourceUsage>,
+    pub resource_usage: Vec<ProcessResourceUsage>,
 }
 
 /// The results of one run of one benchmark case.
 #[derive(Debug)]
 pub struct BenchRunResult {
     pub node: LoadSample,
-    pub spent: ProcessResourceUsage,
+    pub resource_usage: ProcessResourceUsage,
     pub cluster: Option<LoadMeasurement>,
     /// The results of the same load on a node with each security configuration.
-    pub guarded: Vec<(BenchSecurityMode, LoadMeasurement)>,
+    pub secured: Vec<(BenchSecurityMode, LoadMeasurement)>,
     pub echo: Option<LoadSample>,
-    pub disk: Vec<(FileState, DiskBaseline)>,
+    pub disk: Vec<(BaselineFileState, DiskBaseline)>,
 }
 
 /// Runs a case against the node, and against the baselines if there is an echo server.
@@ -70,23 +70,24 @@ pub async fn run(
     target: &BenchServer,
     echo: Option<&BenchServer>,
 ) -> Result<BenchRunResult, BenchError> {
-    let LoadMeasurement { sample: node, mut spent } = measure(case, plan, &[target]).await?;
-    let spent = spent.pop().expect("one node was loaded");
+    let LoadMeasurement { sample: node, mut resource_usage } =
+        measure(case, plan, &[target]).await?;
+    let resource_usage = resource_usage.pop().expect("one node was loaded");
     let mut run = BenchRunResult {
         node,
-        spent,
+        resource_usage,
         cluster: None,
-        guarded: Vec::new(),
+        secured: Vec::new(),
         echo: None,
         disk: Vec::new(),
     };
     if let Some(echo) = echo {
         run.echo = measure_echo_baseline(case, plan, echo, &run.node).await?;
-        if let Some(bytes_per_flush) = run.spent.bytes_per_flush {
+        if let Some(bytes_per_flush) = run.resource_usage.bytes_per_flush {
             let time = plan.window.measured / 2;
-            for place in FileState::ALL {
+            for place in BaselineFileState::ALL {
                 let bytes = (bytes_per_flush as usize).max(1);
-                let floor = disk_floor::measure(&plan.floor_dir, place, bytes, time)?;
+                let floor = disk_floor::measure(&plan.disk_baseline_dir, place, bytes, time)?;
                 run.disk.push((place, floor));
             }
         }
@@ -101,23 +102,23 @@ pub async fn run_with_secured_nodes(
     plan: &BenchSettings,
     plain: &BenchServer,
     echo: Option<&BenchServer>,
-    guarded: &SecuredBenchNodes,
+    secured: &SecuredBenchNodes,
     turn: usize,
 ) -> Result<BenchRunResult, BenchError> {
     let mut run_plain = None;
     let mut behind = Vec::new();
-    let places = guarded.nodes.len() + 1;
+    let places = secured.nodes.len() + 1;
     for step in 0..places {
         match (turn + step) % places {
             0 => run_plain = Some(run(case, plan, plain, echo).await?),
             place => {
-                let (guard, node) = &guarded.nodes[place - 1];
+                let (guard, node) = &secured.nodes[place - 1];
                 behind.push((*guard, measure(case, plan, &[node]).await?));
             }
         }
     }
     let run = run_plain.expect("the rotation includes the plain node");
-    Ok(BenchRunResult { guarded: behind, ..run })
+    Ok(BenchRunResult { secured: behind, ..run })
 }
 
 /// Runs the case's workload and measures the resource usage of all nodes. Requests go to the first node or, if the case
@@ -136,17 +137,17 @@ pub async fn measure(
     let producers = connect_lock_step_producers(case, &route).await?;
     let mut before = Vec::new();
     for node in nodes {
-        before.push(Counters::of(node, &route.topic).await?);
+        before.push(NodeCounters::of(node, &route.topic).await?);
     }
     let mut threads = vec![None; nodes.len()];
     let mut loading = Box::pin(async {
         match &stored {
-            Some(stored) => load::read(&loaded.reach, stored.request(case)).await,
+            Some(stored) => load::read(&loaded.access, stored.request(case)).await,
             None => produce(case, plan, &route, producers).await,
         }
     });
     let sample = loop {
-        let ended = tokio::time::timeout(COUNT_INTERVAL, &mut loading).await;
+        let ended = tokio::time::timeout(THREAD_COUNT_INTERVAL, &mut loading).await;
         for (most, node) in threads.iter_mut().zip(nodes) {
             *most = node.threads().max(*most);
         }
@@ -154,10 +155,10 @@ pub async fn measure(
             break sample?;
         }
     };
-    let mut spent = Vec::new();
+    let mut resource_usage = Vec::new();
     for ((node, before), threads) in nodes.iter().zip(before).zip(threads) {
-        let after = Counters::of(node, &route.topic).await?;
-        spent.push(ProcessResourceUsage {
+        let after = NodeCounters::of(node, &route.topic).await?;
+        resource_usage.push(ProcessResourceUsage {
             threads,
             ..ProcessResourceUsage::between(&before, &after, &sample, node)
         });
@@ -165,11 +166,11 @@ pub async fn measure(
     if let Some(stored) = &stored {
         stored.check(&sample)?;
     }
-    Ok(LoadMeasurement { sample, spent })
+    Ok(LoadMeasurement { sample, resource_usage })
 }
 
 /// A snapshot of a node's cumulative counters, summed over all partitions of a topic.
-struct Counters {
+struct NodeCounters {
     cpu_seconds: Option<f64>,
     disk_syncs: Option<u64>,
     records: u64,
@@ -177,7 +178,7 @@ struct Counters {
     bytes: u64,
 }
 
-impl Counters {
+impl NodeCounters {
     async fn of(node: &BenchServer, topic: &str) -> Result<Self, BenchError> {
         let cpu_seconds = node.cpu_seconds();
         let disk_syncs = node.disk_syncs();
@@ -186,17 +187,17 @@ impl Counters {
         Ok(Self {
             cpu_seconds,
             disk_syncs,
-            records: sum(|one| one.high_watermark),
-            flushes: sum(|one| one.flushes),
-            bytes: sum(|one| one.size_bytes),
+            records: sum(|partition| partition.high_watermark),
+            flushes: sum(|partition| partition.flushes),
+            bytes: sum(|partition| partition.size_bytes),
         })
     }
 }
 
 impl ProcessResourceUsage {
     fn between(
-        before: &Counters,
-        after: &Counters,
+        before: &NodeCounters,
+        after: &NodeCounters,
         sample: &LoadSample,
         node: &BenchServer,
     ) -> Self {
@@ -208,7 +209,7 @@ impl ProcessResourceUsage {
         let bytes = after.bytes.saturating_sub(before.bytes);
         let ratio = |a: u64, b: u64| (a > 0 && b > 0).then(|| a as f64 / b as f64);
         Self {
-            cpu_per_million: cpu.map(|cpu| cpu * 1e6 / sample.records_in_all.max(1) as f64),
+            cpu_per_million: cpu.map(|cpu| cpu * 1e6 / sample.total_records.max(1) as f64),
             resident_bytes: node.resident_bytes(),
             bytes_per_record: ratio(bytes, written),
             records_per_flush: ratio(written, flushes),
@@ -224,7 +225,7 @@ impl ProcessResourceUsage {
 async fn connect_lock_step_producers(
     case: &BenchCase,
     route: &BenchTopicRoute,
-) -> Result<Vec<LogGrpc>, BenchError> {
+) -> Result<Vec<LogGrpcClient>, BenchError> {
     match case.load {
         BenchLoadKind::LockStep { connections, .. } if case.partitions == 1 => {
             load::connect_producers(&route.nodes[0], connections).await
@@ -239,33 +240,33 @@ async fn produce(
     case: &BenchCase,
     plan: &BenchSettings,
     route: &BenchTopicRoute,
-    producers: Vec<LogGrpc>,
+    producers: Vec<LogGrpcClient>,
 ) -> Result<LoadSample, BenchError> {
     let bytes = case.record_bytes;
-    let reach = &route.nodes[0];
+    let access = &route.nodes[0];
     match case.load {
         BenchLoadKind::Steady(load) => steady::run(route, load, bytes, plan.window).await,
         BenchLoadKind::LockStep { connections, unary } if case.partitions > 1 => {
             let requests = ProduceRequestTemplate::lock_step(bytes, unary);
             spread::produce(route, connections, requests, plan.window).await
         }
-        BenchLoadKind::Pipe { batch_records, outstanding } if case.partitions > 1 => {
+        BenchLoadKind::Pipelined { batch_records, outstanding } if case.partitions > 1 => {
             let requests = ProduceRequestTemplate::pipe(batch_records, bytes, outstanding);
             spread::produce(route, 1, requests, plan.window).await
         }
         BenchLoadKind::LockStep { unary, .. } => {
             load::lock_step(producers, unary, bytes, plan.window).await
         }
-        BenchLoadKind::Pipe { batch_records, outstanding } => {
+        BenchLoadKind::Pipelined { batch_records, outstanding } => {
             let until = ProducerStopCondition::Time(plan.window);
-            load::pipe(reach, batch_records, bytes, outstanding, until).await
+            load::pipe(access, batch_records, bytes, outstanding, until).await
         }
-        BenchLoadKind::Tail => load::tail(reach, bytes, plan.window).await,
-        BenchLoadKind::Visits { at_once } => {
-            connects::measure_reconnects(reach, at_once, plan.window).await
+        BenchLoadKind::Tail => load::tail(access, bytes, plan.window).await,
+        BenchLoadKind::Reconnects { at_once } => {
+            connects::measure_reconnects(access, at_once, plan.window).await
         }
-        BenchLoadKind::Beside => {
-            connects::measure_during_connect_bursts(reach, bytes, plan.window).await
+        BenchLoadKind::DuringConnectBursts => {
+            connects::measure_during_connect_bursts(access, bytes, plan.window).await
         }
         BenchLoadKind::CatchUp { .. } => unreachable!("the catch-up load does not produce"),
     }
@@ -287,14 +288,14 @@ async fn measure_echo_baseline(
                 max_bytes: u32::try_from(message_bytes).unwrap_or(u32::MAX),
                 ..Default::default()
             };
-            let mut sample = load::read(&echo.reach, request).await?;
+            let mut sample = load::read(&echo.access, request).await?;
             // The echo server sends bytes without records, so use the record count that the node returned for the same
             // number of bytes.
             sample.records = node.records;
             Ok(Some(sample))
         }
         _ => {
-            let route = BenchTopicRoute::to(&echo.reach, case);
+            let route = BenchTopicRoute::to(&echo.access, case);
             let producers = connect_lock_step_producers(case, &route).await?;
             Ok(Some(Box::pin(produce(case, plan, &route, producers)).await?))
         }
@@ -327,7 +328,7 @@ impl CatchUpRange {
             return Ok(());
         }
         let what = format!("{} records stored, {} read back", self.records, read.records);
-        Err(BenchError::Broken { what })
+        Err(BenchError::GuaranteeViolated { what })
     }
 }
 
@@ -344,6 +345,6 @@ async fn fill(
     let batches = records.div_ceil(batch_records as u64);
     let from = target.describe().await?.high_watermark;
     let until = ProducerStopCondition::Batches(batches);
-    load::pipe(&target.reach, batch_records, case.record_bytes, 8, until).await?;
+    load::pipe(&target.access, batch_records, case.record_bytes, 8, until).await?;
     Ok(CatchUpRange { from, records: batches * batch_records as u64 })
 }

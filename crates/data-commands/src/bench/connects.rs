@@ -15,20 +15,20 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// The number of connections in a burst, which is half of the concurrent handshakes that a port allows.
-pub const CROWD: u32 = 256;
+pub const BURST_CONNECTIONS: u32 = 256;
 /// The interval between two bursts of connections.
-pub const CROWD_EVERY: Duration = Duration::from_millis(200);
+pub const BURST_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Connects, sends one request and disconnects.
-async fn connect_and_request(reach: &ServerAccess) -> Result<(), BenchError> {
+async fn connect_and_request(access: &ServerAccess) -> Result<(), BenchError> {
     // Only a response proves that the node accepted the client. With TLS 1.3, the handshake alone does not.
-    connect(reach).await?.describe(pb::DescribeRequest { topic: "log".into() }).await?;
+    connect(access).await?.describe(pb::DescribeRequest { topic: "log".into() }).await?;
     Ok(())
 }
 
 /// Runs `at_once` concurrent clients, each of which reconnects in a loop.
 pub async fn measure_reconnects(
-    reach: &ServerAccess,
+    access: &ServerAccess,
     at_once: usize,
     window: MeasurementWindow,
 ) -> Result<LoadSample, BenchError> {
@@ -36,23 +36,23 @@ pub async fn measure_reconnects(
     let stop = window.warmup + window.measured;
     let mut visitors = JoinSet::new();
     for _ in 0..at_once {
-        let reach = reach.clone();
+        let access = access.clone();
         let clock = clock.clone();
         visitors.spawn(async move {
             let mut sample = LoadSample::empty();
             let mut now = clock.monotonic();
             while now < stop {
-                let began = now;
-                connect_and_request(&reach).await?;
+                let started_at = now;
+                connect_and_request(&access).await?;
                 now = clock.monotonic();
-                sample.count(1, began, now, window.warmup);
+                sample.count(1, started_at, now, window.warmup);
             }
             Ok::<_, BenchError>(sample)
         });
     }
     let mut sample = LoadSample::empty();
-    while let Some(visited) = visitors.join_next().await {
-        sample.merge(&visited.expect("a client task does not panic")?);
+    while let Some(result) = visitors.join_next().await {
+        sample.merge(&result.expect("a client task does not panic")?);
     }
     sample.seconds = window.measured.as_secs_f64();
     Ok(sample)
@@ -60,28 +60,28 @@ pub async fn measure_reconnects(
 
 /// Captures the first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface. Replaying them costs the
 /// benchmark almost nothing, while the node has to compute a response.
-async fn capture_handshake(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
-    let odd = "cannot capture a client's handshake";
-    let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(odd))?;
-    let addr = listener.local_addr().map_err(BenchError::io(odd))?.to_string();
+async fn capture_handshake(access: &ServerAccess) -> Result<Vec<u8>, BenchError> {
+    let error_context = "cannot capture a client's handshake";
+    let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(error_context))?;
+    let addr = listener.local_addr().map_err(BenchError::io(error_context))?.to_string();
     let listening = async {
         let (mut stream, _) = listener.accept().await?;
-        let mut said = vec![0; 16 << 10];
-        let length = stream.read(&mut said).await?;
-        said.truncate(length);
-        Ok(said)
+        let mut captured = vec![0; 16 << 10];
+        let length = stream.read(&mut captured).await?;
+        captured.truncate(length);
+        Ok(captured)
     };
-    let here = ServerAccess { addr, ..reach.clone() };
+    let here = ServerAccess { addr, ..access.clone() };
     // The listener never responds, so connecting is expected to fail.
-    let (said, _) = tokio::join!(listening, connect(&here));
-    said.map_err(BenchError::io(odd))
+    let (captured, _) = tokio::join!(listening, connect(&here));
+    captured.map_err(BenchError::io(error_context))
 }
 
 /// Connects, sends the captured start of a handshake, reads the first byte of the response, and disconnects.
-async fn replay_handshake(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
+async fn replay_handshake(addr: &str, handshake: &[u8]) -> Result<(), BenchError> {
     let lost = || BenchError::io(format!("{addr} does not respond to a handshake"));
     let mut stream = TcpStream::connect(addr).await.map_err(lost())?;
-    stream.write_all(greeting).await.map_err(lost())?;
+    stream.write_all(handshake).await.map_err(lost())?;
     stream.read_u8().await.map_err(lost())?;
     Ok(())
 }
@@ -89,34 +89,34 @@ async fn replay_handshake(addr: &str, greeting: &[u8]) -> Result<(), BenchError>
 /// Measures a producer that keeps one record in flight while, on another thread, bursts of clients connect, start a
 /// handshake and disconnect.
 pub async fn measure_during_connect_bursts(
-    reach: &ServerAccess,
+    access: &ServerAccess,
     record_bytes: usize,
     window: MeasurementWindow,
 ) -> Result<LoadSample, BenchError> {
-    let greeting = capture_handshake(reach).await?;
-    let producer = load::connect_producers(reach, 1).await?;
+    let handshake = capture_handshake(access).await?;
+    let producer = load::connect_producers(access, 1).await?;
     let is_over = Arc::new(AtomicBool::new(false));
     let came = Arc::new(AtomicU64::new(0));
-    let crowds = {
-        let addr = reach.addr.clone();
+    let bursts = {
+        let addr = access.addr.clone();
         let is_over = Arc::clone(&is_over);
         let came = Arc::clone(&came);
         std::thread::Builder::new()
             .name("crowds".into())
-            .spawn(move || run_connect_bursts(&addr, greeting.into(), &is_over, &came))
+            .spawn(move || run_connect_bursts(&addr, handshake.into(), &is_over, &came))
             .map_err(BenchError::io("cannot start the thread for connection bursts"))?
     };
     let sample = load::lock_step(producer, false, record_bytes, window).await;
     is_over.store(true, Ordering::Relaxed);
-    crowds.join().expect("the burst thread does not panic")?;
+    bursts.join().expect("the burst thread does not panic")?;
     let mut sample = sample?;
-    sample.visits = came.load(Ordering::Relaxed);
+    sample.connection_count = came.load(Ordering::Relaxed);
     Ok(sample)
 }
 
 fn run_connect_bursts(
     addr: &str,
-    greeting: Bytes,
+    handshake: Bytes,
     is_over: &AtomicBool,
     came: &AtomicU64,
 ) -> Result<(), BenchError> {
@@ -124,18 +124,18 @@ fn run_connect_bursts(
     let runtime =
         runtime.map_err(BenchError::io("cannot start the runtime for connection bursts"))?;
     runtime.block_on(async {
-        let mut next = tokio::time::interval(CROWD_EVERY);
+        let mut next = tokio::time::interval(BURST_INTERVAL);
         next.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !is_over.load(Ordering::Relaxed) {
             next.tick().await;
-            let mut crowd = JoinSet::new();
-            for _ in 0..CROWD {
+            let mut burst = JoinSet::new();
+            for _ in 0..BURST_CONNECTIONS {
                 let addr = addr.to_owned();
-                let greeting = greeting.clone();
-                crowd.spawn(async move { replay_handshake(&addr, &greeting).await });
+                let handshake = handshake.clone();
+                burst.spawn(async move { replay_handshake(&addr, &handshake).await });
             }
-            while let Some(greeted) = crowd.join_next().await {
-                greeted.expect("a handshake task does not panic")?;
+            while let Some(result) = burst.join_next().await {
+                result.expect("a handshake task does not panic")?;
                 came.fetch_add(1, Ordering::Relaxed);
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The contents of the file before the measured writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FileState {
+pub enum BaselineFileState {
     /// The file is empty, and grows with every write.
     Append,
     /// The file is filled with zeros, which have been synced.
@@ -18,7 +18,7 @@ pub enum FileState {
     Written,
 }
 
-impl FileState {
+impl BaselineFileState {
     pub const ALL: [Self; 3] = [Self::Append, Self::Zeroed, Self::Written];
 
     pub const fn name(self) -> &'static str {
@@ -44,7 +44,7 @@ const FILE_BYTES_MAX: u64 = 128 << 20;
 /// Repeatedly writes and syncs `bytes` bytes for the duration `time`, blocking the current thread.
 pub fn measure(
     directory: &Path,
-    place: FileState,
+    file_state: BaselineFileState,
     bytes: usize,
     time: Duration,
 ) -> Result<DiskBaseline, BenchError> {
@@ -54,20 +54,20 @@ pub fn measure(
     let file_bytes = (bytes as u64 * 4096).clamp(1 << 20, FILE_BYTES_MAX).max(bytes as u64);
     let clock = SystemClock::new();
     let mut latency = load::histogram();
-    let mut file = prepare(directory, place, file_bytes).map_err(failed())?;
+    let mut file = prepare(directory, file_state, file_bytes).map_err(failed())?;
     let mut position = 0;
     let mut spent = Duration::ZERO;
     while spent < time {
         if position + bytes as u64 > file_bytes {
             position = 0;
-            if place != FileState::Written {
-                file = prepare(directory, place, file_bytes).map_err(failed())?;
+            if file_state != BaselineFileState::Written {
+                file = prepare(directory, file_state, file_bytes).map_err(failed())?;
             }
         }
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         file.write_all_at(&block, position).map_err(failed())?;
         file.sync_data().map_err(failed())?;
-        let took = clock.monotonic() - began;
+        let took = clock.monotonic() - started_at;
         position += bytes as u64;
         spent += took;
         latency.saturating_record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
@@ -76,12 +76,16 @@ pub fn measure(
     Ok(DiskBaseline { flushes_per_second, p50_us: latency.value_at_quantile(0.5) as f64 / 1e3 })
 }
 
-fn prepare(directory: &Path, place: FileState, file_bytes: u64) -> std::io::Result<File> {
+fn prepare(
+    directory: &Path,
+    file_state: BaselineFileState,
+    file_bytes: u64,
+) -> std::io::Result<File> {
     let file = tempfile::tempfile_in(directory)?;
-    let rounds: &[u8] = match place {
-        FileState::Append => &[],
-        FileState::Zeroed => &[0],
-        FileState::Written => &[0, 0x5A],
+    let rounds: &[u8] = match file_state {
+        BaselineFileState::Append => &[],
+        BaselineFileState::Zeroed => &[0],
+        BaselineFileState::Written => &[0, 0x5A],
     };
     for fill in rounds {
         let block = vec![*fill; 1 << 20];

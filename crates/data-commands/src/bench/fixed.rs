@@ -2,7 +2,7 @@
 
 use super::BenchError;
 use super::load;
-use super::process::{BenchServer, LogGrpc};
+use super::process::{BenchServer, LogGrpcClient};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Admin, Client, ClientError, ClientOptions};
 use duramen_guards::chance_of_machine;
@@ -18,9 +18,9 @@ const WARM_READS: u32 = 5000;
 /// The number of random reads to measure after evicting the topic's files from the page cache.
 const COLD_READS: u32 = 200;
 /// The maximum time for a new topic to elect its leader.
-const LEADER_MAX: Duration = Duration::from_secs(20);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between checks of whether all segments have been converted to fixed-length rows.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of `duramen bench fixed`.
 #[derive(Debug, clap::Args)]
@@ -43,7 +43,7 @@ pub struct FixedArgs {
 }
 
 /// The names of the metrics, in the order in which [`measure`] returns them.
-const FIGURES: [&str; 5] = [
+const METRIC_NAMES: [&str; 5] = [
     "stored_bytes_per_record",
     "disk_mib",
     "random_warm_median_us",
@@ -55,7 +55,7 @@ const FIGURES: [&str; 5] = [
 pub async fn run(args: FixedArgs) -> Result<(), BenchError> {
     let ordinary = measure(&args, false).await?;
     let fixed = measure(&args, true).await?;
-    let rows = FIGURES.into_iter().zip(ordinary.into_iter().zip(fixed));
+    let rows = METRIC_NAMES.into_iter().zip(ordinary.into_iter().zip(fixed));
     if args.json {
         let row = |(name, (a, b)): (&str, _)| (name.into(), json!({"ordinary": a, "fixed": b}));
         println!("{:#}", serde_json::Value::Object(rows.map(row).collect()));
@@ -78,13 +78,13 @@ impl From<ClientError> for BenchError {
 async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
     // Appends are not measured, so they need no fsync.
     let target = BenchServer::start(&args.dir, "os").await?;
-    let mut admin = Client::connect(&target.reach.addr, ClientOptions::default()).await?.admin();
+    let mut admin = Client::connect(&target.access.addr, ClientOptions::default()).await?.admin();
     let disk_before = target.disk_bytes();
     let values = is_fixed.then(|| ("record_bytes".to_owned(), args.size.to_string()));
     let settings = Some(pb::TopicSettings { values: values.into_iter().collect() });
     let name = TOPIC.into();
     let topic = pb::CreateTopicRequest { name, partitions: 1, settings, ..Default::default() };
-    admin.create_led_topic(topic, LEADER_MAX).await?;
+    admin.create_led_topic(topic, LEADER_WAIT_TIMEOUT).await?;
     let mut log = target.connect().await?;
     let batches = args.records.div_ceil(args.batch.into());
     let records = batches * u64::from(args.batch);
@@ -101,11 +101,11 @@ async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchErro
     let format = pb::FetchFormat::Batches.into();
     let all = pb::FetchRequest { topic: TOPIC.into(), format, ..Default::default() };
     // The first read brings the files into the page cache.
-    load::read(&target.reach, all.clone()).await?;
-    let sequential = load::read(&target.reach, all).await?;
+    load::read(&target.access, all.clone()).await?;
+    let sequential = load::read(&target.access, all).await?;
     if sequential.records != records {
         let what = format!("{records} records stored, {} read back", sequential.records);
-        return Err(BenchError::Broken { what });
+        return Err(BenchError::GuaranteeViolated { what });
     }
     Ok([
         stored as f64 / records as f64,
@@ -122,9 +122,9 @@ async fn convert(admin: &mut Admin) -> Result<(), BenchError> {
     loop {
         let replica = state.replicas.pop().unwrap_or_default();
         match replica.compaction {
-            Some(one) if one.requested => tokio::time::sleep(LOOK_INTERVAL).await,
-            Some(one) if one.cold_files > 0 && one.dirty_bytes == 0 => return Ok(()),
-            Some(one) => return Err(BenchError::Refused { message: one.reason }),
+            Some(status) if status.requested => tokio::time::sleep(POLL_INTERVAL).await,
+            Some(status) if status.cold_files > 0 && status.dirty_bytes == 0 => return Ok(()),
+            Some(status) => return Err(BenchError::Refused { message: status.reason }),
             None => return Err(BenchError::Refused { message: replica.error }),
         }
         let request = pb::DescribeCompactionRequest { name: TOPIC.into() };
@@ -134,16 +134,16 @@ async fn convert(admin: &mut Admin) -> Result<(), BenchError> {
 
 /// Returns the median time to read one record, in microseconds. `before` runs before each read, and is not measured.
 async fn read_at_random(
-    log: &mut LogGrpc,
+    log: &mut LogGrpcClient,
     records: u64,
     reads: u32,
     before: &dyn Fn() -> Result<(), BenchError>,
 ) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
-    let mut chance = chance_of_machine();
+    let mut rng = chance_of_machine();
     let mut times = load::histogram();
     for _ in 0..reads {
-        let offset = chance.next_u64() % records;
+        let offset = rng.next_u64() % records;
         let request = pb::FetchRequest {
             topic: TOPIC.into(),
             position: Some(Position::Offset(offset)),
@@ -152,11 +152,13 @@ async fn read_at_random(
             ..Default::default()
         };
         before()?;
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         let found = log.fetch_once(request).await?.into_inner();
-        times.saturating_record((clock.monotonic() - began).as_nanos() as u64);
+        times.saturating_record((clock.monotonic() - started_at).as_nanos() as u64);
         if found.records.first().map(|record| record.offset) != Some(offset) {
-            return Err(BenchError::Broken { what: format!("the record {offset} is gone") });
+            return Err(BenchError::GuaranteeViolated {
+                what: format!("the record {offset} is gone"),
+            });
         }
     }
     Ok(times.value_at_quantile(0.5) as f64 / 1e3)

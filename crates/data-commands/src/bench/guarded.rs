@@ -2,12 +2,15 @@
 //! size, in which the ACL that permits the benchmark is among the last to be checked.
 
 use super::BenchError;
-use super::process::{BenchServer, ExtraNodeOptions, READY_MAX, ServerAccess, connect, empty_home};
+use super::process::{
+    BenchServer, ExtraNodeOptions, READY_TIMEOUT, ServerAccess, connect, empty_home,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
 use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
 use duramen_metadata::access::{
-    Effect, KeyKind, Membership, Policy, RULES_MAX, Rule, SigningKeys, TokenTerms, new_token,
+    Effect, KeyKind, Membership, Policy, RULES_MAX, RequiredTokenClaims, Rule, SigningKeys,
+    new_token,
 };
 use duramen_model::{Clock, SystemClock};
 use pb::change_access_request::Change;
@@ -55,9 +58,9 @@ pub struct SecuredBenchNodes {
 const CLIENT: &str = "bench-client";
 const NODE: &str = "bench";
 const ROLES: usize = 20;
-const RULES_OF_A_ROLE: usize = 40;
-const MEMBERS_OF_A_ROLE: usize = 8;
-const DAYS: u32 = 2;
+const ACLS_PER_ROLE: usize = 40;
+const MEMBERS_PER_ROLE: usize = 8;
+const VALIDITY_DAYS: u32 = 2;
 
 impl SecuredBenchNodes {
     /// Starts the nodes on empty directories below `parent`. Returns once every node enforces the benchmark's access
@@ -66,11 +69,11 @@ impl SecuredBenchNodes {
         let home = empty_home(parent)?;
         let secrets = BenchCredentials::make(home.path())?;
         let mut nodes = Vec::new();
-        for guard in BenchSecurityMode::ALL {
-            let extra = secrets.extra(home.path(), guard);
+        for security_mode in BenchSecurityMode::ALL {
+            let extra = secrets.extra(home.path(), security_mode);
             let node = BenchServer::start_extra(parent, durability, extra).await?;
-            enforce_policy(&node.reach).await?;
-            nodes.push((guard, node));
+            enforce_policy(&node.access).await?;
+            nodes.push((security_mode, node));
         }
         Ok(Self { nodes, _secrets: home })
     }
@@ -84,17 +87,18 @@ struct BenchCredentials {
 
 impl BenchCredentials {
     fn make(dir: &Path) -> Result<Self, BenchError> {
-        let odd = |what: String| BenchError::NotReady { what: "guards", why: what };
+        let odd = |what: String| BenchError::NotReady { what: "guards", reason: what };
         let now = SystemClock::new().wall();
         let host = |text: &str| text.parse::<Host>();
         let hosts = vec![host("127.0.0.1").map_err(odd)?, host("localhost").map_err(odd)?];
         let node = CertificateOwner::Node { name: NODE.into(), hosts, also_client: false };
         let client = CertificateOwner::Client { name: CLIENT.into() };
-        let made = Authority::new("duramen bench", now, DAYS).and_then(|(authority, ca)| {
-            let node = authority.issue(&node, now, DAYS)?;
-            let client = authority.issue(&client, now, DAYS)?;
-            Ok([("ca", ca), ("node", node), ("client", client)])
-        });
+        let made =
+            Authority::new("duramen bench", now, VALIDITY_DAYS).and_then(|(authority, ca)| {
+                let node = authority.issue(&node, now, VALIDITY_DAYS)?;
+                let client = authority.issue(&client, now, VALIDITY_DAYS)?;
+                Ok([("ca", ca), ("node", node), ("client", client)])
+            });
         for (stem, issued) in made.map_err(|error| odd(error.to_string()))? {
             put(&dir.join(format!("{stem}.pem")), &issued.certificate)?;
             put(&dir.join(format!("{stem}-key.pem")), &issued.key)?;
@@ -104,21 +108,21 @@ impl BenchCredentials {
         let key = SigningKeys::generate(KeyKind::EdDsa, "bench");
         let key = key.map_err(|error| odd(error.to_string()))?;
         put(&dir.join("keys.json"), &key.for_nodes())?;
-        let time = Duration::from_secs(u64::from(DAYS) * 86_400);
-        let token = new_token(&key, CLIENT, &TokenTerms::default(), now, time);
+        let time = Duration::from_secs(u64::from(VALIDITY_DAYS) * 86_400);
+        let token = new_token(&key, CLIENT, &RequiredTokenClaims::default(), now, time);
         let token = token.map_err(|error| odd(error.to_string()))?;
         let token =
             Bearer::new(&token).ok_or_else(|| odd("the token is not a valid header".into()))?;
         Ok(Self { tls, token })
     }
 
-    fn extra(&self, dir: &Path, guard: BenchSecurityMode) -> ExtraNodeOptions {
+    fn extra(&self, dir: &Path, security_mode: BenchSecurityMode) -> ExtraNodeOptions {
         let mut extra = ExtraNodeOptions::default();
-        if guard.has_tls() {
+        if security_mode.has_tls() {
             extra.arguments.extend([OsString::from("--tls-dir"), dir.into()]);
             extra.tls = Some(self.tls.clone());
         }
-        if guard != BenchSecurityMode::Tls {
+        if security_mode != BenchSecurityMode::Tls {
             let keys = dir.join("keys.json");
             extra.arguments.extend([OsString::from("--token-keys-file"), keys.into()]);
             extra.token = self.token.clone();
@@ -149,12 +153,12 @@ fn policy() -> Policy {
     policy.rules.insert(rule(CLIENT.into(), "*".into(), "admin", Effect::Allow));
     for team in 0..ROLES {
         let role = format!("role:team-{team:02}");
-        for at in 0..RULES_OF_A_ROLE - 1 {
+        for at in 0..ACLS_PER_ROLE - 1 {
             let action = if at % 2 == 0 { "produce" } else { "consume" };
             let object = format!("team-{team:02}-{at:02}-*");
             policy.rules.insert(rule(role.clone(), object, action, Effect::Allow));
         }
-        for at in 0..MEMBERS_OF_A_ROLE {
+        for at in 0..MEMBERS_PER_ROLE {
             let subject = format!("member-{team:02}-{at}");
             policy.members.insert(Membership { subject, role: role.clone() });
         }
@@ -173,31 +177,31 @@ fn policy() -> Policy {
 
 /// Switches access control on, and verifies that the node denies access to a topic that is not the benchmark's. Without
 /// that check, a node that failed to enforce the policy would make access control appear to cost nothing.
-async fn enforce_policy(reach: &ServerAccess) -> Result<(), BenchError> {
+async fn enforce_policy(access: &ServerAccess) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {
         loop {
-            let Err(error) = change_access(reach, change.clone()).await else { break };
+            let Err(error) = change_access(access, change.clone()).await else { break };
             // Retry until the deadline, because a node that has just started may have no controller leader yet.
-            if clock.monotonic() > READY_MAX {
-                return Err(BenchError::NotReady { what: "guards", why: error.to_string() });
+            if clock.monotonic() > READY_TIMEOUT {
+                return Err(BenchError::NotReady { what: "guards", reason: error.to_string() });
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
     let other = pb::DescribeRequest { topic: "another".into() };
-    match connect(reach).await?.describe(other).await {
+    match connect(access).await?.describe(other).await {
         Err(status) if status.code() == tonic::Code::PermissionDenied => Ok(()),
-        answered => {
+        result => {
             let what =
-                format!("access control is on, but permits a request without an ACL: {answered:?}");
-            Err(BenchError::Broken { what })
+                format!("access control is on, but permits a request without an ACL: {result:?}");
+            Err(BenchError::GuaranteeViolated { what })
         }
     }
 }
 
-async fn change_access(reach: &ServerAccess, change: Change) -> Result<(), ClientError> {
-    let ServerAccess { addr, tls, token } = reach.clone();
+async fn change_access(access: &ServerAccess, change: Change) -> Result<(), ClientError> {
+    let ServerAccess { addr, tls, token } = access.clone();
     let options = ClientOptions { tls, token, ..ClientOptions::default() };
     let mut admin = Client::connect(&addr, options).await?.admin();
     admin.change_access(pb::ChangeAccessRequest { change: Some(change) }).await.map(drop)

@@ -23,7 +23,7 @@ const BATCHES_AT_ONCE: u64 = 64;
 const READS: u32 = 10_000;
 const WRITERS: u32 = 64;
 const WRITE_TIME: Duration = Duration::from_secs(3);
-const LEADER_MAX: Duration = Duration::from_secs(20);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Arguments of `duramen bench keys`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +46,7 @@ pub struct KeysArgs {
 }
 
 /// The names of the metrics, in the order in which [`measure`] returns them.
-const FIGURES: [&str; 8] = [
+const METRIC_NAMES: [&str; 8] = [
     "keys",
     "read_median_us",
     "read_p99_us",
@@ -64,11 +64,11 @@ pub async fn run(args: KeysArgs) -> Result<(), BenchError> {
         columns.push(measure(&args, *keys).await?);
     }
     if args.json {
-        let object = |column: &[f64; 8]| FIGURES.into_iter().zip(*column).collect::<Value>();
+        let object = |column: &[f64; 8]| METRIC_NAMES.into_iter().zip(*column).collect::<Value>();
         println!("{:#}", json!(columns.iter().map(object).collect::<Vec<_>>()));
         return Ok(());
     }
-    for (row, name) in FIGURES.into_iter().enumerate() {
+    for (row, name) in METRIC_NAMES.into_iter().enumerate() {
         let cells: String =
             columns.iter().map(|column| format!("  {:12.1}", column[row])).collect();
         println!("{name:24}{cells}");
@@ -83,7 +83,7 @@ fn key(number: u64) -> Bytes {
 /// Starts a fresh node, fills a compacted topic, turns the topic into a table, and measures it.
 async fn measure(args: &KeysArgs, keys: u64) -> Result<[f64; 8], BenchError> {
     let target = BenchServer::start(&args.dir, "fsync").await?;
-    let mut client = Client::connect(&target.reach.addr, ClientOptions::default()).await?;
+    let mut client = Client::connect(&target.access.addr, ClientOptions::default()).await?;
     // Prevent compaction runs during the benchmark, because they would use memory and time.
     let settings = settings_of(&[("cleanup", "compact"), ("min.compaction.lag.ms", "86400000")]);
     let topic = pb::CreateTopicRequest {
@@ -92,7 +92,7 @@ async fn measure(args: &KeysArgs, keys: u64) -> Result<[f64; 8], BenchError> {
         settings,
         ..Default::default()
     };
-    client.admin().create_led_topic(topic, LEADER_MAX).await?;
+    client.admin().create_led_topic(topic, LEADER_WAIT_TIMEOUT).await?;
     fill(&mut client, keys).await?;
     let resident = || target.resident_bytes().unwrap_or(0) as f64;
     let before = resident();
@@ -156,7 +156,7 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
     let clock = SystemClock::new();
     let mut appends = 0.0;
     let mut slowest = Duration::ZERO;
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     // The replica rejects conditional writes until it has applied the `key_index` setting, so retry them.
     let stored = async |request: pb::PutKeyRequest| match client.keys().put_key(request).await {
         Err(ClientError::Refused(it))
@@ -165,7 +165,7 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
             tokio::time::sleep(Duration::from_millis(1)).await;
             Ok(false)
         }
-        answer => answer.map(|_| true),
+        response => response.map(|_| true),
     };
     let indexed = async {
         while !stored(put(key(0), Some(IfAbsent(true)))).await? {}
@@ -181,27 +181,29 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
         }
     };
     tokio::select! { ended = indexed => ended, ended = appending => ended }?;
-    Ok([(clock.monotonic() - began).as_secs_f64(), appends, slowest.as_secs_f64() * 1e3])
+    Ok([(clock.monotonic() - started_at).as_secs_f64(), appends, slowest.as_secs_f64() * 1e3])
 }
 
 /// Returns the median and the 99th percentile of the read latency, in microseconds.
 async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchError> {
     let clock = SystemClock::new();
-    let mut chance = chance_of_machine();
+    let mut rng = chance_of_machine();
     let mut times = load::histogram();
     for _ in 0..READS {
-        let number = chance.below(keys);
+        let number = rng.below(keys);
         let request = pb::GetKeysRequest {
             topic: TOPIC.into(),
             keys: vec![key(number)],
             ..Default::default()
         };
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         let found =
             client.keys().get_keys(request).await?.keys.pop().and_then(|state| state.record);
-        times.saturating_record((clock.monotonic() - began).as_nanos() as u64);
+        times.saturating_record((clock.monotonic() - started_at).as_nanos() as u64);
         if found.map(|record| record.offset) != Some(number) {
-            return Err(BenchError::Broken { what: format!("the key {number} is not found") });
+            return Err(BenchError::GuaranteeViolated {
+                what: format!("the key {number} is not found"),
+            });
         }
     }
     Ok([0.5, 0.99].map(|quantile| times.value_at_quantile(quantile) as f64 / 1e3))
@@ -210,24 +212,24 @@ async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchErr
 /// Returns the conditional writes per second. Each client has its own connection and key, and waits for each response.
 async fn write_conditionally(target: &BenchServer) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let writer = async |number: u32| {
-        let mut keys = Client::connect(&target.reach.addr, ClientOptions::default()).await?.keys();
+        let mut keys = Client::connect(&target.access.addr, ClientOptions::default()).await?.keys();
         let key = Bytes::from(format!("writer-{number}"));
         let mut condition = IfAbsent(true);
         let mut writes = 0.0;
-        while clock.monotonic() - began < WRITE_TIME {
-            let answer = keys.put_key(put(key.clone(), Some(condition))).await?;
-            if !answer.stored {
-                return Err(BenchError::Broken {
+        while clock.monotonic() - started_at < WRITE_TIME {
+            let response = keys.put_key(put(key.clone(), Some(condition))).await?;
+            if !response.stored {
+                return Err(BenchError::GuaranteeViolated {
                     what: "a key that nobody else writes has changed".into(),
                 });
             }
-            condition = IfVersion(answer.version);
+            condition = IfVersion(response.version);
             writes += 1.0;
         }
         Ok(writes)
     };
     let writes: f64 = try_join_all((0..WRITERS).map(writer)).await?.into_iter().sum();
-    Ok(writes / (clock.monotonic() - began).as_secs_f64())
+    Ok(writes / (clock.monotonic() - started_at).as_secs_f64())
 }

@@ -2,7 +2,7 @@
 //! The same code runs against a node and against the echo server.
 
 use super::BenchError;
-use super::process::{LogGrpc, ServerAccess, connect};
+use super::process::{LogGrpcClient, ServerAccess, connect};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::BatchBuilder;
@@ -28,13 +28,13 @@ pub struct LoadSample {
     /// The duration of the measurement.
     pub seconds: f64,
     /// The total number of records processed, including the warm-up.
-    pub records_in_all: u64,
+    pub total_records: u64,
     /// The total size of the fetch responses received. Only read workloads set this.
     pub received_bytes: u64,
     /// The number of fetch responses received. Only read workloads set this.
     pub messages: u64,
     /// The number of clients that connected and disconnected while the load ran.
-    pub visits: u64,
+    pub connection_count: u64,
     /// The latencies in nanoseconds. Empty for loads that do not measure latency.
     pub latency: Histogram<u64>,
 }
@@ -50,10 +50,10 @@ impl LoadSample {
         Self {
             records: 0,
             seconds: 0.0,
-            records_in_all: 0,
+            total_records: 0,
             received_bytes: 0,
             messages: 0,
-            visits: 0,
+            connection_count: 0,
             latency,
         }
     }
@@ -63,17 +63,18 @@ impl LoadSample {
         self.records as f64 / self.seconds
     }
 
-    pub fn count(&mut self, records: u64, began: Duration, ended: Duration, warm: Duration) {
-        self.records_in_all += records;
-        if began >= warm {
+    pub fn count(&mut self, records: u64, started_at: Duration, ended: Duration, warm: Duration) {
+        self.total_records += records;
+        if started_at >= warm {
             self.records += records;
-            self.latency.saturating_record(u64::try_from((ended - began).as_nanos()).unwrap_or(0));
+            self.latency
+                .saturating_record(u64::try_from((ended - started_at).as_nanos()).unwrap_or(0));
         }
     }
 
     pub fn merge(&mut self, other: &Self) {
         self.records += other.records;
-        self.records_in_all += other.records_in_all;
+        self.total_records += other.total_records;
         self.latency.add(&other.latency).expect("histograms of one precision add up");
     }
 }
@@ -118,12 +119,12 @@ pub fn require_ack(
 
 /// Opens the connections of the lock-step producers before the load starts, so that connecting is not measured.
 pub async fn connect_producers(
-    reach: &ServerAccess,
+    access: &ServerAccess,
     connections: usize,
-) -> Result<Vec<LogGrpc>, BenchError> {
+) -> Result<Vec<LogGrpcClient>, BenchError> {
     let mut clients = Vec::new();
     for _ in 0..connections {
-        clients.push(connect(reach).await?);
+        clients.push(connect(access).await?);
     }
     Ok(clients)
 }
@@ -131,7 +132,7 @@ pub async fn connect_producers(
 /// Runs one producer per connection. Each waits for an acknowledgement before it sends its next record.
 #[allow(clippy::disallowed_methods, reason = "a client of a benchmark")]
 pub async fn lock_step(
-    clients: Vec<LogGrpc>,
+    clients: Vec<LogGrpcClient>,
     unary: bool,
     record_bytes: usize,
     window: MeasurementWindow,
@@ -157,7 +158,7 @@ pub async fn lock_step(
 }
 
 async fn lock_step_stream(
-    mut client: LogGrpc,
+    mut client: LogGrpcClient,
     record_bytes: usize,
     window: MeasurementWindow,
     clock: SystemClock,
@@ -169,18 +170,18 @@ async fn lock_step_stream(
     let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
-        let began = now;
+        let started_at = now;
         // A send error can be ignored, because a closed stream also makes the acknowledgement fail.
         let _ = sender.send(request.clone()).await;
         require_ack(acks.message().await?)?;
         now = clock.monotonic();
-        sample.count(1, began, now, window.warmup);
+        sample.count(1, started_at, now, window.warmup);
     }
     Ok(sample)
 }
 
 async fn lock_step_unary(
-    mut client: LogGrpc,
+    mut client: LogGrpcClient,
     record_bytes: usize,
     window: MeasurementWindow,
     clock: SystemClock,
@@ -190,10 +191,10 @@ async fn lock_step_unary(
     let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
-        let began = now;
+        let started_at = now;
         client.produce_once(request.clone()).await?;
         now = clock.monotonic();
-        sample.count(1, began, now, window.warmup);
+        sample.count(1, started_at, now, window.warmup);
     }
     Ok(sample)
 }
@@ -209,7 +210,7 @@ pub enum ProducerStopCondition {
 
 /// Runs one producer of whole batches, with `outstanding` batches in flight.
 pub async fn pipe(
-    reach: &ServerAccess,
+    access: &ServerAccess,
     batch_records: usize,
     record_bytes: usize,
     outstanding: usize,
@@ -218,7 +219,7 @@ pub async fn pipe(
     let batch = encoded_batch(batch_records, record_bytes);
     let request = pb::ProduceRequest { topic: "log".into(), batch, ..Default::default() };
     let (sender, receiver) = mpsc::channel(outstanding);
-    let mut client = connect(reach).await?;
+    let mut client = connect(access).await?;
     let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let clock = SystemClock::new();
     let (warm, stop, batches_max) = match until {
@@ -239,18 +240,18 @@ pub async fn pipe(
             sent.push_back(clock.monotonic());
             begun += 1;
         }
-        let Some(began) = sent.pop_front() else { break };
+        let Some(started_at) = sent.pop_front() else { break };
         require_ack(acks.message().await?)?;
         now = clock.monotonic();
         // Records acknowledged after the measurement window count towards the total, but not towards the rate.
         if now <= stop {
-            sample.count(batch_records as u64, began, now, warm);
-            if began >= warm {
-                first.get_or_insert(began);
+            sample.count(batch_records as u64, started_at, now, warm);
+            if started_at >= warm {
+                first.get_or_insert(started_at);
                 last = now;
             }
         } else {
-            sample.records_in_all += batch_records as u64;
+            sample.total_records += batch_records as u64;
         }
     }
     sample.seconds = (last - first.unwrap_or(last)).as_secs_f64().max(f64::EPSILON);
@@ -259,12 +260,12 @@ pub async fn pipe(
 
 /// Sends a streaming fetch request, and measures how long it takes to receive all responses.
 pub async fn read(
-    reach: &ServerAccess,
+    access: &ServerAccess,
     request: pb::FetchRequest,
 ) -> Result<LoadSample, BenchError> {
-    let mut client = connect(reach).await?;
+    let mut client = connect(access).await?;
     let clock = SystemClock::new();
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let mut responses: Streaming<pb::FetchResponse> = client.fetch(request).await?.into_inner();
     let mut sample = LoadSample::empty();
     while let Some(response) = responses.message().await? {
@@ -272,18 +273,18 @@ pub async fn read(
         sample.received_bytes += response.batches.len() as u64;
         sample.messages += 1;
     }
-    sample.records_in_all = sample.records;
-    sample.seconds = (clock.monotonic() - began).as_secs_f64().max(f64::EPSILON);
+    sample.total_records = sample.records;
+    sample.seconds = (clock.monotonic() - started_at).as_secs_f64().max(f64::EPSILON);
     Ok(sample)
 }
 
 /// Measures the time from sending a record until a tailing consumer receives it, one record at a time.
 pub async fn tail(
-    reach: &ServerAccess,
+    access: &ServerAccess,
     record_bytes: usize,
     window: MeasurementWindow,
 ) -> Result<LoadSample, BenchError> {
-    let mut follower = connect(reach).await?;
+    let mut follower = connect(access).await?;
     let follow = pb::FetchRequest {
         topic: "log".into(),
         position: Some(pb::fetch_request::Position::End(true)),
@@ -291,7 +292,7 @@ pub async fn tail(
         ..Default::default()
     };
     let mut followed = follower.fetch(follow).await?.into_inner();
-    let mut producer = connect(reach).await?;
+    let mut producer = connect(access).await?;
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = producer.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let request = one_record(record_bytes);
@@ -300,7 +301,7 @@ pub async fn tail(
     let clock = SystemClock::new();
     let mut now = clock.monotonic();
     while now < stop {
-        let began = now;
+        let started_at = now;
         let _ = sender.send(request.clone()).await;
         let received = followed.message().await?;
         now = clock.monotonic();
@@ -308,7 +309,7 @@ pub async fn tail(
             let message = "the tailing consumer's stream ended".to_owned();
             return Err(BenchError::Refused { message });
         }
-        sample.count(1, began, now, window.warmup);
+        sample.count(1, started_at, now, window.warmup);
         require_ack(acks.message().await?)?;
         now = clock.monotonic();
     }

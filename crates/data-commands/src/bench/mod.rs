@@ -27,8 +27,8 @@ mod spread;
 mod startup;
 mod steady;
 
-use case::{BenchCase, Mode};
-use cluster::Cluster;
+use case::{BenchCase, BenchWorkload};
+use cluster::BenchCluster;
 use duramen_client::ClientOptions;
 use duramen_commands::support::exit::causes;
 use duramen_commands::support::path::path;
@@ -45,7 +45,7 @@ use std::time::Duration;
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
-    special: Option<BenchCommand>,
+    command: Option<BenchCommand>,
     #[command(flatten)]
     loads: BenchLoadArgs,
 }
@@ -74,7 +74,7 @@ enum BenchCommand {
 struct BenchLoadArgs {
     /// Workloads to run [default: all]
     #[arg(value_enum)]
-    modes: Vec<Mode>,
+    modes: Vec<BenchWorkload>,
     /// Benchmark the running node at this address instead of starting one
     #[arg(long, value_name = "HOST:PORT")]
     rpc_addr: Option<String>,
@@ -145,7 +145,7 @@ impl BenchLoadArgs {
         if is_spread && !self.modes.iter().all(|mode| mode.supports_partitions()) {
             return Err(BenchError::OnePartition);
         }
-        let usual = [Mode::P1Sync, Mode::P64Sync, Mode::P1Pipe];
+        let usual = [BenchWorkload::P1Sync, BenchWorkload::P64Sync, BenchWorkload::P1Pipe];
         let modes = if is_spread && self.modes.is_empty() { &usual[..] } else { &self.modes };
         let cases = BenchCase::of(modes, self.size, self.unary, self.connections, self.rate);
         Ok(cases
@@ -176,12 +176,12 @@ pub enum BenchError {
         source: std::io::Error,
     },
     /// The process to be measured did not start.
-    #[error("the {what} did not become ready: {why}")]
+    #[error("the {what} did not become ready: {reason}")]
     NotReady {
         /// The kind of process.
         what: &'static str,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// The node cannot be reached.
     #[error("cannot reach {addr}")]
@@ -202,7 +202,7 @@ pub enum BenchError {
     },
     /// The node violated a guarantee, which matters more than any measurement.
     #[error("the node broke a guarantee: {what}")]
-    Broken {
+    GuaranteeViolated {
         /// The guarantee, and how it was violated.
         what: String,
     },
@@ -225,8 +225,8 @@ impl From<tonic::Status> for BenchError {
 /// # Errors
 /// Fails on any [`BenchError`], in which case earlier results are lost.
 pub fn run(args: Args) -> Result<(), Failure> {
-    let reached = args.loads.client.options()?;
-    if args.loads.rpc_addr.is_none() && reached != ClientOptions::default() {
+    let client_options = args.loads.client.options()?;
+    if args.loads.rpc_addr.is_none() && client_options != ClientOptions::default() {
         eprintln!(
             "note: certificates and tokens are only used with --rpc-addr; nodes started here have \
              neither"
@@ -237,7 +237,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .build()
         .map_err(BenchError::io("cannot start the client's runtime"))?;
     runtime.block_on(async {
-        match args.special {
+        match args.command {
             Some(BenchCommand::EchoServer) => echo::serve().await,
             Some(BenchCommand::Startup(args)) => startup::run(args).await,
             Some(BenchCommand::Recovery(args)) => recovery::run(args).await,
@@ -245,27 +245,27 @@ pub fn run(args: Args) -> Result<(), Failure> {
             Some(BenchCommand::Fixed(args)) => fixed::run(args).await,
             Some(BenchCommand::Keys(args)) => keys::run(args).await,
             Some(BenchCommand::Queue(args)) => queue::run(args).await,
-            None => run_loads(args.loads, reached).await,
+            None => run_loads(args.loads, client_options).await,
         }
     })?;
     Ok(())
 }
 
-async fn run_loads(loads: BenchLoadArgs, reached: ClientOptions) -> Result<(), BenchError> {
+async fn run_loads(loads: BenchLoadArgs, client_options: ClientOptions) -> Result<(), BenchError> {
     let cases = loads.cases()?;
     if let Some(program) = &loads.program {
         process::NODE_PROGRAM.get_or_init(|| program.clone());
     }
     let target = match &loads.rpc_addr {
         Some(addr) => {
-            let ClientOptions { tls, token, .. } = reached;
+            let ClientOptions { tls, token, .. } = client_options;
             BenchServer::attached(ServerAccess { addr: addr.clone(), tls, token }, loads.pid)
         }
         None => BenchServer::start(&loads.dir, &loads.durability).await?,
     };
     let echo = if loads.baseline { Some(BenchServer::start_echo().await?) } else { None };
     let cluster = match loads.cluster {
-        Some(count) => Some(Cluster::start(&loads.dir, count, &loads.durability).await?),
+        Some(count) => Some(BenchCluster::start(&loads.dir, count, &loads.durability).await?),
         None => None,
     };
     let guarded = if loads.guarded {
@@ -279,9 +279,10 @@ async fn run_loads(loads: BenchLoadArgs, reached: ClientOptions) -> Result<(), B
             measured: Duration::from_secs_f64(loads.seconds),
         },
         catch_up_bytes: u64::from(loads.catch_up_mib) << 20,
-        floor_dir: loads.dir.clone(),
+        disk_baseline_dir: loads.dir.clone(),
     };
-    let mut rows: Vec<report::Row> = cases.iter().cloned().map(report::Row::new).collect();
+    let mut rows: Vec<report::BenchReportRow> =
+        cases.iter().cloned().map(report::BenchReportRow::new).collect();
     for run in 1..=loads.runs {
         for row in &mut rows {
             if !loads.json {
@@ -322,7 +323,9 @@ impl From<BenchError> for Failure {
             BenchError::Io { .. } => FailureClass::Io,
             BenchError::OnePartition => FailureClass::BadInput,
             BenchError::NotReady { .. } | BenchError::Connect { .. } => FailureClass::Unavailable,
-            BenchError::Refused { .. } | BenchError::Broken { .. } => FailureClass::Runtime,
+            BenchError::Refused { .. } | BenchError::GuaranteeViolated { .. } => {
+                FailureClass::Runtime
+            }
         };
         Self { cause: causes(&error), ..Self::new(class, error.to_string()) }
     }

@@ -2,7 +2,7 @@
 //! and disk usage.
 
 use super::BenchError;
-use super::process::{BenchServer, LogGrpc};
+use super::process::{BenchServer, LogGrpcClient};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_commands::support::path::path;
@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Partitions in each topic of the benchmark.
-const PER_TOPIC: u32 = 1000;
+const PARTITIONS_PER_TOPIC: u32 = 1000;
 /// The time between two checks of the node's progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Arguments of `duramen bench partitions`.
 #[derive(Debug, clap::Args)]
@@ -40,7 +40,7 @@ struct PartitionBenchResult {
     created_ms: f64,
     stopped_ms: f64,
     ready_ms: f64,
-    leads_ms: f64,
+    all_leaders_ms: f64,
     kib_each: Option<f64>,
     disk_kib_each: f64,
 }
@@ -58,7 +58,7 @@ pub async fn run(args: PartitionsArgs) -> Result<(), BenchError> {
                 "created_ms": row.created_ms,
                 "stopped_ms": row.stopped_ms,
                 "ready_ms": row.ready_ms,
-                "all_lead_ms": row.leads_ms,
+                "all_lead_ms": row.all_leaders_ms,
                 "resident_kib_each": row.kib_each,
                 "disk_kib_each": row.disk_kib_each,
             })
@@ -79,7 +79,7 @@ pub async fn run(args: PartitionsArgs) -> Result<(), BenchError> {
             row.stopped_ms,
             row.ready_ms,
             each(row.ready_ms),
-            row.leads_ms,
+            row.all_leaders_ms,
             row.kib_each.unwrap_or(f64::NAN),
             row.disk_kib_each,
         );
@@ -98,23 +98,23 @@ async fn measure(
     rest().await;
     let kib_before = kib(&target);
     let disk_before = target.disk_bytes();
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let topics = create(&target, partitions).await?;
     wait_for_leaders(&target, &topics).await?;
-    let created = clock.monotonic() - began;
+    let created = clock.monotonic() - started_at;
     rest().await;
     let disk = target.disk_bytes().saturating_sub(disk_before) as f64 / 1024.0;
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let home = target.stop()?;
-    let stopped = clock.monotonic() - began;
+    let stopped = clock.monotonic() - started_at;
     // Wait before restarting the node, to avoid distorting the startup time. On an ext4 file system with journaling
     // disabled, allocating an inode is slow for a few seconds after many inodes were freed.
     rest().await;
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let target = BenchServer::start_on(home, "fsync").await?;
-    let ready = clock.monotonic() - began;
+    let ready = clock.monotonic() - started_at;
     wait_for_leaders(&target, &topics).await?;
-    let leads = clock.monotonic() - began;
+    let leads = clock.monotonic() - started_at;
     rest().await;
     let grown = kib(&target).zip(kib_before).map(|(now, before)| now - before);
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
@@ -123,7 +123,7 @@ async fn measure(
         created_ms: ms(created),
         stopped_ms: ms(stopped),
         ready_ms: ms(ready),
-        leads_ms: ms(leads),
+        all_leaders_ms: ms(leads),
         kib_each: grown.map(|kib| kib / f64::from(partitions)),
         disk_kib_each: disk / f64::from(partitions),
     })
@@ -132,7 +132,7 @@ async fn measure(
 /// Creates topics with a total of `partitions` partitions. Returns each topic's name and partition count.
 async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u32)>, BenchError> {
     let refused = |error: ClientError| BenchError::Refused { message: error.to_string() };
-    let mut admin = Client::connect(&target.reach.addr, ClientOptions::default())
+    let mut admin = Client::connect(&target.access.addr, ClientOptions::default())
         .await
         .map_err(refused)?
         .admin();
@@ -140,7 +140,7 @@ async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u3
     let mut left = partitions;
     while left > 0 {
         let name = format!("empty-{}", topics.len());
-        let partitions = left.min(PER_TOPIC);
+        let partitions = left.min(PARTITIONS_PER_TOPIC);
         let request =
             pb::CreateTopicRequest { name: name.clone(), partitions, ..Default::default() };
         admin.create_topic(request).await.map_err(refused)?;
@@ -158,13 +158,13 @@ async fn wait_for_leaders(
     let mut client = target.connect().await?;
     for (topic, partitions) in topics {
         while count_led_partitions(&mut client, topic).await? < *partitions {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-async fn count_led_partitions(client: &mut LogGrpc, topic: &str) -> Result<u32, BenchError> {
+async fn count_led_partitions(client: &mut LogGrpcClient, topic: &str) -> Result<u32, BenchError> {
     let request = pb::DescribeRequest { topic: topic.to_owned() };
     let described = match client.describe(request).await {
         Ok(described) => described.into_inner(),
@@ -176,6 +176,7 @@ async fn count_led_partitions(client: &mut LogGrpc, topic: &str) -> Result<u32, 
         }
         Err(status) => return Err(status.into()),
     };
-    let leads = |one: &&pb::Partition| one.state == "serving" && one.role == "leader";
+    let leads =
+        |partition: &&pb::Partition| partition.state == "serving" && partition.role == "leader";
     Ok(described.partitions.iter().filter(leads).count() as u32)
 }

@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 /// The maximum message size in either direction, which fits the largest batch and its frame.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The maximum time for a process to become ready.
-pub const READY_MAX: Duration = Duration::from_secs(120);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// `/proc` counts CPU time in hundredths of a second on every Linux (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -43,7 +43,7 @@ impl BenchGossipConfig {
 }
 
 /// The gRPC client that the benchmark uses.
-pub type LogGrpc = LogClient<InterceptedService<Channel, Bearer>>;
+pub type LogGrpcClient = LogClient<InterceptedService<Channel, Bearer>>;
 
 /// The address of a server, and the credentials for it.
 #[derive(Debug, Clone, Default)]
@@ -66,7 +66,7 @@ pub struct ExtraNodeOptions {
 /// A server under load. Dropping it kills the process, if the benchmark started it.
 #[derive(Debug)]
 pub struct BenchServer {
-    pub reach: ServerAccess,
+    pub access: ServerAccess,
     pid: Option<u32>,
     child: Option<Child>,
     /// The directory that holds the node's data, if the benchmark started the node.
@@ -75,8 +75,8 @@ pub struct BenchServer {
 
 impl BenchServer {
     /// Attaches to a node that is already running.
-    pub fn attached(reach: ServerAccess, pid: Option<u32>) -> Self {
-        Self { reach, pid, child: None, home: None }
+    pub fn attached(access: ServerAccess, pid: Option<u32>) -> Self {
+        Self { access, pid, child: None, home: None }
     }
 
     /// Starts a single node on an empty directory below `parent`.
@@ -121,9 +121,9 @@ impl BenchServer {
         let diagnostics = home.path().join("node.log");
         let child = serve(&data_dir, durability, gossip, &arguments, &diagnostics)?;
         let pid = Some(child.id());
-        let reach = ServerAccess { addr: String::new(), tls, token };
-        let mut target = Self { reach, pid, child: Some(child), home: Some(home) };
-        target.reach.addr = target.await_ports(&ports, &diagnostics).await?;
+        let access = ServerAccess { addr: String::new(), tls, token };
+        let mut target = Self { access, pid, child: Some(child), home: Some(home) };
+        target.access.addr = target.await_ports(&ports, &diagnostics).await?;
         Ok(target)
     }
 
@@ -136,16 +136,16 @@ impl BenchServer {
             .spawn()
             .map_err(BenchError::io("cannot start the echo server"))?;
         let stdout = child.stdout.take().expect("stdout is piped");
-        let reach = ServerAccess::default();
+        let access = ServerAccess::default();
         let pid = Some(child.id());
-        let mut target = Self { reach, pid, child: Some(child), home: None };
+        let mut target = Self { access, pid, child: Some(child), home: None };
         let mut line = String::new();
         let read = BufReader::new(stdout).read_line(&mut line);
         read.map_err(BenchError::io("cannot read the echo server's address"))?;
-        target.reach.addr = line.trim().to_owned();
-        if target.reach.addr.is_empty() {
+        target.access.addr = line.trim().to_owned();
+        if target.access.addr.is_empty() {
             let why = "it exited without reporting its address".into();
-            return Err(BenchError::NotReady { what: "echo server", why });
+            return Err(BenchError::NotReady { what: "echo server", reason: why });
         }
         Ok(target)
     }
@@ -162,17 +162,17 @@ impl BenchServer {
             }
             let child = self.child.as_mut().expect("the node was started here");
             let ended = child.try_wait().map_err(BenchError::io("cannot watch the node"))?;
-            if ended.is_some() || clock.monotonic() > READY_MAX {
+            if ended.is_some() || clock.monotonic() > READY_TIMEOUT {
                 let why = read_text(diagnostics).unwrap_or_else(|| "it printed nothing".into());
-                return Err(BenchError::NotReady { what: "node", why: why.trim().to_owned() });
+                return Err(BenchError::NotReady { what: "node", reason: why.trim().to_owned() });
             }
             tokio::time::sleep(Duration::from_micros(200)).await;
         }
     }
 
     /// Opens a new connection, with flow control windows as large as the server's.
-    pub async fn connect(&self) -> Result<LogGrpc, BenchError> {
-        connect(&self.reach).await
+    pub async fn connect(&self) -> Result<LogGrpcClient, BenchError> {
+        connect(&self.access).await
     }
 
     /// Returns the state of the first partition of the topic `log`.
@@ -268,8 +268,8 @@ impl Drop for BenchServer {
 }
 
 /// Connects to a server.
-pub async fn connect(reach: &ServerAccess) -> Result<LogGrpc, BenchError> {
-    let ServerAccess { addr, tls, token } = reach;
+pub async fn connect(access: &ServerAccess) -> Result<LogGrpcClient, BenchError> {
+    let ServerAccess { addr, tls, token } = access;
     let failed = |source| BenchError::Connect { addr: addr.clone(), source };
     let endpoint = Endpoint::from_shared(format!("http://{addr}"));
     let endpoint = with_large_windows(endpoint.map_err(|source| failed(source.into()))?);

@@ -65,7 +65,7 @@ fn to_bench_error(error: ClientError) -> BenchError {
 }
 
 async fn connect(target: &BenchServer) -> Result<Queue, BenchError> {
-    let client = Client::connect(&target.reach.addr, ClientOptions::default()).await;
+    let client = Client::connect(&target.access.addr, ClientOptions::default()).await;
     Ok(client.map_err(to_bench_error)?.queue())
 }
 
@@ -153,7 +153,7 @@ async fn ack_messages(
     if settled.iter().all(|settled| *settled) {
         return Ok(());
     }
-    Err(BenchError::Broken { what: "a leased message could not be acknowledged".into() })
+    Err(BenchError::GuaranteeViolated { what: "a leased message could not be acknowledged".into() })
 }
 
 /// Measures how many messages per second can be enqueued, dequeued and acknowledged when requests are batched.
@@ -164,7 +164,7 @@ async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchErr
     for number in 0..args.queues {
         clients.push((format!("q{number}"), connect(target).await?, connect(target).await?));
     }
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let working = clients.iter_mut().map(|(name, producer, consumer)| async move {
         let room = Semaphore::new((BATCHES_AHEAD * args.batch) as usize);
         let producing = async {
@@ -195,7 +195,7 @@ async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchErr
         tokio::try_join!(producing, consuming)
     });
     try_join_all(working).await?;
-    Ok((each * args.queues) as f64 / (clock.monotonic() - began).as_secs_f64())
+    Ok((each * args.queues) as f64 / (clock.monotonic() - started_at).as_secs_f64())
 }
 
 /// Measures how many messages per second can be enqueued, dequeued and acknowledged with one message per request.
@@ -260,7 +260,7 @@ async fn measure_backlog(
     drop(queue);
     let disk_bytes = target.disk_bytes();
     let home = target.kill();
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let target = BenchServer::start_on(home, "fsync").await?;
     loop {
         let mut queue = connect(&target).await?;
@@ -270,7 +270,7 @@ async fn measure_backlog(
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let restart_ms = (clock.monotonic() - began).as_secs_f64() * 1e3;
+    let restart_ms = (clock.monotonic() - started_at).as_secs_f64() * 1e3;
     let bytes_each = grown.map(|grown| grown / args.waiting as f64);
     let disk_bytes_done = finish_all(&target, disk_bytes).await?;
     Ok(BacklogBenchResult {
@@ -315,12 +315,14 @@ async fn median_dequeue(
 ) -> Result<u64, BenchError> {
     let mut times = Vec::new();
     for _ in 0..500 {
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         let messages =
             queue.dequeue(dequeue_request(name, 1, 0)).await.map_err(to_bench_error)?.messages;
-        times.push((clock.monotonic() - began).as_micros() as u64);
+        times.push((clock.monotonic() - started_at).as_micros() as u64);
         if messages.is_empty() {
-            return Err(BenchError::Broken { what: "a waiting message was not delivered".into() });
+            return Err(BenchError::GuaranteeViolated {
+                what: "a waiting message was not delivered".into(),
+            });
         }
     }
     times.sort_unstable();

@@ -33,25 +33,25 @@ pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
     let mut target = BenchServer::start(&args.dir, "fsync").await?;
     let batches = args.records.div_ceil(BATCH_RECORDS);
     let until = ProducerStopCondition::Batches(batches);
-    let written = load::pipe(&target.reach, BATCH_RECORDS as usize, 1024, 8, until).await?;
+    let written = load::pipe(&target.access, BATCH_RECORDS as usize, 1024, 8, until).await?;
     let mut times = Vec::new();
     for _ in 0..args.runs {
         let home = target.kill();
         let clock = SystemClock::new();
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         target = BenchServer::start_on(home, "fsync").await?;
         let request = pb::FetchRequest {
             topic: "log".into(),
-            position: Some(Position::Offset(written.records_in_all - 1)),
+            position: Some(Position::Offset(written.total_records - 1)),
             max_records: 1,
             ..Default::default()
         };
         let read = target.connect().await?.fetch_once(request).await?.into_inner();
-        times.push((clock.monotonic() - began).as_secs_f64() * 1e3);
+        times.push((clock.monotonic() - started_at).as_secs_f64() * 1e3);
         let value_bytes = read.records.first().and_then(|record| record.value.as_ref());
         if value_bytes.map(bytes::Bytes::len) != Some(1024) {
             let what = format!("the last of {} acknowledged records is gone", args.records);
-            return Err(BenchError::Broken { what });
+            return Err(BenchError::GuaranteeViolated { what });
         }
     }
     let spread =
@@ -59,10 +59,10 @@ pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
     let super::report::MedianAndRange { median, min, max } = spread;
     if args.json {
         let first_read_ms = json!({"median": median, "min": min, "max": max});
-        let records = written.records_in_all;
+        let records = written.total_records;
         println!("{:#}", json!({"records": records, "first_read_ms": first_read_ms}));
     } else {
-        println!("records written        {:8}", written.records_in_all);
+        println!("records written        {:8}", written.total_records);
         println!("first_read_ms          {median:8.2}   [{min:.2} .. {max:.2}]");
     }
     Ok(())

@@ -3,14 +3,14 @@
 
 use super::case::{BenchCase, BenchLoadKind};
 use super::compare::{BenchRunResult, LoadMeasurement, ProcessResourceUsage};
-use super::disk_floor::FileState;
+use super::disk_floor::BaselineFileState;
 use super::guarded::BenchSecurityMode;
 use super::load::LoadSample;
 use serde_json::{Value, json};
 
 /// One row of the report: a benchmark case and the results of all its runs.
 #[derive(Debug)]
-pub struct Row {
+pub struct BenchReportRow {
     pub case: BenchCase,
     pub runs: Vec<BenchRunResult>,
 }
@@ -43,7 +43,7 @@ impl MedianAndRange {
     }
 }
 
-impl Row {
+impl BenchReportRow {
     /// Creates a row without any runs.
     pub fn new(case: BenchCase) -> Self {
         Self { case, runs: Vec::new() }
@@ -74,24 +74,29 @@ impl Row {
             ("cluster_p50_us", of(|_, cluster| latency_us(&cluster.sample, 0.5))),
             ("cluster_p99_us", of(|_, cluster| latency_us(&cluster.sample, 0.99))),
             ("cluster_p999_us", of(|_, cluster| latency_us(&cluster.sample, 0.999))),
-            ("leader_cpu_seconds_per_million", cost(|c| c.spent[0].cpu_per_million)),
+            ("leader_cpu_seconds_per_million", cost(|c| c.resource_usage[0].cpu_per_million)),
             ("follower_cpu_seconds_per_million", cost(|c| of_followers(c, |s| s.cpu_per_million))),
-            ("leader_records_per_flush", cost(|c| c.spent[0].records_per_flush)),
+            ("leader_records_per_flush", cost(|c| c.resource_usage[0].records_per_flush)),
             ("follower_records_per_flush", cost(|c| of_followers(c, |s| s.records_per_flush))),
             ("rate_ratio_to_single_node", of(|run, c| Some(c.sample.rate() / run.node.rate()))),
             (
                 "p50_ratio_to_single_node",
                 of(|run, c| Some(latency_us(&c.sample, 0.5)? / latency_us(&run.node, 0.5)?)),
             ),
-            ("cluster_disk_syncs_per_record", cost(|c| c.spent[0].disk_syncs_per_record)),
-            ("cluster_threads", cost(|c| Some(c.spent.iter().map(|s| s.threads).max()?? as f64))),
+            ("cluster_disk_syncs_per_record", cost(|c| c.resource_usage[0].disk_syncs_per_record)),
+            (
+                "cluster_threads",
+                cost(|c| Some(c.resource_usage.iter().map(|s| s.threads).max()?? as f64)),
+            ),
         ]
     }
 
     /// Returns the metrics of the node with this security configuration, and their ratios to the unsecured node's.
-    fn secured_figures(&self, guard: BenchSecurityMode) -> MetricColumns {
+    fn secured_figures(&self, security_mode: BenchSecurityMode) -> MetricColumns {
         let of = |figure: &dyn Fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
-            self.figure(|run| figure(run, &run.guarded.iter().find(|(at, _)| *at == guard)?.1))
+            self.figure(|run| {
+                figure(run, &run.secured.iter().find(|(at, _)| *at == security_mode)?.1)
+            })
         };
         let ratio = |quantile: f64| {
             of(&|run, at| {
@@ -102,37 +107,42 @@ impl Row {
             ("records_per_second", of(&|_, at| Some(at.sample.rate()))),
             ("p50_us", of(&|_, at| latency_us(&at.sample, 0.5))),
             ("p99_us", of(&|_, at| latency_us(&at.sample, 0.99))),
-            ("server_cpu_seconds_per_million", of(&|_, at| at.spent[0].cpu_per_million)),
+            ("server_cpu_seconds_per_million", of(&|_, at| at.resource_usage[0].cpu_per_million)),
             ("visits", of(&|_, at| connection_count(&at.sample))),
             ("rate_ratio_to_plain", of(&|run, at| Some(at.sample.rate() / run.node.rate()))),
             ("p50_ratio_to_plain", ratio(0.5)),
             ("p99_ratio_to_plain", ratio(0.99)),
             (
                 "cpu_ratio_to_plain",
-                of(&|run, at| Some(at.spent[0].cpu_per_million? / run.spent.cpu_per_million?)),
+                of(&|run, at| {
+                    Some(
+                        at.resource_usage[0].cpu_per_million?
+                            / run.resource_usage.cpu_per_million?,
+                    )
+                }),
             ),
         ]
     }
 
     /// Returns the secured node's throughput as a fraction of the unsecured node's, summarised over all runs.
-    fn ratio_to_plain(&self, guard: BenchSecurityMode) -> Option<MedianAndRange> {
-        let found = self.secured_figures(guard);
+    fn ratio_to_plain(&self, security_mode: BenchSecurityMode) -> Option<MedianAndRange> {
+        let found = self.secured_figures(security_mode);
         found.into_iter().find(|(name, _)| *name == "rate_ratio_to_plain")?.1
     }
 
     fn secured_json(&self) -> Option<Value> {
-        self.runs.first().filter(|run| !run.guarded.is_empty())?;
-        let guards = BenchSecurityMode::ALL.into_iter().map(|guard| {
-            let figures = self.secured_figures(guard).into_iter();
+        self.runs.first().filter(|run| !run.secured.is_empty())?;
+        let guards = BenchSecurityMode::ALL.into_iter().map(|security_mode| {
+            let figures = self.secured_figures(security_mode).into_iter();
             let figures = figures.filter_map(|(name, spread)| Some((name.into(), spread?.json())));
             let mut figures: serde_json::Map<String, Value> = figures.collect();
             if let (Some(floor), Some(ratio)) =
-                (self.case.min_secured_throughput_ratio(), self.ratio_to_plain(guard))
+                (self.case.min_secured_throughput_ratio(), self.ratio_to_plain(security_mode))
             {
                 figures.insert("floor".into(), json!(floor));
                 figures.insert("is_reached".into(), json!(ratio.median >= floor));
             }
-            (guard.name().to_owned(), Value::Object(figures))
+            (security_mode.name().to_owned(), Value::Object(figures))
         });
         Some(Value::Object(guards.collect()))
     }
@@ -142,10 +152,13 @@ impl Row {
     }
 
     /// Returns the node's throughput as a fraction of the disk's maximum for flushes of the same size.
-    fn disk_ratio(&self, place: FileState) -> Option<MedianAndRange> {
+    fn disk_ratio(&self, file_state: BaselineFileState) -> Option<MedianAndRange> {
         self.figure(|run| {
-            let floor = run.disk.iter().find(|(at, _)| *at == place)?.1;
-            Some(run.node.rate() / (floor.flushes_per_second * run.spent.records_per_flush?))
+            let floor = run.disk.iter().find(|(at, _)| *at == file_state)?.1;
+            Some(
+                run.node.rate()
+                    / (floor.flushes_per_second * run.resource_usage.records_per_flush?),
+            )
         })
     }
 
@@ -155,7 +168,12 @@ impl Row {
         let BenchLoadKind::LockStep { connections: 1, .. } = self.case.load else { return None };
         self.figure(|run| {
             let median = |sample: &LoadSample| sample.latency.value_at_quantile(0.5) as f64 / 1e3;
-            let flush = run.disk.iter().find(|(place, _)| *place == FileState::Zeroed)?.1.p50_us;
+            let flush = run
+                .disk
+                .iter()
+                .find(|(file_state, _)| *file_state == BaselineFileState::Zeroed)?
+                .1
+                .p50_us;
             Some(median(&run.node) - median(run.echo.as_ref()?) - flush)
         })
     }
@@ -168,21 +186,24 @@ impl Row {
             ("p50_us", self.latency_us(0.5)),
             ("p99_us", self.latency_us(0.99)),
             ("p999_us", self.latency_us(0.999)),
-            ("server_cpu_seconds_per_million", self.figure(|run| run.spent.cpu_per_million)),
+            (
+                "server_cpu_seconds_per_million",
+                self.figure(|run| run.resource_usage.cpu_per_million),
+            ),
             (
                 "resident_mib",
-                self.figure(|run| Some(run.spent.resident_bytes? as f64 / 1_048_576.0)),
+                self.figure(|run| Some(run.resource_usage.resident_bytes? as f64 / 1_048_576.0)),
             ),
             ("visits", self.figure(|run| connection_count(&run.node))),
-            ("bytes_per_record", self.figure(|run| run.spent.bytes_per_record)),
-            ("records_per_flush", self.figure(|run| run.spent.records_per_flush)),
+            ("bytes_per_record", self.figure(|run| run.resource_usage.bytes_per_record)),
+            ("records_per_flush", self.figure(|run| run.resource_usage.records_per_flush)),
             ("ratio_to_echo", self.echo_ratio()),
-            ("ratio_to_disk_append", self.disk_ratio(FileState::Append)),
-            ("ratio_to_disk_zeroed", self.disk_ratio(FileState::Zeroed)),
-            ("ratio_to_disk_written", self.disk_ratio(FileState::Written)),
+            ("ratio_to_disk_append", self.disk_ratio(BaselineFileState::Append)),
+            ("ratio_to_disk_zeroed", self.disk_ratio(BaselineFileState::Zeroed)),
+            ("ratio_to_disk_written", self.disk_ratio(BaselineFileState::Written)),
             ("p50_over_echo_and_flush_us", self.latency_over_baselines_us()),
-            ("disk_syncs_per_record", self.figure(|run| run.spent.disk_syncs_per_record)),
-            ("threads", self.figure(|run| Some(run.spent.threads? as f64))),
+            ("disk_syncs_per_record", self.figure(|run| run.resource_usage.disk_syncs_per_record)),
+            ("threads", self.figure(|run| Some(run.resource_usage.threads? as f64))),
         ]
     }
 
@@ -208,14 +229,14 @@ impl Row {
     }
 
     fn disk_json(&self) -> Value {
-        let places = FileState::ALL.into_iter().filter_map(|place| {
+        let places = BaselineFileState::ALL.into_iter().filter_map(|file_state| {
             let of = |run: &BenchRunResult| {
-                run.disk.iter().find(|(at, _)| *at == place).map(|found| found.1)
+                run.disk.iter().find(|(at, _)| *at == file_state).map(|found| found.1)
             };
             let rate = self.figure(|run| Some(of(run)?.flushes_per_second))?;
             let p50 = self.figure(|run| Some(of(run)?.p50_us))?;
             let value = json!({"flushes_per_second": rate.json(), "p50_us": p50.json()});
-            Some((place.name().to_owned(), value))
+            Some((file_state.name().to_owned(), value))
         });
         Value::Object(places.collect())
     }
@@ -228,7 +249,7 @@ fn latency_us(sample: &LoadSample, quantile: f64) -> Option<f64> {
 
 /// Returns the number of clients that connected during a load, or `None` if there were none.
 fn connection_count(sample: &LoadSample) -> Option<f64> {
-    (sample.visits > 0).then_some(sample.visits as f64)
+    (sample.connection_count > 0).then_some(sample.connection_count as f64)
 }
 
 /// Returns the mean of a metric over the followers.
@@ -236,19 +257,19 @@ fn of_followers(
     cluster: &LoadMeasurement,
     figure: fn(&ProcessResourceUsage) -> Option<f64>,
 ) -> Option<f64> {
-    let followers: Option<Vec<f64>> = cluster.spent.iter().skip(1).map(figure).collect();
+    let followers: Option<Vec<f64>> = cluster.resource_usage.iter().skip(1).map(figure).collect();
     followers.map(|all| all.iter().sum::<f64>() / all.len() as f64)
 }
 
 /// Prints all rows as one JSON array.
-pub fn print_json(rows: &[Row]) {
-    let rows: Vec<Value> = rows.iter().map(Row::json).collect();
+pub fn print_json(rows: &[BenchReportRow]) {
+    let rows: Vec<Value> = rows.iter().map(BenchReportRow::json).collect();
     println!("{:#}", Value::Array(rows));
 }
 
 /// Prints a table of all rows, and further tables for the cluster and the secured nodes. Columns without values are
 /// left out.
-pub fn print_table(rows: &[Row]) {
+pub fn print_table(rows: &[BenchReportRow]) {
     let headings = [
         "rec/s",
         "MB/s",
@@ -268,7 +289,7 @@ pub fn print_table(rows: &[Row]) {
         "syncs/rec",
         "threads",
     ];
-    print_columns(&headings, rows, Row::figures);
+    print_columns(&headings, rows, BenchReportRow::figures);
     if rows.iter().any(|row| row.runs.iter().any(|run| run.cluster.is_some())) {
         let headings = [
             "rec/s",
@@ -285,15 +306,15 @@ pub fn print_table(rows: &[Row]) {
             "threads",
         ];
         println!("\nthe cluster");
-        print_columns(&headings, rows, Row::cluster_figures);
+        print_columns(&headings, rows, BenchReportRow::cluster_figures);
     }
-    if rows.iter().any(|row| row.runs.iter().any(|run| !run.guarded.is_empty())) {
+    if rows.iter().any(|row| row.runs.iter().any(|run| !run.secured.is_empty())) {
         print_secured(rows);
     }
 }
 
 /// Prints a table for each security configuration, and a line for each throughput target.
-fn print_secured(rows: &[Row]) {
+fn print_secured(rows: &[BenchReportRow]) {
     let headings = [
         "rec/s",
         "p50 us",
@@ -305,21 +326,22 @@ fn print_secured(rows: &[Row]) {
         "p99/plain",
         "cpu/plain",
     ];
-    for guard in BenchSecurityMode::ALL {
-        println!("\nbehind {}", guard.name());
-        print_columns(&headings, rows, |row| row.secured_figures(guard));
+    for security_mode in BenchSecurityMode::ALL {
+        println!("\nbehind {}", security_mode.name());
+        print_columns(&headings, rows, |row| row.secured_figures(security_mode));
     }
     println!();
-    for (row, guard) in rows.iter().flat_map(|row| BenchSecurityMode::ALL.map(|guard| (row, guard)))
+    for (row, security_mode) in
+        rows.iter().flat_map(|row| BenchSecurityMode::ALL.map(|security_mode| (row, security_mode)))
     {
         if let (Some(floor), Some(MedianAndRange { median, min, max })) =
-            (row.case.min_secured_throughput_ratio(), row.ratio_to_plain(guard))
+            (row.case.min_secured_throughput_ratio(), row.ratio_to_plain(security_mode))
         {
             let verdict = if median >= floor { "reached" } else { "MISSED" };
             let case = &row.case.name;
-            let guard = guard.name();
+            let security_mode = security_mode.name();
             println!(
-                "{case}, {guard}: {median:.2} [{min:.2} .. {max:.2}] of plain, floor {floor}: {verdict}"
+                "{case}, {security_mode}: {median:.2} [{min:.2} .. {max:.2}] of plain, floor {floor}: {verdict}"
             );
         }
     }
@@ -327,8 +349,13 @@ fn print_secured(rows: &[Row]) {
 
 type MetricColumns = Vec<(&'static str, Option<MedianAndRange>)>;
 
-fn print_columns(headings: &[&str], rows: &[Row], figures: impl Fn(&Row) -> MetricColumns) {
-    let table: Vec<(&Row, MetricColumns)> = rows.iter().map(|row| (row, figures(row))).collect();
+fn print_columns(
+    headings: &[&str],
+    rows: &[BenchReportRow],
+    figures: impl Fn(&BenchReportRow) -> MetricColumns,
+) {
+    let table: Vec<(&BenchReportRow, MetricColumns)> =
+        rows.iter().map(|row| (row, figures(row))).collect();
     let shown: Vec<usize> = (0..headings.len())
         .filter(|column| table.iter().any(|(_, figures)| figures[*column].1.is_some()))
         .collect();

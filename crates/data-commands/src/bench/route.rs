@@ -2,13 +2,13 @@
 
 use super::BenchError;
 use super::case::BenchCase;
-use super::process::{BenchServer, READY_MAX, ServerAccess};
+use super::process::{BenchServer, READY_TIMEOUT, ServerAccess};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_model::{Clock, SystemClock};
 use std::time::Duration;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The topic and the nodes to which a load sends its records.
 #[derive(Debug, Clone)]
@@ -28,11 +28,11 @@ impl BenchTopicRoute {
 
     /// Creates the case's topic if it is missing, and waits until each partition has a leader.
     pub async fn find(nodes: &[&BenchServer], case: &BenchCase) -> Result<Self, BenchError> {
-        let mut route = Self::to(&nodes[0].reach, case);
+        let mut route = Self::to(&nodes[0].access, case);
         if case.partitions == 1 {
             return Ok(route);
         }
-        route.nodes = nodes.iter().map(|node| node.reach.clone()).collect();
+        route.nodes = nodes.iter().map(|node| node.access.clone()).collect();
         if nodes[0].partitions(&route.topic).await.is_err() {
             route.create().await.map_err(|error| BenchError::Refused {
                 message: format!("the topic {} cannot be created: {error}", route.topic),
@@ -43,11 +43,11 @@ impl BenchTopicRoute {
             if let Some(leaders) = route.leaders_now(nodes).await {
                 return Ok(Self { leaders, ..route });
             }
-            if clock.monotonic() > READY_MAX {
+            if clock.monotonic() > READY_TIMEOUT {
                 let why = format!("not all partitions of {} are served", route.topic);
-                return Err(BenchError::NotReady { what: "topic", why });
+                return Err(BenchError::NotReady { what: "topic", reason: why });
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

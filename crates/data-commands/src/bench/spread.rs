@@ -3,7 +3,7 @@
 
 use super::BenchError;
 use super::load::{self, LoadSample, MeasurementWindow, require_ack};
-use super::process::{LogGrpc, connect};
+use super::process::{LogGrpcClient, connect};
 use super::route::BenchTopicRoute;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
@@ -28,7 +28,7 @@ pub struct ProduceRequestTemplate {
 /// A connection to one node, with a stream of appends on it.
 #[derive(Debug)]
 pub struct BenchProduceStream {
-    client: LogGrpc,
+    client: LogGrpcClient,
     pub requests: mpsc::Sender<pb::ProduceRequest>,
     pub acks: Streaming<pb::ProduceResponse>,
 }
@@ -123,11 +123,11 @@ impl Producer {
                     let _ = self.streams[node].requests.send(request).await;
                 }
             }
-            let Some((node, began)) = sent.pop_front() else { return Ok(sample) };
+            let Some((node, started_at)) = sent.pop_front() else { return Ok(sample) };
             if !unary {
                 require_ack(self.streams[node].acks.message().await?)?;
             }
-            sample.count(records, began, clock.monotonic(), window.warmup);
+            sample.count(records, started_at, clock.monotonic(), window.warmup);
         }
     }
 }

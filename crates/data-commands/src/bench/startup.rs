@@ -34,17 +34,17 @@ pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
     let mut disk = Vec::new();
     for _ in 0..args.runs {
         let clock = SystemClock::new();
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         let target = BenchServer::start(&args.dir, "fsync").await?;
         let mut client = target.connect().await?;
         let record = pb::Record { value: Some("first".into()), ..Default::default() };
         let records = vec![record];
         let request = pb::ProduceRequest { topic: "log".into(), records, ..Default::default() };
         let ack = client.produce_once(request).await?.into_inner();
-        times.push((clock.monotonic() - began).as_secs_f64() * 1e3);
+        times.push((clock.monotonic() - started_at).as_secs_f64() * 1e3);
         if ack.durability() != pb::Durability::Fsync {
             let what = format!("requested fsync, acknowledged as {:?}", ack.durability());
-            return Err(BenchError::Broken { what });
+            return Err(BenchError::GuaranteeViolated { what });
         }
         drop(client);
         tokio::time::sleep(Duration::from_secs_f64(args.idle)).await;

@@ -19,12 +19,12 @@ use tokio::task::JoinSet;
 use tonic::Streaming;
 
 /// The size of the timestamp at the start of each record value. It holds the scheduled send time in nanoseconds.
-pub const STAMP_BYTES: usize = 8;
+pub const TIMESTAMP_BYTES: usize = 8;
 /// The maximum total size of the record values that a producer sends at once to catch up with its schedule.
 const ROUND_BYTES_MAX: usize = 4 << 20;
 /// The maximum time to wait for the last record to arrive.
-const ARRIVAL_MAX: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum number of concurrent calls, which is safely below the default of `rpc.calls_max`.
 const CALLS_MAX: usize = 900;
 /// The number of fetch streams to open per connection, for small and for large workloads.
@@ -32,7 +32,7 @@ const CALLS_MAX: usize = 900;
 /// A workload with at most `CALLS_MAX` calls in total uses the first value, which is below the default of
 /// `rpc.streams_max`. A larger workload may exceed `rpc.calls_max`, so it uses the second value, which is the number of
 /// calls that a node allows each connection even then.
-const FETCHES_EACH: (usize, usize) = (100, 8);
+const FETCHES_PER_CONNECTION: (usize, usize) = (100, 8);
 
 /// The parameters of a steady load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +64,9 @@ pub async fn run(
     }
     let loading = async {
         let sent = send(route, &senders, steady.rate, record_bytes, window, &clock).await;
-        let deadline = clock.monotonic() + ARRIVAL_MAX;
-        while sample.lock().records_in_all < sent && clock.monotonic() < deadline {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+        let deadline = clock.monotonic() + ARRIVAL_TIMEOUT;
+        while sample.lock().total_records < sent && clock.monotonic() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         sent
     };
@@ -78,9 +78,9 @@ pub async fn run(
         }
     };
     let sample = LoadSample { seconds: window.measured.as_secs_f64(), ..sample.lock().clone() };
-    if sample.records_in_all != sent {
-        let what = format!("{sent} records sent, {} consumed", sample.records_in_all);
-        return Err(BenchError::Broken { what });
+    if sample.total_records != sent {
+        let what = format!("{sent} records sent, {} consumed", sample.total_records);
+        return Err(BenchError::GuaranteeViolated { what });
     }
     Ok(sample)
 }
@@ -117,13 +117,13 @@ async fn fetches(
     other_calls: usize,
 ) -> Result<Vec<Streaming<pb::FetchResponse>>, BenchError> {
     let are_few = route.leaders.len() + other_calls <= CALLS_MAX;
-    let each = if are_few { FETCHES_EACH.0 } else { FETCHES_EACH.1 };
+    let each = if are_few { FETCHES_PER_CONNECTION.0 } else { FETCHES_PER_CONNECTION.1 };
     let mut fetches = Vec::new();
-    for (node, reach) in route.nodes.iter().enumerate() {
+    for (node, access) in route.nodes.iter().enumerate() {
         let led = (0..).zip(&route.leaders).filter(|(_, leader)| **leader == node);
         let led: Vec<u32> = led.map(|(partition, _)| partition).collect();
         for partitions in led.chunks(each) {
-            let mut client = connect(reach).await?;
+            let mut client = connect(access).await?;
             for partition in partitions {
                 let request = pb::FetchRequest {
                     topic: route.topic.clone(),
@@ -160,7 +160,7 @@ async fn send(
         let mut round: BTreeMap<usize, Vec<pb::Record>> = BTreeMap::new();
         while next < end && due(next) < now {
             let mut value = filling.to_vec();
-            value[..STAMP_BYTES].copy_from_slice(&(due(next).as_nanos() as u64).to_le_bytes());
+            value[..TIMESTAMP_BYTES].copy_from_slice(&(due(next).as_nanos() as u64).to_le_bytes());
             let record = pb::Record { value: Some(value.into()), ..Default::default() };
             round.entry(next as usize % senders.len()).or_default().push(record);
             next += 1;
@@ -186,7 +186,8 @@ async fn consume(
         let now = clock.monotonic();
         let mut sample = sample.lock();
         for record in response.records {
-            let stamp = record.value.and_then(|value| value.first_chunk::<STAMP_BYTES>().copied());
+            let stamp =
+                record.value.and_then(|value| value.first_chunk::<TIMESTAMP_BYTES>().copied());
             let due = stamp.map(|stamp| Duration::from_nanos(u64::from_le_bytes(stamp)));
             let message = || "another client writes to the benchmark's topic".to_owned();
             let due = due.filter(|due| *due <= now);

@@ -1,7 +1,7 @@
 //! `--decode`: converts keys and values from Confluent's wire format to JSON.
 
 use duramen_commands::schema::RegistryClient;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
 use duramen_schemas::{DecodedPayload, Decoder, Definition, Error};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time after which schemas that could not be fetched are requested again.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const SCHEMA_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of distinct notes about records that could not be decoded.
 const NOTES_MAX: usize = 20;
 
@@ -25,15 +25,15 @@ pub struct RegistryRecordDecoder {
     /// The cached error from an unavailable registry. Lookups of other schema ids fail with it immediately, instead of
     /// each waiting for the registry.
     outage: Option<Error>,
-    noted: BTreeSet<(&'static str, Option<u32>)>,
+    reported_failures: BTreeSet<(&'static str, Option<u32>)>,
 }
 
 impl RegistryRecordDecoder {
     pub fn new(registry: RegistryClient) -> Self {
         let decoder = Decoder::default();
         let clock = SystemClock::new();
-        let noted = BTreeSet::new();
-        Self { registry, decoder, clock, failed_at: None, outage: None, noted }
+        let reported_failures = BTreeSet::new();
+        Self { registry, decoder, clock, failed_at: None, outage: None, reported_failures }
     }
 
     /// Decodes a record's key and value in place. If the result is a JSON string, its surrounding quotes are removed. A
@@ -43,9 +43,13 @@ impl RegistryRecordDecoder {
         record: &mut Record,
         partition: u32,
         offset: Offset,
-        progress: &Progress,
+        progress: &ProgressLine,
     ) -> DecodedKeyAndValue {
-        if self.failed_at.take_if(|at| self.clock.monotonic() > *at + ASK_AGAIN_AFTER).is_some() {
+        if self
+            .failed_at
+            .take_if(|at| self.clock.monotonic() > *at + SCHEMA_RETRY_INTERVAL)
+            .is_some()
+        {
             self.decoder.forget_failures();
             self.outage = None;
         }
@@ -62,7 +66,7 @@ impl RegistryRecordDecoder {
                 None if part == "key" => return None,
                 None => (None, "it does not begin with a schema's id".into()),
             };
-            if self.noted.len() < NOTES_MAX && self.noted.insert((part, id)) {
+            if self.reported_failures.len() < NOTES_MAX && self.reported_failures.insert((part, id)) {
                 progress.note(&format!(
                     "the {part} at offset {offset} of partition {partition}, and others like it, are not decoded: {reason}"
                 ));

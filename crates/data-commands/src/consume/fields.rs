@@ -11,12 +11,12 @@ pub struct JsonColumnWriter {
     paths: Vec<String>,
     /// For each field, whether any record has lacked it so far.
     was_missing: Vec<bool>,
-    has_met_other: bool,
+    has_seen_non_object: bool,
 }
 
 impl JsonColumnWriter {
     pub fn new(paths: Vec<String>) -> Self {
-        Self { was_missing: vec![false; paths.len()], paths, has_met_other: false }
+        Self { was_missing: vec![false; paths.len()], paths, has_seen_non_object: false }
     }
 
     pub fn header(&self, for_terminal: bool) -> Vec<u8> {
@@ -39,7 +39,7 @@ impl JsonColumnWriter {
         let json = value.and_then(|value| str::from_utf8(value).ok());
         let Some(values) = json.and_then(|json| values_at(json, &self.paths)) else {
             push_row(output, self.paths.iter().map(|_| ""), for_terminal);
-            let is_first = !std::mem::replace(&mut self.has_met_other, true);
+            let is_first = !std::mem::replace(&mut self.has_seen_non_object, true);
             let note = || {
                 format!(
                     "{} has no JSON object as its value; such rows are empty. Without --columns, \

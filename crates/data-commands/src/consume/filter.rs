@@ -1,7 +1,7 @@
 //! Filters records by key and value. This module does no I/O.
 
 use clap::Args;
-use duramen_client::{KEYS_MAX, Selection};
+use duramen_client::{FetchFilter, KEYS_MAX};
 use duramen_model::Record;
 use regex::bytes::Regex;
 use std::ffi::OsString;
@@ -23,13 +23,13 @@ pub struct Filter {
 impl Filter {
     /// Returns the server-side filter, with which nodes can omit records before sending them. Set `decodes` if this
     /// command compares keys only after decoding them with a schema.
-    pub fn selection(&self, decodes: bool) -> Selection {
+    pub fn selection(&self, decodes: bool) -> FetchFilter {
         let keys = if self.keys.len() <= KEYS_MAX {
             self.keys.iter().map(|key| key.as_bytes().to_vec().into()).collect()
         } else {
             Vec::new()
         };
-        Selection { keys, has_encoded_keys: decodes, ..Selection::default() }
+        FetchFilter { keys, has_encoded_keys: decodes, ..FetchFilter::default() }
     }
 
     /// Returns whether the record passes both the key filter and the value filter. An unset filter accepts every

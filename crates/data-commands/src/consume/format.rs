@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 /// The output format of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Format {
+pub enum RecordOutputFormat {
     /// The value and a newline. On a terminal, control characters are escaped.
     Text,
     /// The value and a newline, byte for byte.
@@ -73,7 +73,7 @@ pub enum FormatError {
     },
 }
 
-impl FromStr for Format {
+impl FromStr for RecordOutputFormat {
     type Err = FormatError;
 
     fn from_str(text: &str) -> Result<Self, FormatError> {
@@ -165,31 +165,31 @@ impl From<Offset> for RecordPosition {
     }
 }
 
-impl Format {
+impl RecordOutputFormat {
     /// Returns the header that is written once, before the records.
     pub fn header(&self) -> &'static str {
         if *self == Self::Csv { csv::HEADER } else { "" }
     }
 
-    /// Writes one record. With `for_terminal`, all formats except [`Format::Raw`] escape control characters.
+    /// Writes one record. With `for_terminal`, all formats except [`RecordOutputFormat::Raw`] escape control characters.
     pub fn write(
         &self,
         output: &mut Vec<u8>,
-        place: impl Into<RecordPosition>,
+        position: impl Into<RecordPosition>,
         record: &Record,
         for_terminal: bool,
     ) {
-        let place = place.into();
+        let position = position.into();
         match self {
             Self::Text | Self::Raw => {
                 push_bytes(output, bytes_of(&record.value), for_terminal && *self == Self::Text);
                 output.push(b'\n');
             }
-            Self::Json => write_json(output, place, record, &[None, None], for_terminal),
-            Self::Csv => push_row(output, place, record, for_terminal),
+            Self::Json => write_json(output, position, record, &[None, None], for_terminal),
+            Self::Csv => push_row(output, position, record, for_terminal),
             Self::Template(pieces) => {
                 for piece in pieces {
-                    piece.write(output, place, record, for_terminal);
+                    piece.write(output, position, record, for_terminal);
                 }
             }
         }
@@ -239,15 +239,15 @@ fn bytes_of(payload: &Option<Payload>) -> &[u8] {
     payload.as_deref().unwrap_or_default()
 }
 
-/// Writes a line of [`Format::Json`]. A decoded key or value is embedded as JSON rather than as a string.
+/// Writes a line of [`RecordOutputFormat::Json`]. A decoded key or value is embedded as JSON rather than as a string.
 pub fn write_json(
     output: &mut Vec<u8>,
-    place: RecordPosition,
+    position: RecordPosition,
     record: &Record,
     decoded: &DecodedKeyAndValue,
     for_terminal: bool,
 ) {
-    let mut line = JsonRecord::of(place, record);
+    let mut line = JsonRecord::of(position, record);
     let start = output.len();
     let is_json =
         |decoded: &Option<DecodedPayload>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
@@ -277,9 +277,9 @@ pub fn write_json(
 }
 
 /// Writes a record as a CSV row with the columns of [`csv::HEADER`].
-fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_terminal: bool) {
+fn push_row(output: &mut Vec<u8>, position: RecordPosition, record: &Record, for_terminal: bool) {
     for piece in [TemplateToken::Partition, TemplateToken::Offset] {
-        piece.write(output, place, record, for_terminal);
+        piece.write(output, position, record, for_terminal);
         output.push(b',');
     }
     let time = record.timestamp.rfc3339();
@@ -289,7 +289,7 @@ fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_te
     }
     if !record.headers.is_empty() {
         let mut headers = Vec::new();
-        TemplateToken::Headers.write(&mut headers, place, record, false);
+        TemplateToken::Headers.write(&mut headers, position, record, false);
         csv::push_cell(output, Some(&headers), for_terminal);
     }
     output.push(b'\n');
@@ -377,7 +377,7 @@ fn text_or_base64(payload: &Option<Payload>) -> (Option<Option<&str>>, Option<St
 }
 
 impl<'r> JsonRecord<'r> {
-    fn of(place: RecordPosition, record: &'r Record) -> Self {
+    fn of(position: RecordPosition, record: &'r Record) -> Self {
         let (key, key_base64) = text_or_base64(&record.key);
         let (value, value_base64) = text_or_base64(&record.value);
         let headers = record.headers.iter().map(|header| {
@@ -385,8 +385,8 @@ impl<'r> JsonRecord<'r> {
             JsonHeader { key: &header.key, value, value_base64 }
         });
         Self {
-            partition: place.partition,
-            offset: place.offset.0,
+            partition: position.partition,
+            offset: position.offset.0,
             timestamp: record.timestamp.0,
             key,
             key_base64,
@@ -416,8 +416,8 @@ mod tests {
 
     fn shown(format: &str, record: &Record) -> Vec<u8> {
         let mut output = Vec::new();
-        let place = RecordPosition { partition: Some(3), offset: Offset(7) };
-        format.parse::<Format>().unwrap().write(&mut output, place, record, false);
+        let position = RecordPosition { partition: Some(3), offset: Offset(7) };
+        format.parse::<RecordOutputFormat>().unwrap().write(&mut output, position, record, false);
         output
     }
 
@@ -432,12 +432,12 @@ mod tests {
 
     #[test]
     fn a_template_with_an_unknown_letter_is_refused_with_those_there_are() {
-        let refused = "%o %q".parse::<Format>().unwrap_err();
+        let refused = "%o %q".parse::<RecordOutputFormat>().unwrap_err();
         assert!(
             refused.to_string().contains("\"%q\"") && refused.to_string().contains("%o offset")
         );
-        assert!("%".parse::<Format>().is_err());
-        assert!("yaml".parse::<Format>().is_err());
+        assert!("%".parse::<RecordOutputFormat>().is_err());
+        assert!("yaml".parse::<RecordOutputFormat>().is_err());
     }
 
     #[test]
@@ -452,7 +452,7 @@ mod tests {
     fn on_a_terminal_text_moves_no_cursor() {
         let record = Record::of_value(b"\x1b[2J \xff \xc3\xa9\t\r".to_vec(), Timestamp(0));
         let mut output = Vec::new();
-        Format::Text.write(&mut output, Offset(0), &record, true);
+        RecordOutputFormat::Text.write(&mut output, Offset(0), &record, true);
         assert_eq!(String::from_utf8(output).unwrap(), "\\x1b[2J \\xff é\t\\x0d\n");
     }
 
@@ -463,8 +463,13 @@ mod tests {
         let record = Record { key: Some(odd.into()), value: Some(odd.into()), headers, ..record() };
         let on_terminal = |format: &str| {
             let mut output = Vec::new();
-            let place = RecordPosition { partition: Some(3), offset: Offset(7) };
-            format.parse::<Format>().unwrap().write(&mut output, place, &record, true);
+            let position = RecordPosition { partition: Some(3), offset: Offset(7) };
+            format.parse::<RecordOutputFormat>().unwrap().write(
+                &mut output,
+                position,
+                &record,
+                true,
+            );
             String::from_utf8(output).unwrap()
         };
         for format in ["text", "json", "csv", "%k %v %h%n"] {

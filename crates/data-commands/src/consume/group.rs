@@ -4,7 +4,7 @@
 //! and few are read twice.
 
 use super::print::{ChunkToPrint, PrintedOffsets};
-use super::read::{ConsumeSession, FOLLOWED_BY_CONNECTION, PartitionReadRange};
+use super::read::{ConsumeSession, FOLLOWED_PER_CONNECTION, PartitionReadRange};
 use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
 use duramen_commands::Failure;
 use duramen_model::Offset;
@@ -20,42 +20,49 @@ use tokio::sync::watch;
 use tonic::Code;
 
 /// The maximum time to retry while no node is reachable.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which offsets are committed. If the command is killed, the records of about one interval are read
 /// again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum time that a partition's reader waits for the other assigned partitions to resolve their initial offsets.
-const PLACING_MAX: Duration = Duration::from_secs(5);
+const INITIAL_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum time, on exit, for printing the last records and committing their offsets.
-const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
+const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reads of all assigned partitions.
 type PartitionReadFutures<'r> =
     FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
 
 pub struct GroupReader<'r> {
-    reading: &'r ConsumeSession<'r>,
+    session: &'r ConsumeSession<'r>,
     member: GroupMember,
     to_print: Sender<ChunkToPrint>,
     printed: PrintedOffsets,
     /// The group's committed offsets for the assigned partitions.
-    stored: BTreeMap<u32, Offset>,
+    committed_offsets: BTreeMap<u32, Offset>,
     /// The offsets of the commit in flight, which may not be stored yet.
-    sent: Option<BTreeMap<u32, Offset>>,
+    commit_in_flight: Option<BTreeMap<u32, Offset>>,
 }
 
 impl<'r> GroupReader<'r> {
     pub fn new(
-        reading: &'r ConsumeSession<'r>,
+        session: &'r ConsumeSession<'r>,
         group: &str,
         to_print: Sender<ChunkToPrint>,
         printed: PrintedOffsets,
     ) -> Self {
-        let topics = vec![reading.topic().to_owned()];
-        let member = reading.cluster().member(group, topics, "duramen-consume", PATIENCE);
+        let topics = vec![session.topic().to_owned()];
+        let member = session.cluster().member(group, topics, "duramen-consume", RETRY_TIMEOUT);
         let stored = BTreeMap::new();
         let sent = None;
-        Self { reading, member, to_print, printed, stored, sent }
+        Self {
+            session,
+            member,
+            to_print,
+            printed,
+            committed_offsets: stored,
+            commit_in_flight: sent,
+        }
     }
 
     /// Consumes until the requested records have been printed or a stop signal arrives. Then commits the offsets and
@@ -66,7 +73,7 @@ impl<'r> GroupReader<'r> {
             ended = self.run_as_member(follow) => ended.map(|()| None),
         };
         // Commit whatever has been printed, regardless of why consuming stopped.
-        let _ = tokio::time::timeout(LAST_COMMIT_MAX, self.commit_last()).await;
+        let _ = tokio::time::timeout(FINAL_COMMIT_TIMEOUT, self.commit_last()).await;
         self.member.leave().await;
         ended
     }
@@ -103,7 +110,7 @@ impl<'r> GroupReader<'r> {
                         return Ok(());
                     }
                 }
-                _ = commits.tick() => if self.sent.is_none() { self.commit().await },
+                _ = commits.tick() => if self.commit_in_flight.is_none() { self.commit().await },
             }
         }
     }
@@ -114,24 +121,24 @@ impl<'r> GroupReader<'r> {
         partitions: Vec<(Target, Option<Offset>)>,
     ) -> Result<PartitionReadFutures<'r>, Failure> {
         let stored = partitions.iter().filter_map(|(at, next)| Some((at.partition, (*next)?)));
-        self.stored = stored.collect();
-        self.sent = None;
+        self.committed_offsets = stored.collect();
+        self.commit_in_flight = None;
         let is_assigned = |partition| partitions.iter().any(|(at, _)| at.partition == partition);
         self.printed.send_modify(|printed| printed.retain(|partition, _| is_assigned(*partition)));
         let reads = PartitionReadFutures::new();
-        let mut cluster = self.reading.cluster().clone();
-        let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
-        let unplaced = watch::Sender::new(unplaced);
+        let mut cluster = self.session.cluster().clone();
+        let unresolved = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
+        let unresolved = watch::Sender::new(unresolved);
         for (count, (at, stored)) in (1..).zip(partitions) {
             // After a lost connection, the printed offset may be ahead of the committed offset, so continue from the
             // larger one.
             let next = stored.max(self.printed.borrow().get(&at.partition).copied());
-            let reading = self.reading;
+            let session = self.session;
             let client = cluster.clone();
-            let or = reading.position_in(at.partition);
+            let or = session.position_in(at.partition);
             let printed = Arc::clone(&self.printed);
             let to_print = self.to_print.clone();
-            let unplaced = unplaced.clone();
+            let unresolved = unresolved.clone();
             let read = async move {
                 let partition = at.partition;
                 let first = first_offset_to_read(&client, at, next, or).await?;
@@ -143,17 +150,20 @@ impl<'r> GroupReader<'r> {
                 // Wait until all assigned partitions have an initial offset. With `--count`, the first partition may
                 // supply all records and make the command exit. The other partitions would then have no committed
                 // offset, and would not count towards the group's lag.
-                unplaced.send_modify(|count| *count -= usize::from(stored.is_none()));
-                let mut others = unplaced.subscribe();
-                let _ =
-                    tokio::time::timeout(PLACING_MAX, others.wait_for(|count| *count == 0)).await;
+                unresolved.send_modify(|count| *count -= usize::from(stored.is_none()));
+                let mut others = unresolved.subscribe();
+                let _ = tokio::time::timeout(
+                    INITIAL_OFFSETS_TIMEOUT,
+                    others.wait_for(|count| *count == 0),
+                )
+                .await;
                 let part =
                     PartitionReadRange { partition, position: Position::Offset(first), end: None };
-                reading.read(&client, part, &to_print).await
+                session.read(&client, part, &to_print).await
             };
             reads.push(Box::pin(read) as Pin<Box<_>>);
-            if count % FOLLOWED_BY_CONNECTION == 0 {
-                cluster = self.reading.connect().await?;
+            if count % FOLLOWED_PER_CONNECTION == 0 {
+                cluster = self.session.connect().await?;
             }
         }
         Ok(reads)
@@ -161,9 +171,9 @@ impl<'r> GroupReader<'r> {
 
     /// Waits until everything that was read has been printed, or the printer has stopped.
     async fn until_printed(&self) {
-        let handed = self.reading.take_delivered_offsets();
+        let delivered = self.session.take_delivered_offsets();
         let is_printed = |printed: &BTreeMap<u32, Offset>| {
-            handed.iter().all(|(partition, next)| printed.get(partition) >= Some(next))
+            delivered.iter().all(|(partition, next)| printed.get(partition) >= Some(next))
         };
         let mut printed = self.printed.subscribe();
         tokio::select! {
@@ -174,24 +184,24 @@ impl<'r> GroupReader<'r> {
 
     /// Sends a commit for the offsets that were printed but not yet committed.
     async fn commit(&mut self) {
-        let is_news = |at: &(u32, Offset)| self.stored.get(&at.0) < Some(&at.1);
+        let is_news = |at: &(u32, Offset)| self.committed_offsets.get(&at.0) < Some(&at.1);
         let printed = self.printed.borrow().clone();
-        let news: BTreeMap<u32, Offset> = printed.into_iter().filter(is_news).collect();
-        if news.is_empty() {
+        let uncommitted: BTreeMap<u32, Offset> = printed.into_iter().filter(is_news).collect();
+        if uncommitted.is_empty() {
             return;
         }
-        let topic = self.reading.topic();
+        let topic = self.session.topic();
         let target = |partition| Target { topic: topic.to_owned(), partition };
-        let positions = news.iter().map(|(partition, next)| (target(*partition), *next));
-        if self.member.commit(positions.collect()).await {
-            self.sent = Some(news);
+        let offsets = uncommitted.iter().map(|(partition, next)| (target(*partition), *next));
+        if self.member.commit(offsets.collect()).await {
+            self.commit_in_flight = Some(uncommitted);
         }
     }
 
     fn handle_commit_result(&mut self, outcome: Result<(), String>) {
         // If the commit failed, `stored` stays unchanged, so the next commit includes the same offsets again.
-        if let (Some(sent), Ok(())) = (self.sent.take(), outcome) {
-            self.stored.extend(sent);
+        if let (Some(sent), Ok(())) = (self.commit_in_flight.take(), outcome) {
+            self.committed_offsets.extend(sent);
         }
     }
 
@@ -200,10 +210,10 @@ impl<'r> GroupReader<'r> {
     async fn commit_last(&mut self) {
         self.until_printed().await;
         for _ in 0..2 {
-            if self.sent.is_none() {
+            if self.commit_in_flight.is_none() {
                 self.commit().await;
             }
-            while self.sent.is_some() {
+            while self.commit_in_flight.is_some() {
                 match self.member.next().await {
                     Ok(GroupEvent::Committed(outcome)) => self.handle_commit_result(outcome),
                     Ok(_) => {}
@@ -222,8 +232,8 @@ async fn first_offset_to_read(
     next: Option<Offset>,
     or: Position,
 ) -> Result<Offset, Failure> {
-    let Some(next) = next else { return Ok(cluster.offset_of(&at, or, PATIENCE).await?) };
-    let start = cluster.offset_of(&at, Position::Start, PATIENCE).await?;
+    let Some(next) = next else { return Ok(cluster.offset_of(&at, or, RETRY_TIMEOUT).await?) };
+    let start = cluster.offset_of(&at, Position::Start, RETRY_TIMEOUT).await?;
     if next < start {
         let Target { topic, partition } = at;
         eprintln!(

@@ -18,7 +18,7 @@ use decode::RegistryRecordDecoder;
 use duramen_client::{Consistency, Position};
 use duramen_commands::schema::RegistryArgs;
 use duramen_commands::support::position;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout;
 use duramen_commands::support::time::{self, now};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
@@ -26,10 +26,10 @@ use duramen_model::{SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
 use fields::JsonColumnWriter;
 use filter::Filter;
-use format::Format;
+use format::RecordOutputFormat;
 use group::GroupReader;
 use jiff::Zoned;
-use print::{ChunkToPrint, PrintedOffsets, Printer};
+use print::{ChunkToPrint, PrintedOffsets, RecordPrinter};
 use read::ConsumeSession;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -90,7 +90,7 @@ pub struct ConsumeArgs {
     registry: RegistryArgs,
     /// Output format: text, raw, json, csv or a template; see below.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
-    format: Format,
+    format: RecordOutputFormat,
     /// Fields of each JSON value to write as the columns of --format csv. Paths such as user.id are allowed.
     #[arg(long, value_name = "A,B,…", value_parser = columns)]
     columns: Option<ColumnNames>,
@@ -167,7 +167,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
             "`duramen group reset NAME --topic TOPIC:N --to OFFSET` sets the committed offset",
         ));
     }
-    if args.columns.is_some() && args.format != Format::Csv {
+    if args.columns.is_some() && args.format != RecordOutputFormat::Csv {
         return Err(Failure::new(FailureClass::BadInput, "--columns applies only to --format csv")
             .advice("add --format csv"));
     }
@@ -181,7 +181,7 @@ fn parse_end_time(text: &str, position: Position, now: &Zoned) -> Result<Timesta
     let from = if let Position::Time(from) = position { Some(from) } else { None };
     let end = time::parse_end(text, from, now).ok_or_else(|| {
         Failure::new(FailureClass::BadInput, format!("--until \"{text}\" is not a time"))
-            .advice(format!("one of {}", time::WAYS))
+            .advice(format!("one of {}", time::ACCEPTED_FORMATS))
     })?;
     match from {
         Some(from) if from >= end => {
@@ -200,21 +200,21 @@ async fn consume(
 ) -> Result<(), Failure> {
     let (to_print, printing) = mpsc::channel(CHUNKS_WAITING_MAX);
     let Some(group) = &args.group else {
-        let reading = ConsumeSession::begin(&args, position, until).await?;
+        let session = ConsumeSession::begin(&args, position, until).await?;
         let printer = start_printer(&args, printing, None)?;
         let received = tokio::select! {
             biased;
             () = to_print.closed() => Ok(()),
-            received = reading.run(&to_print) => received,
+            received = session.run(&to_print) => received,
         };
         drop(to_print);
         let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         return printed.and(received);
     };
-    let reading = ConsumeSession::of_group(&args, position).await?;
+    let session = ConsumeSession::of_group(&args, position).await?;
     let printed = PrintedOffsets::default();
     let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
-    let ended = GroupReader::new(&reading, group, to_print, printed).run(args.follow).await;
+    let ended = GroupReader::new(&session, group, to_print, printed).run(args.follow).await;
     if let Ok(Some(signal)) = ended {
         // Exit without joining the printer thread, which may be blocked on a pipe that nobody reads.
         std::process::exit(signal.exit_code().into());
@@ -235,20 +235,20 @@ fn start_printer(
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
     let filter = args.filter.clone();
     let format = args.format.clone();
-    let wanted = args.count;
+    let remaining_records = args.count;
     let fields = args.columns.clone().map(|columns| JsonColumnWriter::new(columns.0));
-    let decoding =
+    let decoder =
         args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let print = move || {
-        let progress = if is_file { Progress::begin(None) } else { Progress::none() };
-        Printer {
+        let progress = if is_file { ProgressLine::begin(None) } else { ProgressLine::none() };
+        RecordPrinter {
             output,
-            decoding,
+            decoder,
             filter,
             format,
             fields,
             for_terminal,
-            wanted,
+            remaining_records,
             progress,
             printed,
         }

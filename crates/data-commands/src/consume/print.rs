@@ -4,9 +4,9 @@
 use super::decode::{DecodedKeyAndValue, RegistryRecordDecoder};
 use super::fields::JsonColumnWriter;
 use super::filter::Filter;
-use super::format::{Format, RecordPosition, write_json};
+use super::format::{RecordOutputFormat, RecordPosition, write_json};
 use duramen_client::Chunk;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout::check_write;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::batch::{BatchLimits, batches, records, verify_crc};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 /// The approximate amount of formatted output that is collected before a write.
-const PIECE_BYTES: usize = 64 << 10;
+const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
 /// A chunk, and which of its records to print.
 #[derive(Debug)]
@@ -34,23 +34,23 @@ pub struct ChunkToPrint {
 pub type PrintedOffsets = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
 
 /// Prints records.
-pub struct Printer<W> {
+pub struct RecordPrinter<W> {
     /// The destination of the output.
     pub output: W,
     /// The decoder, if records are decoded before they are printed.
-    pub decoding: Option<RegistryRecordDecoder>,
+    pub decoder: Option<RegistryRecordDecoder>,
     /// The filter that selects the records to print.
     pub filter: Filter,
     /// The output format.
-    pub format: Format,
+    pub format: RecordOutputFormat,
     /// The columns from `--columns`, which replace those of the format.
     pub fields: Option<JsonColumnWriter>,
     /// Whether the output is a terminal.
     pub for_terminal: bool,
     /// The number of records still to print, or `None` for no limit.
-    pub wanted: Option<u64>,
+    pub remaining_records: Option<u64>,
     /// The progress display.
-    pub progress: Progress,
+    pub progress: ProgressLine,
     /// Tells a consumer group member which offsets are safe to commit. If this is set, the printer flushes its output
     /// after each chunk, and then publishes the offset that follows the chunk.
     pub printed: Option<PrintedOffsets>,
@@ -65,7 +65,7 @@ pub enum PrinterDemand {
     Enough,
 }
 
-impl<W: Write> Printer<W> {
+impl<W: Write> RecordPrinter<W> {
     /// Prints chunks until the channel is closed or no more records are wanted. Flushes the output whenever no further
     /// chunk is waiting. This method blocks.
     pub fn run(mut self, mut pieces: mpsc::Receiver<ChunkToPrint>) -> Result<(), Failure> {
@@ -108,7 +108,7 @@ impl<W: Write> Printer<W> {
     pub fn print(&mut self, piece: ChunkToPrint) -> Result<PrinterDemand, Failure> {
         let ChunkToPrint { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
-        let mut text = Vec::with_capacity(PIECE_BYTES * 2);
+        let mut text = Vec::with_capacity(WRITE_BUFFER_BYTES * 2);
         let bytes = chunk.batches.len() as u64;
         let mut printed = 0;
         let mut unprinted = None;
@@ -128,7 +128,7 @@ impl<W: Write> Printer<W> {
                 if offset < first || offset >= end {
                     continue;
                 }
-                if self.wanted == Some(0) {
+                if self.remaining_records == Some(0) {
                     unprinted.get_or_insert(offset);
                     break;
                 }
@@ -136,16 +136,16 @@ impl<W: Write> Printer<W> {
                 if !self.filter.accepts(&record) {
                     continue;
                 }
-                self.wanted = self.wanted.map(|wanted| wanted - 1);
-                if let Some(decoding) = &self.decoding
-                    && self.format == Format::Text
+                self.remaining_records = self.remaining_records.map(|wanted| wanted - 1);
+                if let Some(decoding) = &self.decoder
+                    && self.format == RecordOutputFormat::Text
                     && self.fields.is_none()
                 {
                     decoding.quote_value(&mut record, &decoded);
                 }
                 self.write(&mut text, partition, offset, &record, &decoded);
                 printed += 1;
-                if text.len() >= PIECE_BYTES {
+                if text.len() >= WRITE_BUFFER_BYTES {
                     if !check_write(self.output.write_all(&text))? {
                         return Ok(PrinterDemand::Enough);
                     }
@@ -169,7 +169,7 @@ impl<W: Write> Printer<W> {
                 report.send_modify(|printed| printed.extend([(partition, next)]));
             }
         }
-        Ok(if is_read && self.wanted != Some(0) {
+        Ok(if is_read && self.remaining_records != Some(0) {
             PrinterDemand::More
         } else {
             PrinterDemand::Enough
@@ -182,7 +182,7 @@ impl<W: Write> Printer<W> {
         partition: u32,
         offset: Offset,
     ) -> DecodedKeyAndValue {
-        self.decoding
+        self.decoder
             .as_mut()
             .map_or([None, None], |it| it.apply(record, partition, offset, &self.progress))
     }
@@ -198,7 +198,9 @@ impl<W: Write> Printer<W> {
         let Some(fields) = &mut self.fields else {
             let place = RecordPosition { partition: Some(partition), offset };
             return match self.format {
-                Format::Json => write_json(text, place, record, decoded, self.for_terminal),
+                RecordOutputFormat::Json => {
+                    write_json(text, place, record, decoded, self.for_terminal)
+                }
                 _ => self.format.write(text, place, record, self.for_terminal),
             };
         };
@@ -247,19 +249,19 @@ mod tests {
         ChunkToPrint { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
     }
 
-    fn printer<W: Write>(output: W, wanted: Option<u64>) -> Printer<W> {
-        let progress = Progress::begin(None);
-        let format = Format::Text;
+    fn printer<W: Write>(output: W, wanted: Option<u64>) -> RecordPrinter<W> {
+        let progress = ProgressLine::begin(None);
+        let format = RecordOutputFormat::Text;
         let for_terminal = false;
         let printed = None;
-        Printer {
+        RecordPrinter {
             output,
-            decoding: None,
+            decoder: None,
             filter: Filter::default(),
             format,
             fields: None,
             for_terminal,
-            wanted,
+            remaining_records: wanted,
             progress,
             printed,
         }

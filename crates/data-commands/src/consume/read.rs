@@ -3,7 +3,7 @@
 use super::print::ChunkToPrint;
 use super::{ConsumeArgs, PartitionSelector};
 use duramen_client::{
-    ClientError, ClusterClient, Consistency, FetchOptions, Position, Selection, Target,
+    ClientError, ClusterClient, Consistency, FetchFilter, FetchOptions, Position, Target,
 };
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_model::{DetailedReason, Offset, Timestamp};
@@ -16,19 +16,19 @@ use tokio::sync::mpsc::Sender;
 use tonic::Code;
 
 /// The maximum time to retry while no node is reachable.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The retry interval while no node knows the topic yet.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const METADATA_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The requested size of a fetch response, which is large enough to make the per-response overhead negligible.
 const CHUNK_BYTES: u32 = 256 << 10;
 /// The maximum number of partitions whose start offsets are looked up concurrently.
-const LOCATED_AT_ONCE: usize = 16;
+const CONCURRENT_LOOKUPS_MAX: usize = 16;
 /// The maximum number of partitions followed over one connection. A node allows 128 calls per connection.
-pub const FOLLOWED_BY_CONNECTION: usize = 100;
+pub const FOLLOWED_PER_CONNECTION: usize = 100;
 /// The maximum number of partitions that one command follows.
 const FOLLOWED_MAX: usize = 500;
 /// The interval between checks for new partitions, when following all partitions of a topic.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct ConsumeSession<'a> {
     address: &'a ClusterAddress,
@@ -36,16 +36,16 @@ pub struct ConsumeSession<'a> {
     topic: &'a str,
     partitions: Vec<u32>,
     /// Whether `partitions` holds all partitions of the topic.
-    are_all: bool,
+    reads_all_partitions: bool,
     position: Position,
     until: Option<Timestamp>,
     follow: bool,
     consistency: Consistency,
-    selection: Selection,
+    selection: FetchFilter,
     /// For each partition, the next offset after the records handed to the printer.
-    handed: RefCell<BTreeMap<u32, Offset>>,
+    delivered_offsets: RefCell<BTreeMap<u32, Offset>>,
     /// Whether the note about waiting for the object store has been printed.
-    has_waited: Cell<bool>,
+    has_noted_store_outage: Cell<bool>,
 }
 
 /// A partition with the range to read.
@@ -95,14 +95,14 @@ impl<'a> ConsumeSession<'a> {
             cluster,
             topic,
             partitions,
-            are_all,
+            reads_all_partitions: are_all,
             position,
             until,
             follow: args.follow,
             consistency: args.consistency.into(),
             selection: args.filter.selection(args.decode),
-            handed: RefCell::default(),
-            has_waited: Cell::default(),
+            delivered_offsets: RefCell::default(),
+            has_noted_store_outage: Cell::default(),
         })
     }
 
@@ -115,14 +115,14 @@ impl<'a> ConsumeSession<'a> {
             cluster,
             topic: &args.topic,
             partitions,
-            are_all: false,
+            reads_all_partitions: false,
             position,
             until: None,
             follow: args.follow,
             consistency: args.consistency.into(),
             selection: args.filter.selection(args.decode),
-            handed: RefCell::default(),
-            has_waited: Cell::default(),
+            delivered_offsets: RefCell::default(),
+            has_noted_store_outage: Cell::default(),
         })
     }
 
@@ -135,7 +135,8 @@ impl<'a> ConsumeSession<'a> {
     /// Reads the partitions one after another. The offset ranges of all partitions are resolved before reading begins.
     async fn read_through(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         let parts = stream::iter(&self.partitions).map(|partition| self.locate(*partition));
-        let parts: Vec<PartitionReadRange> = parts.buffered(LOCATED_AT_ONCE).try_collect().await?;
+        let parts: Vec<PartitionReadRange> =
+            parts.buffered(CONCURRENT_LOOKUPS_MAX).try_collect().await?;
         for part in parts {
             self.read(&self.cluster, part, to_print).await?;
         }
@@ -145,7 +146,7 @@ impl<'a> ConsumeSession<'a> {
     async fn locate(&self, partition: u32) -> Result<PartitionReadRange, Failure> {
         let offset_of = async |position| {
             let target = self.target(partition);
-            let located = self.cluster.offset_of(&target, position, PATIENCE).await;
+            let located = self.cluster.offset_of(&target, position, RETRY_TIMEOUT).await;
             located.map_err(|error| self.partition_failure(partition, error))
         };
         let position = match self.position {
@@ -170,17 +171,17 @@ impl<'a> ConsumeSession<'a> {
         let mut partitions = self.partitions.clone();
         loop {
             for partition in partitions.drain(..) {
-                if count / FOLLOWED_BY_CONNECTION == clients.len() {
+                if count / FOLLOWED_PER_CONNECTION == clients.len() {
                     clients.push(self.connect().await?);
                 }
-                let client = clients[count / FOLLOWED_BY_CONNECTION].clone();
+                let client = clients[count / FOLLOWED_PER_CONNECTION].clone();
                 let part = PartitionReadRange { partition, position, end: None };
                 readers.push(async move { self.read(&client, part, to_print).await });
                 count += 1;
             }
             tokio::select! {
                 Some(ended) = readers.next() => return ended,
-                () = tokio::time::sleep(LOOK_INTERVAL), if self.are_all => {
+                () = tokio::time::sleep(POLL_INTERVAL), if self.reads_all_partitions => {
                     let now = self.cluster.partitions_now(self.topic).await.unwrap_or(0);
                     let now = now.min(FOLLOWED_MAX as u32);
                     partitions.extend(count as u32..now);
@@ -213,7 +214,7 @@ impl<'a> ConsumeSession<'a> {
         let mut chunks = loop {
             let target = self.target(partition);
             let selection = self.selection.clone();
-            match cluster.fetch_selected(&target, options, PATIENCE, selection).await {
+            match cluster.fetch_selected(&target, options, RETRY_TIMEOUT, selection).await {
                 Err(error) if self.should_retry(&error) => {}
                 fetched => break fetched.map_err(failed)?,
             }
@@ -231,7 +232,7 @@ impl<'a> ConsumeSession<'a> {
             if to_print.send(ChunkToPrint { partition, first, end, chunk }).await.is_err() {
                 break;
             }
-            self.handed.borrow_mut().insert(partition, next);
+            self.delivered_offsets.borrow_mut().insert(partition, next);
         }
         Ok(())
     }
@@ -240,7 +241,7 @@ impl<'a> ConsumeSession<'a> {
     /// unavailable, and prints a note the first time.
     fn should_retry(&self, error: &ClientError) -> bool {
         let waits = self.follow && error.waits_for_store();
-        if waits && !self.has_waited.replace(true) {
+        if waits && !self.has_noted_store_outage.replace(true) {
             eprintln!(
                 "note: waiting for the object store, which has old records of {0}; \
                  `duramen describe {0}` shows its error",
@@ -274,7 +275,7 @@ impl<'a> ConsumeSession<'a> {
     /// Returns, for each partition, the offset after the last record passed to the printer. Only partitions that have
     /// delivered records since the previous call are included.
     pub fn take_delivered_offsets(&self) -> BTreeMap<u32, Offset> {
-        self.handed.take()
+        self.delivered_offsets.take()
     }
 
     fn target(&self, partition: u32) -> Target {
@@ -307,16 +308,16 @@ async fn count(cluster: &ClusterClient, topic: &str) -> Result<u32, Failure> {
     }
     // Either the topic does not exist, or a new node does not know it yet. Tell the two cases apart with an offset
     // lookup, which fails if the topic does not exist.
-    cluster.offset_of(&Target::topic(topic), Position::Start, PATIENCE).await?;
+    cluster.offset_of(&Target::topic(topic), Position::Start, RETRY_TIMEOUT).await?;
     let described = async {
         loop {
             if let Some(count) = cluster.partitions_now(topic).await {
                 return count;
             }
-            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+            tokio::time::sleep(METADATA_RETRY_INTERVAL).await;
         }
     };
-    tokio::time::timeout(PATIENCE, described).await.map_err(|_| {
+    tokio::time::timeout(RETRY_TIMEOUT, described).await.map_err(|_| {
         Failure::new(
             FailureClass::Temporary,
             format!("no node knows how many partitions {topic} has"),

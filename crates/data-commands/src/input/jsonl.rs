@@ -1,14 +1,14 @@
 //! The JSON Lines reader. It validates each line and extracts its key. Values are stored verbatim.
 
-use super::text::Line;
-use super::{InputError, InputRecord, Options, Sink, listed, quoted};
+use super::text::InputLine;
+use super::{InputError, InputOptions, InputRecord, InputRecordSink, listed, quoted};
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 pub const SPLIT_THE_ARRAY: &str = "write each item on a line: jq -c '.[]' FILE | duramen produce …";
 
-pub struct Jsonl {
+pub struct JsonLinesReader {
     key_field: Option<String>,
     from_line: u64,
     allows_text: bool,
@@ -16,26 +16,30 @@ pub struct Jsonl {
     values: u64,
     /// The line number and text of the first value, which is held back if it is an array. If no other value follows,
     /// the file is a single JSON array rather than JSON Lines.
-    held: Option<(u64, String)>,
+    buffered_first_array: Option<(u64, String)>,
     has_seen_field: bool,
     has_noted_keyless: bool,
 }
 
-impl Jsonl {
-    pub fn new(options: &Options) -> Self {
+impl JsonLinesReader {
+    pub fn new(options: &InputOptions) -> Self {
         Self {
             key_field: options.key_field.clone(),
             from_line: options.from_line,
             allows_text: options.allows_text,
             allows_lone_array: options.allows_lone_array,
             values: 0,
-            held: None,
+            buffered_first_array: None,
             has_seen_field: false,
             has_noted_keyless: false,
         }
     }
 
-    pub fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    pub fn push_line<S: InputRecordSink>(
+        &mut self,
+        line: InputLine<'_>,
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
         let text = line.without_bom().trim();
         if text.is_empty() {
             return Ok(());
@@ -52,17 +56,17 @@ impl Jsonl {
         serde_json::from_str::<IgnoredAny>(text)
             .map_err(|error| not_json(line.number, text, &error))?;
         if self.values == 1 && text.starts_with('[') && !self.allows_lone_array {
-            self.held = Some((line.number, text.into()));
+            self.buffered_first_array = Some((line.number, text.into()));
             return Ok(());
         }
-        if let Some((number, text)) = self.held.take() {
+        if let Some((number, text)) = self.buffered_first_array.take() {
             self.emit_record(number, &text, sink)?;
         }
         self.emit_record(line.number, text, sink)
     }
 
     pub fn finish(&self) -> Result<(), InputError> {
-        let Some((line, _)) = self.held else { return Ok(()) };
+        let Some((line, _)) = self.buffered_first_array else { return Ok(()) };
         let advice = format!("{SPLIT_THE_ARRAY}\nor leave out --input, to store it as one record");
         Err(InputError::new(
             line,
@@ -72,7 +76,7 @@ impl Jsonl {
         ))
     }
 
-    fn emit_record<S: Sink>(
+    fn emit_record<S: InputRecordSink>(
         &mut self,
         line: u64,
         text: &str,
@@ -89,7 +93,7 @@ impl Jsonl {
         &mut self,
         line: u64,
         text: &str,
-        sink: &mut impl Sink,
+        sink: &mut impl InputRecordSink,
     ) -> Result<Option<String>, InputError> {
         let Some(path) = &self.key_field else { return Ok(None) };
         let found = find(text, path);

@@ -1,5 +1,5 @@
 //! Parses the files that `duramen produce --input` accepts: CSV, JSON Lines, and exported records. This module does no
-//! I/O. Start reading at `Reader`, which passes records to a `Sink`.
+//! I/O. Start reading at `InputFileReader`, which passes records to a `InputRecordSink`.
 //!
 //! The input arrives in pieces, and the result does not depend on where they are split. Memory use is bounded by one
 //! line or row, plus the first lines of a CSV file. Anything ambiguous results in a note or an error. The module is
@@ -18,7 +18,7 @@ pub use jsonl::values_at;
 pub use text::unicode_of;
 
 use duramen_model::{Header, Timestamp};
-use text::{InputLineSplitter, Line};
+use text::{InputLine, InputLineSplitter};
 
 /// The maximum size of a line or a row, which exceeds that of any record.
 const ROW_BYTES_MAX: usize = 16 << 20;
@@ -28,7 +28,7 @@ const EXPORTED_BYTES_MAX: usize = 64 << 20;
 
 /// The format of an input file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub enum InputFormat {
     /// Each row becomes a JSON object whose values are strings.
     Csv,
     /// Each line is a JSON value, and is stored verbatim.
@@ -39,7 +39,7 @@ pub enum Format {
 
 /// The user's options for reading a file.
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub struct InputOptions {
     /// The encoding to use if the file has no byte-order mark. The default is UTF-8.
     pub encoding: Option<&'static Encoding>,
     /// The column or JSON path of the key.
@@ -56,10 +56,10 @@ pub struct Options {
     pub pads_rows: bool,
     /// CSV: the quote character. If `None`, the reader assumes `"`, and reports a note or an error if the file suggests
     /// otherwise.
-    pub quote: Option<Quote>,
+    pub quote: Option<CsvQuote>,
     /// CSV: the style of backslash escapes. If `None`, the reader assumes that there are no escapes, and reports a note
     /// if the file suggests otherwise.
-    pub escapes: Option<Escapes>,
+    pub escapes: Option<CsvEscapes>,
     /// JSON Lines: whether lines that are not valid JSON are accepted as records. If so, lines are not trimmed.
     pub allows_text: bool,
     /// JSON Lines: whether a file that is a single array is a record, rather than an error.
@@ -68,14 +68,14 @@ pub struct Options {
 
 /// The character that encloses the cells of a CSV file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Quote {
+pub enum CsvQuote {
     /// No quoting, so quotes are ordinary characters.
     None,
     /// ASCII punctuation other than the separator and the backslash.
     Character(u8),
 }
 
-impl Quote {
+impl CsvQuote {
     fn character(self) -> Option<u8> {
         match self {
             Self::None => None,
@@ -86,7 +86,7 @@ impl Quote {
 
 /// The style of backslash escapes in a CSV file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Escapes {
+pub enum CsvEscapes {
     /// Backslashes are ordinary characters.
     None,
     /// Inside quotes, a backslash escapes a quote or a backslash. Elsewhere it is an ordinary character.
@@ -115,7 +115,7 @@ pub struct InputRecord<'e> {
 }
 
 /// Receives the records and notes of a reader, in file order.
-pub trait Sink {
+pub trait InputRecordSink {
     /// The error that stops reading.
     type Error: From<InputError>;
 
@@ -156,30 +156,34 @@ impl InputError {
 }
 
 /// Turns the bytes of one file into records. After an error it must not be used again.
-pub struct Reader {
+pub struct InputFileReader {
     lines: InputLineSplitter,
-    parser: Parser,
+    parser: InputFormatParser,
 }
 
-enum Parser {
-    Csv(Box<csv::Csv>),
-    Jsonl(jsonl::Jsonl),
+enum InputFormatParser {
+    Csv(Box<csv::CsvReader>),
+    Jsonl(jsonl::JsonLinesReader),
     Records { from_line: u64 },
 }
 
-impl Reader {
+impl InputFileReader {
     /// Creates a reader at the start of a file.
-    pub fn new(format: Format, options: &Options) -> Self {
+    pub fn new(format: InputFormat, options: &InputOptions) -> Self {
         let (parser, line_bytes_max) = match format {
-            Format::Csv => (Parser::Csv(Box::new(csv::Csv::new(options))), ROW_BYTES_MAX),
-            Format::Jsonl => (Parser::Jsonl(jsonl::Jsonl::new(options)), ROW_BYTES_MAX),
-            Format::Records => {
-                (Parser::Records { from_line: options.from_line }, EXPORTED_BYTES_MAX)
+            InputFormat::Csv => {
+                (InputFormatParser::Csv(Box::new(csv::CsvReader::new(options))), ROW_BYTES_MAX)
+            }
+            InputFormat::Jsonl => {
+                (InputFormatParser::Jsonl(jsonl::JsonLinesReader::new(options)), ROW_BYTES_MAX)
+            }
+            InputFormat::Records => {
+                (InputFormatParser::Records { from_line: options.from_line }, EXPORTED_BYTES_MAX)
             }
         };
         // MySQL escapes a line feed inside a value but not a carriage return, so a lone carriage return must not end
         // the line.
-        let is_cr_text = options.escapes == Some(Escapes::Mysql);
+        let is_cr_text = options.escapes == Some(CsvEscapes::Mysql);
         Self { lines: InputLineSplitter::new(options.encoding, line_bytes_max, is_cr_text), parser }
     }
 
@@ -187,37 +191,45 @@ impl Reader {
     ///
     /// # Errors
     /// Fails if the file is malformed, or if the sink fails.
-    pub fn push_bytes<S: Sink>(&mut self, piece: &[u8], sink: &mut S) -> Result<(), S::Error> {
+    pub fn push_bytes<S: InputRecordSink>(
+        &mut self,
+        piece: &[u8],
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
         self.lines.push_bytes(piece, false, sink, |line, sink| self.parser.push_line(line, sink))
     }
 
     /// Emits the rows that were buffered to detect the header. Call this when the input has been idle for a while.
     ///
     /// # Errors
-    /// Fails in the same cases as [`Reader::push_bytes`].
-    pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+    /// Fails in the same cases as [`InputFileReader::push_bytes`].
+    pub fn pause<S: InputRecordSink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         match &mut self.parser {
-            Parser::Csv(csv) => csv.pause(sink),
-            Parser::Jsonl(_) | Parser::Records { .. } => Ok(()),
+            InputFormatParser::Csv(csv) => csv.pause(sink),
+            InputFormatParser::Jsonl(_) | InputFormatParser::Records { .. } => Ok(()),
         }
     }
 
     /// Processes the remaining input at the end of the file.
     ///
     /// # Errors
-    /// Fails in the same cases as [`Reader::push_bytes`].
-    pub fn finish<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+    /// Fails in the same cases as [`InputFileReader::push_bytes`].
+    pub fn finish<S: InputRecordSink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         self.lines.push_bytes(&[], true, sink, |line, sink| self.parser.push_line(line, sink))?;
         match &mut self.parser {
-            Parser::Csv(csv) => csv.finish(sink),
-            Parser::Jsonl(jsonl) => Ok(jsonl.finish()?),
-            Parser::Records { .. } => Ok(()),
+            InputFormatParser::Csv(csv) => csv.finish(sink),
+            InputFormatParser::Jsonl(jsonl) => Ok(jsonl.finish()?),
+            InputFormatParser::Records { .. } => Ok(()),
         }
     }
 }
 
-impl Parser {
-    fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+impl InputFormatParser {
+    fn push_line<S: InputRecordSink>(
+        &mut self,
+        line: InputLine<'_>,
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
         match self {
             Self::Csv(csv) => csv.push_line(line, sink),
             Self::Jsonl(jsonl) => jsonl.push_line(line, sink),

@@ -1,15 +1,15 @@
 //! Parses the output of `duramen consume --format json`.
 
 use super::jsonl::{not_json, reason};
-use super::text::Line;
-use super::{InputError, InputRecord, Sink};
+use super::text::InputLine;
+use super::{InputError, InputRecord, InputRecordSink};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Header, Timestamp};
 use serde::{Deserialize, Deserializer};
 
 /// A field that may be absent (the outer `None`) or null (the inner `None`).
-type Nullable = Option<Option<String>>;
+type NullableField = Option<Option<String>>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -20,10 +20,10 @@ struct ExportedRecord {
     _offset: Option<u64>,
     timestamp: Option<i64>,
     #[serde(default, deserialize_with = "present")]
-    key: Nullable,
+    key: NullableField,
     key_base64: Option<String>,
     #[serde(default, deserialize_with = "present")]
-    value: Nullable,
+    value: NullableField,
     value_base64: Option<String>,
     #[serde(default)]
     headers: Vec<ExportedHeader>,
@@ -34,11 +34,11 @@ struct ExportedRecord {
 struct ExportedHeader {
     key: String,
     #[serde(default, deserialize_with = "present")]
-    value: Nullable,
+    value: NullableField,
     value_base64: Option<String>,
 }
 
-pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+pub fn parse_line<S: InputRecordSink>(line: InputLine<'_>, sink: &mut S) -> Result<(), S::Error> {
     let text = line.without_bom().trim();
     let line = line.number;
     if text.is_empty() {
@@ -84,11 +84,15 @@ pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error>
 /// The maximum length of a JSON error message. The limit is needed because the message can quote any amount of input.
 const CAUSE_CHARS_MAX: usize = 300;
 
-fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Nullable, D::Error> {
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<NullableField, D::Error> {
     Option::deserialize(field).map(Some)
 }
 
-fn bytes(name: &str, text: Nullable, base64: Option<String>) -> Result<Option<Vec<u8>>, String> {
+fn bytes(
+    name: &str,
+    text: NullableField,
+    base64: Option<String>,
+) -> Result<Option<Vec<u8>>, String> {
     match (text, base64) {
         (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_base64")),
         (text, None) => Ok(text.flatten().map(String::into_bytes)),

@@ -11,7 +11,7 @@ struct ParsedFileOutput {
     error: String,
 }
 
-impl Sink for ParsedFileOutput {
+impl InputRecordSink for ParsedFileOutput {
     type Error = InputError;
 
     fn record(&mut self, entry: InputRecord<'_>) -> Result<(), InputError> {
@@ -27,9 +27,9 @@ impl Sink for ParsedFileOutput {
 }
 
 /// Reads a file both in one piece and byte by byte, and checks that the results are equal.
-fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> ParsedFileOutput {
+fn read(format: InputFormat, options: &InputOptions, file: impl AsRef<[u8]>) -> ParsedFileOutput {
     let [whole, cut] = [usize::MAX, 1].map(|piece_bytes| {
-        let mut reader = Reader::new(format, options);
+        let mut reader = InputFileReader::new(format, options);
         let mut found = ParsedFileOutput::default();
         let mut pieces = file.as_ref().chunks(piece_bytes);
         let outcome = pieces.try_for_each(|piece| reader.push_bytes(piece, &mut found));
@@ -42,8 +42,8 @@ fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> ParsedFile
     whole
 }
 
-fn by(key: &str) -> Options {
-    Options { key_field: Some(key.into()), ..Options::default() }
+fn by(key: &str) -> InputOptions {
+    InputOptions { key_field: Some(key.into()), ..InputOptions::default() }
 }
 
 fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -72,7 +72,7 @@ fn csv_as_people_save_it_gives_the_records_of_the_clean_file() {
         (format!("{CLEAN}\u{feff}id,name\n").into(), "line 5 repeats"),
     ];
     for (file, note) in files {
-        let found = read(Format::Csv, &by("id"), &file);
+        let found = read(InputFormat::Csv, &by("id"), &file);
         assert_eq!((found.records, &*found.error), (RECORDS.map(String::from).to_vec(), ""));
         assert!(found.notes.contains(note) && found.notes.is_empty() == note.is_empty(), "{note}");
     }
@@ -98,7 +98,7 @@ fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
         (b"{\"a\":1,\"b\":2}\n", 0, "line 1 is not CSV", "--input jsonl"),
     ];
     for (file, records, start, remedy) in files {
-        let found = read(Format::Csv, &Options::default(), file);
+        let found = read(InputFormat::Csv, &InputOptions::default(), file);
         assert!(found.error.starts_with(start) && found.error.contains(remedy), "{found:?}");
         assert_eq!(found.records.len(), records, "{found:?}");
     }
@@ -106,18 +106,18 @@ fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
 
 #[test]
 fn flags_settle_what_a_csv_file_leaves_open() {
-    let plain = Options::default;
+    let plain = InputOptions::default;
     let columns = Some(vec!["a".into(), "b".into()]);
-    let cases: [(Options, &[u8]); 6] = [
-        (Options { separator: Some(b';'), ..plain() }, "a;b\nö;\n".as_bytes()),
-        (Options { header_line: Some(2), ..plain() }, "x,y\na,b\nö,\n".as_bytes()),
-        (Options { columns, from_line: 2, ..plain() }, "x,x\nö,\n".as_bytes()),
-        (Options { from_line: 3, ..plain() }, "a,b\n\"x,y,z\nö,\n".as_bytes()),
-        (Options { pads_rows: true, ..plain() }, "a,b\nö\n".as_bytes()),
-        (Options { encoding: Encoding::for_label(b"latin1"), ..plain() }, b"a,b\n\xf6,\n"),
+    let cases: [(InputOptions, &[u8]); 6] = [
+        (InputOptions { separator: Some(b';'), ..plain() }, "a;b\nö;\n".as_bytes()),
+        (InputOptions { header_line: Some(2), ..plain() }, "x,y\na,b\nö,\n".as_bytes()),
+        (InputOptions { columns, from_line: 2, ..plain() }, "x,x\nö,\n".as_bytes()),
+        (InputOptions { from_line: 3, ..plain() }, "a,b\n\"x,y,z\nö,\n".as_bytes()),
+        (InputOptions { pads_rows: true, ..plain() }, "a,b\nö\n".as_bytes()),
+        (InputOptions { encoding: Encoding::for_label(b"latin1"), ..plain() }, b"a,b\n\xf6,\n"),
     ];
     for (options, file) in cases {
-        let found = read(Format::Csv, &options, file);
+        let found = read(InputFormat::Csv, &options, file);
         assert_eq!(found.records, [r#"- {"a":"ö","b":""}"#], "{options:?} {found:?}");
     }
 }
@@ -134,7 +134,7 @@ fn column_b(found: &ParsedFileOutput) -> String {
 
 #[test]
 fn quotes_in_a_file_with_tabs_join_no_rows_in_silence() {
-    let as_text = Options { quote: Some(Quote::None), ..by("a") };
+    let as_text = InputOptions { quote: Some(CsvQuote::None), ..by("a") };
     for cells in [
         &["\"We came, early.", "No, nobody.", "So, we left.\"", "End"][..],
         &["Oslo", "\"", "\"", "Rome"],
@@ -143,18 +143,18 @@ fn quotes_in_a_file_with_tabs_join_no_rows_in_silence() {
     ] {
         let rows = cells.iter().map(|cell| format!("1\t{cell}\n"));
         let file = format!("a\tb\n{}", rows.collect::<String>());
-        let found = read(Format::Csv, &by("a"), &file);
+        let found = read(InputFormat::Csv, &by("a"), &file);
         assert!(
             found.error.contains("quotes are ordinary") && found.error.contains("--quote none"),
             "{found:?}"
         );
-        let found = read(Format::Csv, &as_text, &file);
+        let found = read(InputFormat::Csv, &as_text, &file);
         let expected: Vec<_> =
             cells.iter().map(|cell| serde_json::json!(cell).to_string()).collect();
         assert_eq!((column_b(&found), &*found.notes), (expected.join(" "), ""));
     }
-    let quoted = Options { quote: Some(Quote::Character(b'"')), ..by("a") };
-    let found = read(Format::Csv, &quoted, "a\tb\n1\t\"x\n2\ty\"\n");
+    let quoted = InputOptions { quote: Some(CsvQuote::Character(b'"')), ..by("a") };
+    let found = read(InputFormat::Csv, &quoted, "a\tb\n1\t\"x\n2\ty\"\n");
     assert_eq!((&*column_b(&found), &*found.notes), (r#""x\n2\ty""#, ""));
 }
 
@@ -172,25 +172,34 @@ fn a_doubtful_quote_or_backslash_names_its_flag() {
         ("a\tb\n1\t\\N\n", "--escapes mysql"),
         ("a\tb\tc\n1\tx\\\ny\tz\n", "--escapes mysql"),
     ] {
-        let found = read(Format::Csv, &by("a"), file);
+        let found = read(InputFormat::Csv, &by("a"), file);
         assert!(found.error.contains(flag) || found.notes.contains(flag), "{file} {found:?}");
     }
-    let found = read(Format::Csv, &by("a"), "\"a\"\t\"b\"\n\"1\"\t\"24\"\" screen\"\n2\t3\"\n");
+    let found =
+        read(InputFormat::Csv, &by("a"), "\"a\"\t\"b\"\n\"1\"\t\"24\"\" screen\"\n2\t3\"\n");
     assert_eq!((found.records.len(), &*found.notes), (2, ""));
 }
 
 #[test]
 fn flags_read_other_quotes_and_escapes() {
-    let escaped = |escapes| Options { escapes: Some(escapes), ..by("a") };
-    let apostrophes = Options { quote: Some(Quote::Character(b'\'')), ..by("a") };
+    let escaped = |escapes| InputOptions { escapes: Some(escapes), ..by("a") };
+    let apostrophes = InputOptions { quote: Some(CsvQuote::Character(b'\'')), ..by("a") };
     for (options, file, values) in [
         (apostrophes, "'a','b'\n1,'it''s, \"so\"'\n", r#""it's, \"so\"""#),
-        (escaped(Escapes::Spark), "a,b\n1,\"5\\\", \\\\\"\n2,C:\\new\n", r#""5\", \\" "C:\\new""#),
-        (escaped(Escapes::Mysql), "a\tb\n1\tx\\\ty\r\\\nz\\0\\\\\r\n", r#""x\ty\r\nz\u0000\\""#),
-        (escaped(Escapes::Mysql), "a,b\n\\N,\\N\n2,\"\\\"\\n\"\n3,\\\\N\n", r#"null "\"\n" "\\N""#),
-        (escaped(Escapes::None), "a,b\n1,\\N\n", r#""\\N""#),
+        (
+            escaped(CsvEscapes::Spark),
+            "a,b\n1,\"5\\\", \\\\\"\n2,C:\\new\n",
+            r#""5\", \\" "C:\\new""#,
+        ),
+        (escaped(CsvEscapes::Mysql), "a\tb\n1\tx\\\ty\r\\\nz\\0\\\\\r\n", r#""x\ty\r\nz\u0000\\""#),
+        (
+            escaped(CsvEscapes::Mysql),
+            "a,b\n\\N,\\N\n2,\"\\\"\\n\"\n3,\\\\N\n",
+            r#"null "\"\n" "\\N""#,
+        ),
+        (escaped(CsvEscapes::None), "a,b\n1,\\N\n", r#""\\N""#),
     ] {
-        let found = read(Format::Csv, &options, file);
+        let found = read(InputFormat::Csv, &options, file);
         assert_eq!((&*column_b(&found), &*found.error), (values, ""), "{file}");
         assert!(!found.notes.contains("--"), "{found:?}");
     }
@@ -202,14 +211,18 @@ fn comments_above_the_header_are_left_out() {
     for comments in
         ["# it's \"open\n", "#v1\n\n#by: Ada\n", "# by Ada, Monday\n", "\"# a, b\",\n", &many]
     {
-        for options in [by("id"), Options::default()] {
-            let found = read(Format::Csv, &options, format!("{comments}id,b\n1,x\n#2,y\n"));
+        for options in [by("id"), InputOptions::default()] {
+            let found = read(InputFormat::Csv, &options, format!("{comments}id,b\n1,x\n#2,y\n"));
             assert_eq!(column_b(&found), r#""x" "y""#, "{comments} {found:?}");
             assert!(found.notes.starts_with("the comments above line"), "{found:?}");
         }
     }
-    let columns = Options { columns: Some(vec!["a".into(), "b".into()]), ..Options::default() };
-    assert_eq!(column_b(&read(Format::Csv, &columns, "# colours\n#fff,x\nred,y\n")), r#""x" "y""#);
+    let columns =
+        InputOptions { columns: Some(vec!["a".into(), "b".into()]), ..InputOptions::default() };
+    assert_eq!(
+        column_b(&read(InputFormat::Csv, &columns, "# colours\n#fff,x\nred,y\n")),
+        r#""x" "y""#
+    );
 }
 
 #[test]
@@ -221,30 +234,34 @@ fn a_header_and_rows_may_begin_like_comments() {
         ("##format\n#id\tb\nk\tx\n", "comments above line 2"),
         ("# name,b\nada,x\n", "if it is a comment, give --header-line 2"),
     ] {
-        let found = read(Format::Csv, &Options::default(), file);
+        let found = read(InputFormat::Csv, &InputOptions::default(), file);
         assert!(column_b(&found) == "\"x\"" && found.notes.contains(note), "{file} {found:?}");
     }
-    assert_eq!(read(Format::Csv, &Options::default(), "#tag\n#one\ntwo\n").records.len(), 2);
+    assert_eq!(
+        read(InputFormat::Csv, &InputOptions::default(), "#tag\n#one\ntwo\n").records.len(),
+        2
+    );
 }
 
 #[test]
 fn a_repeated_header_is_left_out_also_if_its_first_column_has_no_name() {
-    let found = read(Format::Csv, &by("id"), ",id\n0,x\n,id\n0,y\n");
+    let found = read(InputFormat::Csv, &by("id"), ",id\n0,x\n,id\n0,y\n");
     assert!(found.records.len() == 2 && found.notes.contains("line 3 repeats"), "{found:?}");
 }
 
 #[test]
 fn a_continued_file_is_read_as_the_whole_one() {
     let csv = format!(",ID\n{}", "0,x,\n".repeat(200));
-    let found = read(Format::Csv, &Options { from_line: 201, ..by("id") }, csv);
+    let found = read(InputFormat::Csv, &InputOptions { from_line: 201, ..by("id") }, csv);
     assert_eq!(found.records, [r#"x {"column1":"0","ID":"x"}"#], "{found:?}");
-    let found = read(Format::Jsonl, &Options { from_line: 2, ..by("k") }, "{\"k\":1}\n{}\n");
+    let found =
+        read(InputFormat::Jsonl, &InputOptions { from_line: 2, ..by("k") }, "{\"k\":1}\n{}\n");
     assert_eq!(found.records, ["- {}"], "{found:?}");
 }
 
 #[test]
 fn a_pause_releases_the_rows_that_were_held() {
-    let mut reader = Reader::new(Format::Csv, &by("a"));
+    let mut reader = InputFileReader::new(InputFormat::Csv, &by("a"));
     let mut found = ParsedFileOutput::default();
     for (piece, records) in [("a,b\n", 0), ("x,y\n", 1)] {
         reader.push_bytes(piece.as_bytes(), &mut found).unwrap();
@@ -256,7 +273,7 @@ fn a_pause_releases_the_rows_that_were_held() {
 
 #[test]
 fn an_open_quote_is_not_read_beyond_the_limit_of_a_row() {
-    let mut reader = Reader::new(Format::Csv, &by("a"));
+    let mut reader = InputFileReader::new(InputFormat::Csv, &by("a"));
     let mut found = ParsedFileOutput::default();
     reader.push_bytes(b"a,b\nx,\"", &mut found).unwrap();
     let line = "y".repeat(1 << 16) + "\n";
@@ -270,27 +287,27 @@ fn json_is_stored_as_written_and_its_key_is_found_by_a_path() {
     let keys =
         [("n", "12345678901234567890123"), ("a.b", "1.50"), ("$.u.l[1].s", "é"), ("u.l.0", "0")];
     for (path, key) in keys {
-        let found = read(Format::Jsonl, &by(path), format!("\u{feff}{line}\r\n \r\n"));
+        let found = read(InputFormat::Jsonl, &by(path), format!("\u{feff}{line}\r\n \r\n"));
         assert_eq!(found.records, [format!("{key} {line}")], "{found:?}");
     }
-    let found = read(Format::Jsonl, &by("k"), "{\"k\":1}\n{}\n");
+    let found = read(InputFormat::Jsonl, &by("k"), "{\"k\":1}\n{}\n");
     assert!(found.records[1] == "- {}" && found.notes.starts_with("line 2"), "{found:?}");
-    assert_eq!(read(Format::Jsonl, &by("0"), "[1]\n[2]\n").records, ["1 [1]", "2 [2]"]);
+    assert_eq!(read(InputFormat::Jsonl, &by("0"), "[1]\n[2]\n").records, ["1 [1]", "2 [2]"]);
 }
 
 #[test]
 fn other_json_is_an_error_that_names_the_cause() {
     let files = [
-        (Format::Jsonl, "[{\"k\":1},{\"k\":2}]\n", "jq -c '.[]'"),
-        (Format::Jsonl, "[\n{\"k\":1}\n]\n", "jq -c '.[]'"),
-        (Format::Jsonl, "{\n\"k\": 1\n}\n", "pretty-printed"),
-        (Format::Jsonl, "{\"k\":1},\n", "trailing characters"),
-        (Format::Jsonl, "{\"id\":1}\n", "its fields are \"id\""),
-        (Format::Jsonl, "{\"k\":[]}\n", "an object or an array"),
-        (Format::Records, "{\"id\":1}\n", "unknown field `id`"),
-        (Format::Records, "{\"key\":\"k\"}\n", "neither value nor"),
-        (Format::Records, "{\"value\":null,\"value_base64\":\"\"}\n", "both"),
-        (Format::Records, "{\"value_base64\":\"?\"}\n", "not base64"),
+        (InputFormat::Jsonl, "[{\"k\":1},{\"k\":2}]\n", "jq -c '.[]'"),
+        (InputFormat::Jsonl, "[\n{\"k\":1}\n]\n", "jq -c '.[]'"),
+        (InputFormat::Jsonl, "{\n\"k\": 1\n}\n", "pretty-printed"),
+        (InputFormat::Jsonl, "{\"k\":1},\n", "trailing characters"),
+        (InputFormat::Jsonl, "{\"id\":1}\n", "its fields are \"id\""),
+        (InputFormat::Jsonl, "{\"k\":[]}\n", "an object or an array"),
+        (InputFormat::Records, "{\"id\":1}\n", "unknown field `id`"),
+        (InputFormat::Records, "{\"key\":\"k\"}\n", "neither value nor"),
+        (InputFormat::Records, "{\"value\":null,\"value_base64\":\"\"}\n", "both"),
+        (InputFormat::Records, "{\"value_base64\":\"?\"}\n", "not base64"),
     ];
     for (format, file, cause) in files {
         let found = read(format, &by("k"), file);
@@ -305,7 +322,7 @@ proptest! {
         cells in proptest::collection::vec("[a-cnNé,\t\"' \n\\\\]{0,6}", 1..8),
         is_quoted: bool,
     ) {
-        let (escapes, quote) = if is_quoted { (Escapes::Spark, "\"") } else { (Escapes::Mysql, "") };
+        let (escapes, quote) = if is_quoted { (CsvEscapes::Spark, "\"") } else { (CsvEscapes::Mysql, "") };
         let mut file = String::from("a\tb\n");
         let mut expected = Vec::new();
         for cell in &cells {
@@ -317,9 +334,9 @@ proptest! {
             expected.push(format!("k {}", serde_json::json!({"a": "k", "b": cell})));
         }
         let escapes = Some(escapes);
-        let quote = Some(Quote::Character(b'"'));
-        let options = Options { separator: Some(b'\t'), escapes, quote, ..by("a") };
-        prop_assert_eq!(read(Format::Csv, &options, &file).records, expected);
+        let quote = Some(CsvQuote::Character(b'"'));
+        let options = InputOptions { separator: Some(b'\t'), escapes, quote, ..by("a") };
+        prop_assert_eq!(read(InputFormat::Csv, &options, &file).records, expected);
     }
 
     #[test]
@@ -335,20 +352,20 @@ proptest! {
             file += &format!("{}{separator}{}{end}", cell(a), cell(b));
             expected.push(format!("{a} {}", serde_json::json!({"a": a, "b": b})));
         }
-        let options = Options { separator: Some(separator.as_bytes()[0]), ..by("a") };
-        prop_assert_eq!(&read(Format::Csv, &options, &file).records, &expected);
+        let options = InputOptions { separator: Some(separator.as_bytes()[0]), ..by("a") };
+        prop_assert_eq!(&read(InputFormat::Csv, &options, &file).records, &expected);
         // Without `--separator`, the reader must return either the same records, or no records and an error.
-        let found = read(Format::Csv, &by("a"), &file);
+        let found = read(InputFormat::Csv, &by("a"), &file);
         prop_assert!(found.records == expected || (found.records.is_empty() && !found.error.is_empty()));
     }
 }
 
 #[test]
 fn json_lines_can_allow_text_and_a_lone_array() {
-    let with_text = Options { allows_text: true, ..Options::default() };
-    let found = read(Format::Jsonl, &with_text, "\u{feff} a b \r\n\n[1]");
+    let with_text = InputOptions { allows_text: true, ..InputOptions::default() };
+    let found = read(InputFormat::Jsonl, &with_text, "\u{feff} a b \r\n\n[1]");
     assert_eq!(found.records, ["-  a b ", "- [1]"]);
-    let with_array = Options { allows_lone_array: true, ..Options::default() };
-    assert_eq!(read(Format::Jsonl, &with_array, "[1]\n").records, ["- [1]"]);
-    assert!(read(Format::Jsonl, &with_array, "a\n").error.contains("is not a JSON value"));
+    let with_array = InputOptions { allows_lone_array: true, ..InputOptions::default() };
+    assert_eq!(read(InputFormat::Jsonl, &with_array, "[1]\n").records, ["- [1]"]);
+    assert!(read(InputFormat::Jsonl, &with_array, "a\n").error.contains("is not a JSON value"));
 }

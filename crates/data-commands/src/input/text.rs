@@ -1,6 +1,6 @@
 //! Decodes bytes, and splits the text into numbered lines. CRLF and CR become LF.
 
-use super::{InputError, Sink};
+use super::{InputError, InputRecordSink};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 /// The number of leading bytes that identify the type of a file.
@@ -34,14 +34,14 @@ pub fn unicode_of(start: &[u8]) -> Option<(&'static Encoding, usize)> {
 
 /// A line of the file.
 #[derive(Debug, Clone, Copy)]
-pub struct Line<'l> {
+pub struct InputLine<'l> {
     /// The line number, counted from 1.
     pub number: u64,
     /// The text of the line. It contains exactly one newline, at its end.
     pub text: &'l str,
 }
 
-impl<'l> Line<'l> {
+impl<'l> InputLine<'l> {
     /// Returns the line without a leading byte-order mark. Concatenating files can leave such a mark on any line.
     pub fn without_bom(self) -> &'l str {
         self.text.trim_start_matches('\u{feff}')
@@ -49,7 +49,7 @@ impl<'l> Line<'l> {
 }
 
 pub struct InputLineSplitter {
-    given: Option<&'static Encoding>,
+    requested_encoding: Option<&'static Encoding>,
     /// The first bytes of the file, buffered until the decoder is chosen.
     start: Vec<u8>,
     decoder: Option<Decoder>,
@@ -63,11 +63,15 @@ pub struct InputLineSplitter {
 }
 
 impl InputLineSplitter {
-    pub fn new(given: Option<&'static Encoding>, line_bytes_max: usize, is_cr_text: bool) -> Self {
+    pub fn new(
+        requested_encoding: Option<&'static Encoding>,
+        line_bytes_max: usize,
+        is_cr_text: bool,
+    ) -> Self {
         let start = Vec::new();
         let line = String::new();
         Self {
-            given,
+            requested_encoding,
             start,
             decoder: None,
             line,
@@ -80,12 +84,12 @@ impl InputLineSplitter {
 
     /// Decodes the next piece of input, and calls `take` for each line that it completes. If `is_last` is true, a final
     /// line without a newline is passed to `take` too.
-    pub fn push_bytes<S: Sink>(
+    pub fn push_bytes<S: InputRecordSink>(
         &mut self,
         mut piece: &[u8],
         is_last: bool,
         sink: &mut S,
-        mut take: impl FnMut(Line<'_>, &mut S) -> Result<(), S::Error>,
+        mut take: impl FnMut(InputLine<'_>, &mut S) -> Result<(), S::Error>,
     ) -> Result<(), S::Error> {
         let mut decoder = match self.decoder.take() {
             Some(decoder) => decoder,
@@ -105,13 +109,16 @@ impl InputLineSplitter {
                 decoder
             }
         };
-        let mut take = |line: Line<'_>| take(line, sink);
+        let mut take = |line: InputLine<'_>| take(line, sink);
         self.decode(&mut decoder, piece, is_last, &mut take)?;
         self.decoder = Some(decoder);
         if is_last && !self.line.is_empty() { self.end_line(&mut take) } else { Ok(()) }
     }
 
-    fn encoding(&self, sink: &mut impl Sink) -> Result<(&'static Encoding, usize), InputError> {
+    fn encoding(
+        &self,
+        sink: &mut impl InputRecordSink,
+    ) -> Result<(&'static Encoding, usize), InputError> {
         if let Some((_, kind, advice)) =
             UNREADABLE.iter().find(|(signature, ..)| self.start.starts_with(signature))
         {
@@ -122,9 +129,9 @@ impl InputLineSplitter {
                 *advice,
             ));
         }
-        Ok(match (unicode_of(&self.start), self.given) {
-            (None, given) => (given.unwrap_or(UTF_8), 0),
-            (Some((_, 0)), Some(given)) => (given, 0),
+        Ok(match (unicode_of(&self.start), self.requested_encoding) {
+            (None, requested_encoding) => (requested_encoding.unwrap_or(UTF_8), 0),
+            (Some((_, 0)), Some(requested_encoding)) => (requested_encoding, 0),
             (Some((found, 0)), None) => {
                 let name = found.name();
                 sink.note(&format!(
@@ -132,8 +139,9 @@ impl InputLineSplitter {
                 ));
                 (found, 0)
             }
-            (Some((found, mark_bytes)), given) => {
-                if given.is_some_and(|given| given != found) {
+            (Some((found, mark_bytes)), requested_encoding) => {
+                if requested_encoding.is_some_and(|requested_encoding| requested_encoding != found)
+                {
                     let name = found.name();
                     sink.note(&format!(
                         "the file's byte-order mark says {name}, which overrides --encoding"
@@ -149,7 +157,7 @@ impl InputLineSplitter {
         decoder: &mut Decoder,
         mut bytes: &[u8],
         is_last: bool,
-        take: &mut impl FnMut(Line<'_>) -> Result<(), E>,
+        take: &mut impl FnMut(InputLine<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut text = String::with_capacity(DECODED_BYTES);
         loop {
@@ -178,7 +186,7 @@ impl InputLineSplitter {
     fn split<E: From<InputError>>(
         &mut self,
         mut text: &str,
-        take: &mut impl FnMut(Line<'_>) -> Result<(), E>,
+        take: &mut impl FnMut(InputLine<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         while !text.is_empty() {
             if std::mem::take(&mut self.is_after_cr) {
@@ -198,12 +206,15 @@ impl InputLineSplitter {
         Ok(())
     }
 
-    fn end_line<E>(&mut self, take: &mut impl FnMut(Line<'_>) -> Result<(), E>) -> Result<(), E> {
+    fn end_line<E>(
+        &mut self,
+        take: &mut impl FnMut(InputLine<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         if self.line.ends_with('\r') {
             self.line.pop();
         }
         self.line.push('\n');
-        take(Line { number: self.number, text: &self.line })?;
+        take(InputLine { number: self.number, text: &self.line })?;
         self.line.clear();
         self.number += 1;
         Ok(())

@@ -1,14 +1,14 @@
 //! `duramen get`: prints the newest record for each of the given keys.
 
-use super::{PATIENCE, bytes_of, schema_hint};
+use super::{RETRY_TIMEOUT, bytes_of, schema_hint};
 use crate::consume::decode::RegistryRecordDecoder;
-use crate::consume::format::{Format, RecordPosition, escape_json, write_json};
+use crate::consume::format::{RecordOutputFormat, RecordPosition, escape_json, write_json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use duramen_client::{Entry, KEYS_MAX};
 use duramen_commands::schema::RegistryArgs;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout;
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_schemas::limits::STACK_BYTES;
@@ -18,7 +18,7 @@ use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 
 /// The maximum number of missing keys listed in the error.
-const NAMED_MAX: usize = 5;
+const LISTED_KEYS_MAX: usize = 5;
 
 /// Arguments of `duramen get`.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub struct GetArgs {
     keys: Vec<OsString>,
     /// Output format: text, raw, json, csv or a template, as for `duramen consume`.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
-    format: Format,
+    format: RecordOutputFormat,
     /// Same as --format json: print one line per key, including `found` and `version`.
     #[arg(long, conflicts_with = "format")]
     json: bool,
@@ -55,9 +55,11 @@ pub struct GetArgs {
 
 pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     if args.json {
-        args.format = Format::Json;
+        args.format = RecordOutputFormat::Json;
     }
-    if args.with_version && matches!(args.format, Format::Json | Format::Csv) {
+    if args.with_version
+        && matches!(args.format, RecordOutputFormat::Json | RecordOutputFormat::Csv)
+    {
         return Err(Failure::new(
             FailureClass::BadInput,
             "--with-version does not apply to json and csv",
@@ -68,7 +70,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
         args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let (found, has_key_schema) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
-        let topic = cluster.keys(&args.topic, PATIENCE);
+        let topic = cluster.keys(&args.topic, RETRY_TIMEOUT);
         let mut found = Vec::new();
         for keys in args.keys.chunks(KEYS_MAX) {
             let keys = keys.iter().map(|key| bytes_of(key)).collect();
@@ -90,12 +92,12 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     if missing.is_empty() {
         return Ok(());
     }
-    let more = if missing.len() > NAMED_MAX {
-        format!(", and {} more", missing.len() - NAMED_MAX)
+    let more = if missing.len() > LISTED_KEYS_MAX {
+        format!(", and {} more", missing.len() - LISTED_KEYS_MAX)
     } else {
         String::new()
     };
-    let named = missing[..missing.len().min(NAMED_MAX)].join(", ");
+    let named = missing[..missing.len().min(LISTED_KEYS_MAX)].join(", ");
     let failure =
         Failure::new(FailureClass::NoSuchKey, format!("{} has no key {named}{more}", args.topic));
     let how_to_read = schema_hint::how_to_read(&args.topic);
@@ -114,11 +116,11 @@ fn format_entries(
 ) -> Vec<u8> {
     let mut text = Vec::from(args.format.header());
     let for_terminal = io::stdout().is_terminal();
-    let notes = Progress::none();
+    let notes = ProgressLine::none();
     for (key, entry) in args.keys.iter().zip(found) {
         let Some(Entry { mut record, partition, offset, version, other_partitions, .. }) = entry
         else {
-            if args.format == Format::Json {
+            if args.format == RecordOutputFormat::Json {
                 write_missing(&mut text, key, for_terminal);
             }
             continue;
@@ -127,7 +129,7 @@ fn format_entries(
         let decoded = decoding
             .as_mut()
             .map_or([None, None], |it| it.apply(&mut record, partition, offset, &notes));
-        if args.format == Format::Json {
+        if args.format == RecordOutputFormat::Json {
             write_json(&mut text, place, &record, &decoded, for_terminal);
             text.truncate(text.len() - "}\n".len());
             let more =

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The maximum time to retry while no node can serve the request. It slightly exceeds a node's own request deadline, so
 /// that the user sees the node's more informative error instead of a client-side timeout.
-const PATIENCE: Duration = Duration::from_secs(32);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(32);
 
 fn bytes_of(argument: &OsStr) -> Bytes {
     Bytes::copy_from_slice(argument.as_bytes())

@@ -1,10 +1,10 @@
 //! `duramen put` and `duramen delete`: write or delete one key, optionally only if a condition holds.
 
-use super::{PATIENCE, bytes_of, schema_hint};
+use super::{RETRY_TIMEOUT, bytes_of, schema_hint};
 use bytes::Bytes;
 use clap::Args;
 use duramen_client::{Condition, Written};
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout;
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use serde_json::json;
@@ -89,14 +89,14 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
         condition.or(args.if_version.map(Condition::Version)).unwrap_or(Condition::Always);
     let written = block_on(async {
         let cluster = args.cluster.connect(None).await?;
-        let topic = cluster.keys(&args.topic, PATIENCE);
+        let topic = cluster.keys(&args.topic, RETRY_TIMEOUT);
         let key = bytes_of(&args.key);
         let written = match value {
             Some(value) => topic.put(key, value, condition).await?,
             None => topic.delete(key, condition).await?,
         };
         if schema_hint::has_key_schema(&cluster, &args.topic).await {
-            Progress::none().note(&format!(
+            ProgressLine::none().note(&format!(
                 "no row with an encoded key has changed: {}; {}",
                 schema_hint::cause(&args.topic),
                 schema_hint::how_to_write(&args.topic)
@@ -122,5 +122,7 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
     });
     Err(Failure::new(FailureClass::Conflict, "the condition does not hold, and nothing was stored")
         .cause(cause)
-        .advice("read the key again with `duramen get --with-version`, then decide whether to retry"))
+        .advice(
+            "read the key again with `duramen get --with-version`, then decide whether to retry",
+        ))
 }

@@ -1,6 +1,6 @@
 //! The flags that control how an input file is parsed, and the validation of their combinations.
 
-use crate::input::{Encoding, Escapes, Format, Options, Quote};
+use crate::input::{CsvEscapes, CsvQuote, Encoding, InputFormat, InputOptions};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use duramen_commands::{Failure, FailureClass};
@@ -47,7 +47,7 @@ pub struct FileArgs {
     separator: Option<u8>,
     /// csv: the quote character, or `none` to disable quoting, as in many tab-separated files [default: "].
     #[arg(long, value_name = "CHARACTER", value_parser = quote)]
-    quote: Option<Quote>,
+    quote: Option<CsvQuote>,
     /// csv: the style of backslash escapes, named after the program that wrote the file [default: none].
     #[arg(long, value_name = "STYLE")]
     escapes: Option<EscapeStyle>,
@@ -72,12 +72,12 @@ pub struct ColumnNames(pub Vec<String>);
 
 impl FileArgs {
     /// Returns the input format, or `None` for plain lines.
-    pub fn format(&self) -> Option<Format> {
+    pub fn format(&self) -> Option<InputFormat> {
         match self.input? {
             InputFileKind::Lines => None,
-            InputFileKind::Csv => Some(Format::Csv),
-            InputFileKind::Jsonl => Some(Format::Jsonl),
-            InputFileKind::Records => Some(Format::Records),
+            InputFileKind::Csv => Some(InputFormat::Csv),
+            InputFileKind::Jsonl => Some(InputFormat::Jsonl),
+            InputFileKind::Records => Some(InputFormat::Records),
         }
     }
 
@@ -89,8 +89,8 @@ impl FileArgs {
         self.key_field.is_some()
     }
 
-    pub fn options(&self) -> Options {
-        Options {
+    pub fn options(&self) -> InputOptions {
+        InputOptions {
             encoding: self.encoding,
             key_field: self.key_field.clone(),
             from_line: self.from_line.unwrap_or(0),
@@ -100,11 +100,11 @@ impl FileArgs {
             pads_rows: self.pad_rows,
             quote: self.quote,
             escapes: self.escapes.map(|writer| match writer {
-                EscapeStyle::None => Escapes::None,
-                EscapeStyle::Spark => Escapes::Spark,
-                EscapeStyle::Mysql => Escapes::Mysql,
+                EscapeStyle::None => CsvEscapes::None,
+                EscapeStyle::Spark => CsvEscapes::Spark,
+                EscapeStyle::Mysql => CsvEscapes::Mysql,
             }),
-            ..Options::default()
+            ..InputOptions::default()
         }
     }
 
@@ -140,7 +140,7 @@ impl FileArgs {
     fn check_separator(&self) -> Result<(), Failure> {
         let has_escapes = self.escapes.is_some_and(|writer| writer != EscapeStyle::None);
         let other = match self.separator {
-            Some(separator) if self.quote == Some(Quote::Character(separator)) => "--quote",
+            Some(separator) if self.quote == Some(CsvQuote::Character(separator)) => "--quote",
             Some(b'\\') if has_escapes => "--escapes",
             _ => return Ok(()),
         };
@@ -149,11 +149,11 @@ impl FileArgs {
     }
 }
 
-fn quote(text: &str) -> Result<Quote, String> {
+fn quote(text: &str) -> Result<CsvQuote, String> {
     match text.as_bytes() {
-        b"none" | b"" => Ok(Quote::None),
+        b"none" | b"" => Ok(CsvQuote::None),
         [byte] if byte.is_ascii_punctuation() && !b",;|\\".contains(byte) => {
-            Ok(Quote::Character(*byte))
+            Ok(CsvQuote::Character(*byte))
         }
         _ => {
             Err("expected `none`, or one punctuation mark other than , ; | \\ such as \"'\"".into())

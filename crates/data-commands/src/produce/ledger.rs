@@ -5,7 +5,7 @@
 //! Invariant: the totals cover a prefix of the input in which every line is acknowledged. After a failure, the user can
 //! therefore resume at the first line after that prefix.
 
-use super::encode::{EncodedRun, LargestLine};
+use super::encode::{EncodedBatchGroup, LargestLine};
 use duramen_client::{ClientError, Delivered};
 use duramen_model::{Durability, Offset};
 
@@ -32,7 +32,7 @@ pub struct ProduceTotals {
 
 /// The record count and line numbers of batches that were sent together, kept until their outcome is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InFlightRun {
+pub struct InFlightBatchGroup {
     records: u64,
     input_bytes: u64,
     largest: LargestLine,
@@ -43,15 +43,15 @@ pub struct InFlightRun {
 pub struct ProduceTracker {
     totals: ProduceTotals,
     /// The number of records that have no response yet, or whose outcome is unknown.
-    open_records: u64,
+    unresolved_records: u64,
     /// The number of records that were stored although earlier input lines failed. They are not included in the totals.
-    overtaking_records: u64,
-    failure: Option<FailedRun>,
+    records_stored_after_failure: u64,
+    failure: Option<FailedBatchGroup>,
 }
 
 /// The error of the first group of batches that could not be stored.
 #[derive(Debug)]
-pub struct FailedRun {
+pub struct FailedBatchGroup {
     pub error: ClientError,
     /// Whether records from later input lines were stored despite this failure.
     pub is_overtaken: bool,
@@ -68,7 +68,7 @@ impl ProduceTracker {
     /// Returns the number of records that may be stored but are missing from the totals. Either their outcome is
     /// unknown, or they were stored after an earlier input line had failed.
     pub fn unconfirmed_records(&self) -> u64 {
-        self.open_records + self.overtaking_records
+        self.unresolved_records + self.records_stored_after_failure
     }
 
     /// Returns whether any batch has failed, after which nothing more may be sent.
@@ -77,43 +77,47 @@ impl ProduceTracker {
     }
 
     /// Takes the first failure. A second call returns `None`.
-    pub fn take_failure(&mut self) -> Option<FailedRun> {
-        let is_overtaken = self.overtaking_records > 0;
-        self.failure.take().map(|failed| FailedRun { is_overtaken, ..failed })
+    pub fn take_failure(&mut self) -> Option<FailedBatchGroup> {
+        let is_overtaken = self.records_stored_after_failure > 0;
+        self.failure.take().map(|failed| FailedBatchGroup { is_overtaken, ..failed })
     }
 
     /// Records that the batches in `encoded` are being sent. Calls must be made in input order.
-    pub fn record_sent(&mut self, encoded: &EncodedRun) -> InFlightRun {
-        self.open_records += encoded.records;
-        let EncodedRun { records, input_bytes, largest, last_line, .. } = *encoded;
-        InFlightRun { records, input_bytes, largest, last_line }
+    pub fn record_sent(&mut self, encoded: &EncodedBatchGroup) -> InFlightBatchGroup {
+        self.unresolved_records += encoded.records;
+        let EncodedBatchGroup { records, input_bytes, largest, last_line, .. } = *encoded;
+        InFlightBatchGroup { records, input_bytes, largest, last_line }
     }
 
     /// Records the outcome of batches that were sent together. Outcomes must be recorded in the order of sending.
     /// Returns the batches' numbers of records and bytes if they and all earlier batches were acknowledged.
     pub fn record_outcome(
         &mut self,
-        sent: InFlightRun,
-        fates: Vec<Result<Delivered, ClientError>>,
+        sent: InFlightBatchGroup,
+        outcomes: Vec<Result<Delivered, ClientError>>,
     ) -> Option<(u64, u64)> {
-        let is_stored = fates.iter().any(Result::is_ok);
-        let delivered: Result<Vec<Delivered>, ClientError> = fates.into_iter().collect();
+        let is_stored = outcomes.iter().any(Result::is_ok);
+        let delivered: Result<Vec<Delivered>, ClientError> = outcomes.into_iter().collect();
         let delivered = match delivered {
             Ok(delivered) => delivered,
             Err(error) => {
                 // The records stop counting as unconfirmed only if it is certain that none of them was stored. If some
                 // partitions stored their batch, the user must check which input lines arrived.
                 if error.is_definite() && !is_stored {
-                    self.open_records -= sent.records;
+                    self.unresolved_records -= sent.records;
                 }
                 let largest = sent.largest;
-                self.failure.get_or_insert(FailedRun { error, is_overtaken: false, largest });
+                self.failure.get_or_insert(FailedBatchGroup {
+                    error,
+                    is_overtaken: false,
+                    largest,
+                });
                 return None;
             }
         };
-        self.open_records -= sent.records;
+        self.unresolved_records -= sent.records;
         if self.failure.is_some() {
-            self.overtaking_records += sent.records;
+            self.records_stored_after_failure += sent.records;
             return None;
         }
         let totals = &mut self.totals;
@@ -140,10 +144,16 @@ mod tests {
     use duramen_model::Timestamp;
     use std::time::Duration;
 
-    fn batch(records: u64) -> EncodedRun {
+    fn batch(records: u64) -> EncodedBatchGroup {
         let batches = vec![(None, Bytes::from_static(b"batch"))];
         let largest = LargestLine { line: records, bytes: 10 };
-        EncodedRun { batches, records, input_bytes: records * 10, largest, last_line: records }
+        EncodedBatchGroup {
+            batches,
+            records,
+            input_bytes: records * 10,
+            largest,
+            last_line: records,
+        }
     }
 
     fn stored(base: u64, durability: Durability) -> Result<Delivered, ClientError> {
@@ -190,7 +200,7 @@ mod tests {
     #[test]
     fn offsets_of_several_partitions_are_not_reported_as_those_of_one() {
         let mut ledger = ProduceTracker::default();
-        let sent: Vec<InFlightRun> =
+        let sent: Vec<InFlightBatchGroup> =
             [1, 1, 1].map(|records| ledger.record_sent(&batch(records))).into();
         ledger.record_outcome(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
         ledger.record_outcome(sent[1], vec![stored_in(1, 1, Durability::Fsync)]);
@@ -202,7 +212,7 @@ mod tests {
     #[test]
     fn nothing_counts_after_a_failed_batch_and_what_may_be_stored_is_reported() {
         let mut ledger = ProduceTracker::default();
-        let sent: Vec<InFlightRun> =
+        let sent: Vec<InFlightBatchGroup> =
             [1, 2, 4].map(|records| ledger.record_sent(&batch(records))).into();
         ledger.record_outcome(sent[0], vec![failed(true)]);
         ledger.record_outcome(sent[1], vec![failed(false)]);

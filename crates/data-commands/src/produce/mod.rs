@@ -15,12 +15,12 @@ mod send;
 pub(super) use file::{ColumnNames, columns};
 pub(super) use lines::LineSplitter;
 
-use crate::input::{Format, Reader};
+use crate::input::{InputFileReader, InputFormat};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use duramen_client::{ClusterClient, ProducerOptions};
 use duramen_commands::support::path::path_text;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout;
 use duramen_commands::support::traced::CommandSpan;
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
@@ -28,7 +28,7 @@ use duramen_guards::chance_of_machine;
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;
-use encode::{EncodeOptions, PartitionSpread, PartitionStrategy, RecordSource};
+use encode::{EncodeOptions, PartitionStrategy, PartitioningOptions, RecordSource};
 use file::FileArgs;
 use ledger::ProduceTracker;
 use report::{as_json, as_sentence, with_resume_advice};
@@ -128,15 +128,15 @@ enum PartitionArg {
     /// Round-robin over all partitions.
     Any,
     /// The partition that an exported record names.
-    Own,
+    FromRecord,
 }
 
 impl ProduceArgs {
     /// Returns the partitioning that `--partition` requests, or that the input implies.
     fn partition_choice(&self) -> Option<PartitionArg> {
-        let is_export = self.format.format() == Some(Format::Records);
+        let is_export = self.format.format() == Some(InputFormat::Records);
         let by_field = self.format.has_key_field().then_some(PartitionArg::Key);
-        self.partition.or(by_field).or(is_export.then_some(PartitionArg::Own))
+        self.partition.or(by_field).or(is_export.then_some(PartitionArg::FromRecord))
     }
 
     /// Rejects flags that do not go together.
@@ -148,7 +148,7 @@ impl ProduceArgs {
             || has_separator
             || self.tombstones
             || self.format.has_key_field()
-            || self.format.format() == Some(Format::Records);
+            || self.format.format() == Some(InputFormat::Records);
         if self.partition == Some(PartitionArg::Key) && !has_keys {
             return Err(Failure::new(FailureClass::BadInput, "--partition key needs keys")
                 .advice("give --key-field for csv and jsonl, or --key-separator for lines"));
@@ -161,7 +161,7 @@ impl ProduceArgs {
         match self.partition_choice() {
             None => Some(0),
             Some(PartitionArg::Number(number)) => Some(number),
-            Some(PartitionArg::Key | PartitionArg::Any | PartitionArg::Own) => None,
+            Some(PartitionArg::Key | PartitionArg::Any | PartitionArg::FromRecord) => None,
         }
     }
 }
@@ -203,28 +203,28 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
     }
     let (input, progress) = open(&args, &schemas)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let began = clock.monotonic();
-    let mut sending = ProduceCommandState {
+    let started_at = clock.monotonic();
+    let mut state = ProduceCommandState {
         partition: args.single_partition(),
         is_input_bad: false,
-        ledger: ProduceTracker::default(),
+        tracker: ProduceTracker::default(),
         progress,
     };
     let outcome = block_on(async {
         // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
         let traced = CommandSpan::begin(&clock);
         let traceparent = traced.as_ref().map(CommandSpan::traceparent);
-        let outcome = send(&args, input, schemas, &mut sending, traceparent).await;
+        let outcome = send(&args, input, schemas, &mut state, traceparent).await;
         if let Some(traced) = traced {
-            let records = sending.ledger.totals().records;
+            let records = state.tracker.totals().records;
             let attributes = vec![("duramen.records", records.into())];
             traced.end("duramen produce", attributes, outcome.as_ref().err()).await;
         }
         outcome
     });
-    sending.progress.end();
-    let totals = sending.ledger.totals();
-    let elapsed = clock.monotonic().saturating_sub(began);
+    state.progress.end();
+    let totals = state.tracker.totals();
+    let elapsed = clock.monotonic().saturating_sub(started_at);
     if args.json {
         stdout::write(as_json(&args.topic, totals, elapsed, outcome.is_ok()).as_bytes())?;
     }
@@ -234,8 +234,8 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
             Ok(())
         }
         Err(failure) => {
-            let unknown = sending.ledger.unconfirmed_records();
-            Err(with_resume_advice(failure, totals, unknown, sending.is_input_bad, &args))
+            let unknown = state.tracker.unconfirmed_records();
+            Err(with_resume_advice(failure, totals, unknown, state.is_input_bad, &args))
         }
     }
 }
@@ -244,7 +244,7 @@ async fn send(
     args: &ProduceArgs,
     input: RecordSource,
     schemas: KeyValueSchemas,
-    sending: &mut ProduceCommandState,
+    state: &mut ProduceCommandState,
     traceparent: Option<String>,
 ) -> Result<(), Failure> {
     let cluster = args.cluster.connect(traceparent).await?;
@@ -258,7 +258,7 @@ async fn send(
         spread: resolve_spread(&cluster, args).await?,
         compression: args.compression,
         schemas: Arc::new(schemas),
-        progress: sending.progress.clone(),
+        progress: state.progress.clone(),
     };
     let producer = cluster.producer(
         &args.topic,
@@ -271,14 +271,14 @@ async fn send(
             ..ProducerOptions::default()
         },
     );
-    let progress = sending.progress.clone();
+    let progress = state.progress.clone();
     let noted = Once::new();
     let mut producer = producer.waiting_for_quotas(move |refusal| {
         noted.call_once(|| progress.note(&format!("slowing down: {}", refusal.message)));
     });
     let mut batches = encode::start(input, options)
         .map_err(|error| Failure::io("cannot start a thread", &error))?;
-    sending.run(&mut producer, &mut batches).await
+    state.run(&mut producer, &mut batches).await
 }
 
 /// Determines how records are spread over partitions. The number of partitions is fixed when the command starts. Prints
@@ -286,24 +286,24 @@ async fn send(
 async fn resolve_spread(
     cluster: &ClusterClient,
     args: &ProduceArgs,
-) -> Result<Option<PartitionSpread>, Failure> {
+) -> Result<Option<PartitioningOptions>, Failure> {
     let topic = &args.topic;
     if let Some(PartitionArg::Number(_)) = args.partition {
         return Ok(None);
     }
     let known = cluster.partitions(topic).await.and_then(NonZeroU32::new);
     let spread = |partitions, by| {
-        let turn = (chance_of_machine().next_u64() >> 32) as u32;
-        Some(PartitionSpread { partitions, by, turn })
+        let first_partition = (chance_of_machine().next_u64() >> 32) as u32;
+        Some(PartitioningOptions { partitions, strategy: by, first_partition })
     };
     match (args.partition_choice(), known) {
         (Some(PartitionArg::Key), Some(partitions)) => {
             Ok(spread(partitions, PartitionStrategy::Key))
         }
-        (Some(PartitionArg::Own), Some(partitions)) => {
+        (Some(PartitionArg::FromRecord), Some(partitions)) => {
             Ok(spread(partitions, PartitionStrategy::Record))
         }
-        (Some(PartitionArg::Key | PartitionArg::Own), None) => {
+        (Some(PartitionArg::Key | PartitionArg::FromRecord), None) => {
             let error = format!("no node knows how many partitions {topic} has");
             Err(Failure::new(FailureClass::Temporary, error).advice(format!(
                 "`duramen topic list` shows whether the topic exists, `duramen topic create \
@@ -312,7 +312,7 @@ async fn resolve_spread(
         }
         // If no node knows the topic, continue anyway: the error for the first batch explains the problem best.
         (Some(_), known) => {
-            Ok(known.and_then(|partitions| spread(partitions, PartitionStrategy::Turn)))
+            Ok(known.and_then(|partitions| spread(partitions, PartitionStrategy::RoundRobin)))
         }
         (None, known) => {
             if let Some(count) = known.filter(|count| count.get() > 1) {
@@ -331,15 +331,15 @@ async fn resolve_spread(
 fn open(
     args: &ProduceArgs,
     schemas: &KeyValueSchemas,
-) -> Result<(RecordSource, Progress), Failure> {
+) -> Result<(RecordSource, ProgressLine), Failure> {
     if !args.values.is_empty() {
         let values = args.values.iter().cloned().map(OsStringExt::into_vec);
-        return Ok((RecordSource::Values(values.collect()), Progress::none()));
+        return Ok((RecordSource::Values(values.collect()), ProgressLine::none()));
     }
     let options = schemas.adjust(args.format.options());
     let input = |bytes: Box<dyn Read + Send>| match args.format.format() {
         None => RecordSource::Lines(bytes),
-        Some(format) => RecordSource::File(bytes, Box::new(Reader::new(format, &options))),
+        Some(format) => RecordSource::File(bytes, Box::new(InputFileReader::new(format, &options))),
     };
     let file = &args.file;
     if file == "-" {
@@ -347,9 +347,9 @@ fn open(
         if io::stdin().is_terminal() {
             eprintln!("a line is a record; end with Ctrl-D");
             // Show no progress line, because it would overwrite what the user types.
-            return Ok((input(lines), Progress::none()));
+            return Ok((input(lines), ProgressLine::none()));
         }
-        return Ok((input(lines), Progress::begin(None)));
+        return Ok((input(lines), ProgressLine::begin(None)));
     }
     let failed = |error: io::Error| Failure::io(format!("cannot read {file}"), &error);
     let opened = File::open(file).map_err(failed)?;
@@ -358,7 +358,7 @@ fn open(
         return Err(Failure::new(FailureClass::BadInput, format!("{file} is a directory")));
     }
     let length = metadata.is_file().then_some(metadata.len());
-    Ok((input(Box::new(opened)), Progress::begin(length)))
+    Ok((input(Box::new(opened)), ProgressLine::begin(length)))
 }
 
 #[cfg(test)]

@@ -3,26 +3,26 @@
 
 use crate::input::unicode_of;
 
-const DECODED: &str = "--input csv and --input jsonl";
+const DECODING_FLAGS: &str = "--input csv and --input jsonl";
 
 /// Tracks which notes have been returned, so that each appears only once.
 #[derive(Debug, Default)]
-pub struct LineNotes {
+pub struct InputLineWarnings {
     has_noted_crlf: bool,
     has_noted_separator: bool,
 }
 
-impl LineNotes {
+impl InputLineWarnings {
     /// Returns a note if the first line has a byte-order mark or looks like UTF-16.
     pub fn encoding(first_line: &[u8]) -> Option<String> {
         let name = unicode_of(first_line)?.0.name();
         Some(match name {
             "UTF-8" => format!(
                 "the input begins with a byte-order mark, which becomes part of the first record; \
-                 {DECODED} remove it"
+                 {DECODING_FLAGS} remove it"
             ),
             _ => format!(
-                "the input looks like {name}, but is split and stored as bytes; {DECODED} decode \
+                "the input looks like {name}, but is split and stored as bytes; {DECODING_FLAGS} decode \
                  it, and so does `iconv -f {name} -t UTF-8`"
             ),
         })
@@ -32,7 +32,7 @@ impl LineNotes {
     pub fn line_end(&mut self, number: u64, line: &[u8]) -> Option<String> {
         (line.ends_with(b"\r") && !std::mem::replace(&mut self.has_noted_crlf, true)).then(|| {
             format!(
-                "line {number} ends with CRLF, and the CR stays in the record; {DECODED} remove \
+                "line {number} ends with CRLF, and the CR stays in the record; {DECODING_FLAGS} remove \
                  it, and so does `tr -d '\\r'`"
             )
         })

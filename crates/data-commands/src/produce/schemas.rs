@@ -1,6 +1,6 @@
 //! `--encode`: converts JSON to records in Confluent's wire format.
 
-use crate::input::{Format, Options};
+use crate::input::{InputFormat, InputOptions};
 use clap::Args;
 use duramen_commands::schema::{RegistryArgs, RegistryClient};
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
@@ -41,7 +41,7 @@ pub struct KeyValueSchemas {
     key: Option<LatestSchema>,
     value: Option<LatestSchema>,
     /// The file format selected with `--input`, or `None` if the values are plain lines or command-line arguments.
-    input: Option<Format>,
+    input: Option<InputFormat>,
 }
 
 impl SchemaArgs {
@@ -49,7 +49,7 @@ impl SchemaArgs {
         &self,
         topic: &str,
         cluster: &ClusterAddress,
-        input: Option<Format>,
+        input: Option<InputFormat>,
     ) -> Result<KeyValueSchemas, Failure> {
         let Some(registry) =
             self.registry.open(cluster, self.encode || self.encode_key, "--encode")?
@@ -92,11 +92,11 @@ impl LatestSchema {
 
 impl KeyValueSchemas {
     /// Adjusts the options so that the JSON Lines reader accepts what `consume --decode` prints for the value schema.
-    pub fn adjust(&self, options: Options) -> Options {
+    pub fn adjust(&self, options: InputOptions) -> InputOptions {
         let Some(latest) = &self.value else { return options };
         let top_level = latest.schema.top_level();
         let allows_text = top_level.strings && self.input.is_none();
-        Options { allows_text, allows_lone_array: top_level.arrays, ..options }
+        InputOptions { allows_text, allows_lone_array: top_level.arrays, ..options }
     }
 
     /// Encodes a key with the key schema. Returns `None` if the key is to be left unchanged.
@@ -121,8 +121,10 @@ impl KeyValueSchemas {
         let Some((latest, value)) = self.value.as_ref().zip(value) else { return Ok(None) };
         let encoded = match self.input {
             None => latest.schema.encode_line(latest.id, value),
-            Some(Format::Csv) => latest.schema.encode_row(latest.id, value),
-            Some(Format::Jsonl | Format::Records) => latest.schema.encode(latest.id, value),
+            Some(InputFormat::Csv) => latest.schema.encode_row(latest.id, value),
+            Some(InputFormat::Jsonl | InputFormat::Records) => {
+                latest.schema.encode(latest.id, value)
+            }
         };
         encoded.map(Some).map_err(|error| latest.mismatch_failure(format!("line {line}"), &error))
     }

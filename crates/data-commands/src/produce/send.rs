@@ -1,9 +1,9 @@
 //! Sends encoded batches to the cluster, and records their outcome in a `ProduceTracker`.
 
-use super::encode::EncodedRun;
-use super::ledger::{FailedRun, InFlightRun, ProduceTracker};
+use super::encode::EncodedBatchGroup;
+use super::ledger::{FailedBatchGroup, InFlightBatchGroup, ProduceTracker};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::DetailedReason;
 use duramen_ops::signals::StopSignal;
@@ -12,12 +12,12 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-/// The maximum number of `EncodedRun` values that have been sent and await their outcome. This is only a backstop,
+/// The maximum number of `EncodedBatchGroup` values that have been sent and await their outcome. This is only a backstop,
 /// because the partitions' limits on in-flight batches are lower.
-const UNSETTLED_MAX: usize = 1024;
+const IN_FLIGHT_BATCH_GROUPS_MAX: usize = 1024;
 
 /// The batches to send.
-pub type EncodedRunReceiver = mpsc::Receiver<Result<EncodedRun, Failure>>;
+pub type EncodedRunReceiver = mpsc::Receiver<Result<EncodedBatchGroup, Failure>>;
 
 /// The state of one `produce` command, from the first batch to the last response.
 #[derive(Debug)]
@@ -27,9 +27,9 @@ pub struct ProduceCommandState {
     /// Whether the input could not be read to its end or converted to records.
     pub is_input_bad: bool,
     /// Tracks which input lines have been acknowledged.
-    pub ledger: ProduceTracker,
+    pub tracker: ProduceTracker,
     /// The progress display.
-    pub progress: Progress,
+    pub progress: ProgressLine,
 }
 
 impl ProduceCommandState {
@@ -58,21 +58,21 @@ impl ProduceCommandState {
         let mut open = FuturesOrdered::new();
         let mut input = Ok(true);
         loop {
-            let goes_on = matches!(input, Ok(true)) && !self.ledger.has_failed();
+            let goes_on = matches!(input, Ok(true)) && !self.tracker.has_failed();
             if !goes_on && open.is_empty() {
                 break;
             }
             tokio::select! {
                 biased;
-                Some((sent, fates)) = open.next() => self.record_outcome(sent, fates),
-                next = batches.recv(), if goes_on && open.len() < UNSETTLED_MAX => match next {
+                Some((sent, outcomes)) = open.next() => self.record_outcome(sent, outcomes),
+                next = batches.recv(), if goes_on && open.len() < IN_FLIGHT_BATCH_GROUPS_MAX => match next {
                     None => input = Ok(false),
                     Some(Err(failure)) => {
                         self.is_input_bad = true;
                         input = Err(failure);
                     }
                     Some(Ok(encoded)) => {
-                        let sent = self.ledger.record_sent(&encoded);
+                        let sent = self.tracker.record_sent(&encoded);
                         let mut receipts = Vec::new();
                         for (chosen, batch) in encoded.batches {
                             let partition = chosen.or(self.partition);
@@ -80,20 +80,21 @@ impl ProduceCommandState {
                             receipts.push(producer.send(place, batch).await);
                         }
                         open.push_back(async move {
-                            let mut fates = Vec::new();
+                            let mut outcomes = Vec::new();
                             for receipt in receipts {
-                                fates.push(match receipt {
+                                outcomes.push(match receipt {
                                     Ok(receipt) => receipt.await,
                                     Err(error) => Err(error),
                                 });
                             }
-                            (sent, fates)
+                            (sent, outcomes)
                         });
                     }
                 },
             }
         }
-        if let Some(FailedRun { error, is_overtaken, largest }) = self.ledger.take_failure() {
+        if let Some(FailedBatchGroup { error, is_overtaken, largest }) = self.tracker.take_failure()
+        {
             let is_too_large = is_too_large(&error);
             let mut failure = Failure::from(error);
             if is_too_large {
@@ -110,8 +111,12 @@ impl ProduceCommandState {
         input.map(|_| ())
     }
 
-    fn record_outcome(&mut self, sent: InFlightRun, fates: Vec<Result<Delivered, ClientError>>) {
-        if let Some((records, bytes)) = self.ledger.record_outcome(sent, fates) {
+    fn record_outcome(
+        &mut self,
+        sent: InFlightBatchGroup,
+        outcomes: Vec<Result<Delivered, ClientError>>,
+    ) {
+        if let Some((records, bytes)) = self.tracker.record_outcome(sent, outcomes) {
             self.progress.advance(records, bytes);
         }
     }

@@ -32,7 +32,7 @@ pub(super) struct QueuePeekArgs {
     #[arg(long)]
     leased: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub(super) struct QueueShowArgs {
     /// The id of the message.
     id: MessageId,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ pub(super) struct QueueRedriveArgs {
     #[arg(long)]
     id: Option<MessageId>,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -63,24 +63,24 @@ pub(super) struct QueueDeleteArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 pub(super) fn peek(args: QueuePeekArgs) -> Result<(), Failure> {
-    let QueuePeekArgs { queue: QueuePath { namespace, queue }, limit, delayed, leased, about } =
+    let QueuePeekArgs { queue: QueuePath { namespace, queue }, limit, delayed, leased, common } =
         args;
     if delayed || leased {
         let request = pb::ListMessagesRequest { namespace, queue, leased, limit: 0, from: None };
-        return list(&about, request, limit.max(1));
+        return list(&common, request, limit.max(1));
     }
     let request = pb::PeekQueueRequest { namespace, queue, limit };
-    let peeked = send_idempotent(&about, async |queue| queue.peek_queue(request.clone()).await)?;
-    print_with_details(&about, &peeked.messages).map(drop)
+    let peeked = send_idempotent(&common, async |queue| queue.peek_queue(request.clone()).await)?;
+    print_with_details(&common, &peeked.messages).map(drop)
 }
 
 /// Prints messages page by page. Requests one message more than `limit`, to detect whether there are more.
 fn list(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     mut request: pb::ListMessagesRequest,
     limit: u32,
 ) -> Result<(), Failure> {
@@ -89,11 +89,11 @@ fn list(
     loop {
         request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
         let mut page =
-            send_idempotent(about, async |queue| queue.list_messages(request.clone()).await)?;
+            send_idempotent(common, async |queue| queue.list_messages(request.clone()).await)?;
         // Skip duplicates: a message appears on a later page again if its lease was extended in the meantime.
         page.messages.retain(|message| seen.insert(message.id.clone()));
         let (wanted, more) = page.messages.split_at(left.min(page.messages.len()));
-        if print_with_details(about, wanted)? < wanted.len() {
+        if print_with_details(common, wanted)? < wanted.len() {
             return Ok(());
         }
         if !more.is_empty() {
@@ -107,12 +107,12 @@ fn list(
     }
 }
 
-pub(super) fn show(QueueShowArgs { id, about }: QueueShowArgs) -> Result<(), Failure> {
-    printed::show(&about, &get(&about, id)?)
+pub(super) fn show(QueueShowArgs { id, common }: QueueShowArgs) -> Result<(), Failure> {
+    printed::show(&common, &get(&common, id)?)
 }
 
 pub(super) fn redrive(
-    QueueRedriveArgs { queue, id, about }: QueueRedriveArgs,
+    QueueRedriveArgs { queue, id, common }: QueueRedriveArgs,
 ) -> Result<(), Failure> {
     let (namespace, queue) = queue.map(|path| (path.namespace, path.queue)).unwrap_or_default();
     if !queue.is_empty() && !queue.ends_with(DEAD_SUFFIX) {
@@ -121,30 +121,30 @@ pub(super) fn redrive(
     }
     let done = if let Some(id) = id {
         let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
-        change(&about, async |queue| queue.redrive_message(request.clone()).await)
+        change(&common, async |queue| queue.redrive_message(request.clone()).await)
             .map_err(with_message_advice)?
     } else {
         let request = pb::SweepQueueRequest { namespace, queue };
-        change(&about, async |queue| queue.redrive_queue(request.clone()).await)?
+        change(&common, async |queue| queue.redrive_queue(request.clone()).await)?
     };
-    print_message_count(&about, done.messages, "sent back")
+    print_message_count(&common, done.messages, "sent back")
 }
 
-pub(super) fn delete(QueueDeleteArgs { id, yes, about }: QueueDeleteArgs) -> Result<(), Failure> {
-    let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&about, id)?;
+pub(super) fn delete(QueueDeleteArgs { id, yes, common }: QueueDeleteArgs) -> Result<(), Failure> {
+    let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&common, id)?;
     let what = format!("this removes message {id} of {namespace}/{}", one_line(&queue));
     let consent = Consent::obtain(&what, &queue, yes)?;
     // Name the queue in the request, so that a dead letter that was redriven in the meantime is not deleted.
     let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
-    let done = change(&about, async |queue| queue.delete_message(request.clone()).await)
+    let done = change(&common, async |queue| queue.delete_message(request.clone()).await)
         .map_err(with_message_advice)?;
     consent.print_note(&format!("message {id} was removed"));
-    print_message_count(&about, done.messages, "removed")
+    print_message_count(&common, done.messages, "removed")
 }
 
-fn get(about: &ClusterCommonArgs, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
+fn get(common: &ClusterCommonArgs, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
     let request = pb::MessageRequest { id: id.to_string(), ..pb::MessageRequest::default() };
-    send_idempotent(about, async |queue| queue.get_message(request.clone()).await)
+    send_idempotent(common, async |queue| queue.get_message(request.clone()).await)
         .map_err(with_message_advice)
 }
 

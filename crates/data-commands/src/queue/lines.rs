@@ -7,7 +7,7 @@ use bytes::Bytes;
 use duramen_api::queue::REQUEST_BYTES_MAX;
 use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_commands::queue::{change_in, print_message_count};
+use duramen_commands::queue::{print_message_count, send_change_with};
 use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_ops::signals::StopSignal;
@@ -21,11 +21,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
 /// The maximum number of lines per request.
-const LINES_AT_ONCE: usize = 1_000;
+const LINES_PER_REQUEST: usize = 1_000;
 /// The maximum number of bytes per request, unless a single line is longer.
-const BYTES_AT_ONCE: usize = 1 << 20;
+const BYTES_PER_REQUEST: usize = 1 << 20;
 /// The number of bytes read at once.
-const PIECE_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum number of input buffers that have been read but not yet sent.
 const PIECES_WAITING_MAX: usize = 16;
 
@@ -33,7 +33,7 @@ type StdinChunkReceiver = mpsc::Receiver<io::Result<Vec<u8>>>;
 
 /// Enqueues one message per line of standard input. The line is the payload, and all other fields come from `template`.
 pub(super) fn enqueue(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     namespace: String,
     template: pb::QueueMessage,
 ) -> Result<(), Failure> {
@@ -42,13 +42,13 @@ pub(super) fn enqueue(
             return Ok(0);
         }
         // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
-        let cluster = about.cluster.connect(None).await?;
+        let cluster = common.cluster.connect(None).await?;
         let mut sender =
             LineEnqueuer { cluster, namespace, template, lines: 0, added: 0, is_sending: false };
         let outcome = sender.send_until_signal().await;
         outcome.map(|()| sender.added).map_err(|failure| sender.with_resume_advice(failure))
     })?;
-    print_message_count(about, added, "enqueued")
+    print_message_count(common, added, "enqueued")
 }
 
 struct LineEnqueuer {
@@ -138,9 +138,9 @@ impl LineEnqueuer {
                 return Err(self.too_long());
             }
             let mut bytes = 0;
-            let fitting = lines.iter().take(LINES_AT_ONCE).take_while(|line| {
+            let fitting = lines.iter().take(LINES_PER_REQUEST).take_while(|line| {
                 bytes += line.len();
-                bytes <= BYTES_AT_ONCE
+                bytes <= BYTES_PER_REQUEST
             });
             let (now, later) = lines.split_at(fitting.count().max(1));
             let message =
@@ -148,7 +148,8 @@ impl LineEnqueuer {
             let messages = now.iter().map(message).collect();
             let request = pb::EnqueueRequest { namespace: self.namespace.clone(), messages };
             self.is_sending = true;
-            let done = change_in(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
+            let done =
+                send_change_with(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
             let done = done.await?;
             self.is_sending = false;
             // Print only the first request's warnings. All lines have the same delay and TTL, so later requests would
@@ -201,7 +202,7 @@ async fn is_input_empty() -> bool {
 fn spawn_stdin_reader() -> Result<StdinChunkReceiver, Failure> {
     let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
     let reading = move || {
-        let mut buffer = vec![0; PIECE_BYTES];
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
         loop {
             let piece = match io::stdin().read(&mut buffer) {
                 Ok(0) => return,

@@ -23,7 +23,7 @@ use printed::print;
 use std::time::Duration;
 
 /// The maximum wait of one dequeue request. A longer wait is split into several requests.
-const WAIT_AT_ONCE: Duration = Duration::from_secs(10);
+const LONG_POLL_MAX: Duration = Duration::from_secs(10);
 
 /// Arguments of `duramen queue`.
 #[derive(Debug, Args)]
@@ -86,7 +86,7 @@ struct EnqueueArgs {
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     fairness: String,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -107,7 +107,7 @@ struct DequeueArgs {
     #[arg(long)]
     ack: bool,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -116,7 +116,7 @@ struct AckArgs {
     #[arg(required = true)]
     ids: Vec<String>,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -134,7 +134,7 @@ struct NackArgs {
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     error: Option<String>,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
@@ -144,14 +144,14 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         QueueSubcommand::Enqueue(enqueue) => self::enqueue(enqueue),
         QueueSubcommand::Dequeue(dequeue) => self::dequeue(dequeue),
         QueueSubcommand::Work(args) => work::run(args),
-        QueueSubcommand::Ack(AckArgs { ids, about }) => {
-            settle(&about, ids, &build_settlement(String::new(), 0, Verdict::Done(true)))
+        QueueSubcommand::Ack(AckArgs { ids, common }) => {
+            settle(&common, ids, &build_settlement(String::new(), 0, Verdict::Done(true)))
         }
-        QueueSubcommand::Nack(NackArgs { ids, delay, attempt, error, about }) => {
+        QueueSubcommand::Nack(NackArgs { ids, delay, attempt, error, common }) => {
             let verdict = Verdict::ReturnAfterMs(millis(delay));
             let returned = build_settlement(String::new(), attempt.unwrap_or_default(), verdict);
             settle(
-                &about,
+                &common,
                 ids,
                 &pb::SettledMessage { error: error.unwrap_or_default(), ..returned },
             )
@@ -187,12 +187,12 @@ fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
         fairness_key: args.fairness,
         ..pb::QueueMessage::default()
     };
-    let Some(text) = args.text else { return lines::enqueue(&args.about, namespace, message) };
+    let Some(text) = args.text else { return lines::enqueue(&args.common, namespace, message) };
     let messages = vec![pb::QueueMessage { payload: text.into(), ..message }];
     let request = pb::EnqueueRequest { namespace, messages };
-    let done = change(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
+    let done = change(&args.common, async |queue| queue.enqueue(request.clone()).await)?;
     warn(&done.warnings);
-    args.about.shape.print(&done, |done| {
+    args.common.output_format.print(&done, |done| {
         let ids = done.messages.iter().map(|message| {
             if message.existed {
                 format!("{} (already enqueued)\n", message.id)
@@ -205,26 +205,28 @@ fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
 }
 
 fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
-    let DequeueArgs { from: QueuePath { namespace, queue }, limit, wait, lease, ack, about } = args;
+    let DequeueArgs { from: QueuePath { namespace, queue }, limit, wait, lease, ack, common } =
+        args;
     let mut left = wait;
     let messages = loop {
-        let at_once = left.min(WAIT_AT_ONCE);
+        let at_once = left.min(LONG_POLL_MAX);
         left -= at_once;
         let namespace = namespace.clone();
         let queue = queue.clone();
         let wait_ms = millis(at_once);
         let lease_ms = millis(lease);
         let request = pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms };
-        let answer = send_idempotent(&about, async |queue| queue.dequeue(request.clone()).await)?;
-        if !answer.messages.is_empty() || left.is_zero() {
-            break answer.messages;
+        let response =
+            send_idempotent(&common, async |queue| queue.dequeue(request.clone()).await)?;
+        if !response.messages.is_empty() || left.is_zero() {
+            break response.messages;
         }
     };
     if messages.is_empty() {
         return Err(Failure::new(FailureClass::Temporary, "no message is ready")
             .advice("give --wait; `duramen queue stats NAMESPACE` shows the message counts"));
     }
-    let printed = print(&about, &messages)?;
+    let printed = print(&common, &messages)?;
     // Release the messages that could not be printed, so that they are delivered again.
     let settled = messages.into_iter().enumerate().filter_map(|(number, message)| {
         let is_printed = number < printed;
@@ -235,7 +237,7 @@ fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
     if request.messages.is_empty() {
         return Ok(());
     }
-    send_idempotent(&about, async |queue| queue.settle(request.clone()).await).map(drop)
+    send_idempotent(&common, async |queue| queue.settle(request.clone()).await).map(drop)
 }
 
 fn build_settlement(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
@@ -244,14 +246,14 @@ fn build_settlement(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMe
 
 /// Sends an ack or a nack for each of the message `ids`. `template` specifies which, and supplies the other fields.
 fn settle(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     ids: Vec<String>,
     template: &pb::SettledMessage,
 ) -> Result<(), Failure> {
     let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
     let request = pb::SettleRequest { messages: messages.collect() };
     let pb::SettleResponse { settled, stores_errors } =
-        send_idempotent(about, async |queue| queue.settle(request.clone()).await)?;
+        send_idempotent(common, async |queue| queue.settle(request.clone()).await)?;
     if !template.error.is_empty() && !stores_errors {
         eprintln!(
             "warning: the error was not stored: a node runs an earlier release. `duramen node list` shows the nodes"
@@ -262,5 +264,5 @@ fn settle(
         eprintln!("note: no effect on {id}: it is done, or its lease has expired");
     }
     let count = settled.iter().filter(|settled| **settled).count() as u64;
-    print_message_count(about, count, "settled")
+    print_message_count(common, count, "settled")
 }

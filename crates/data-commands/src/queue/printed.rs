@@ -49,24 +49,24 @@ struct MessageDetailsOutput {
 
 /// Prints one line per message. Returns the number printed, which is lower than the total if the output pipe closes.
 pub(super) fn print(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],
 ) -> Result<usize, Failure> {
-    print_lines(about, messages, false)
+    print_lines(common, messages, false)
 }
 
 /// Like [`print`], but in text mode also prints each message's times and last error. These details go to standard
 /// error, so that standard output still has one line per message.
 pub(super) fn print_with_details(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],
 ) -> Result<usize, Failure> {
-    print_lines(about, messages, !about.shape.is_json())
+    print_lines(common, messages, !common.output_format.is_json())
 }
 
 /// Prints all details of one message.
 pub(super) fn show(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     delivered: &pb::DeliveredMessage,
 ) -> Result<(), Failure> {
     let message = delivered.message.clone().unwrap_or_default();
@@ -86,17 +86,17 @@ pub(super) fn show(
         unique_key: message.unique_key,
         fairness_key: message.fairness_key,
     };
-    about.shape.print(&shown, MessageDetailsOutput::as_text)
+    common.output_format.print(&shown, MessageDetailsOutput::as_text)
 }
 
 fn print_lines(
-    about: &ClusterCommonArgs,
+    common: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],
     has_details: bool,
 ) -> Result<usize, Failure> {
     let mut output = stdout::buffered()?;
     for (number, printed) in messages.iter().map(MessageSummaryOutput::of).enumerate() {
-        let line = if about.shape.is_json() {
+        let line = if common.output_format.is_json() {
             json_line(&printed)
         } else {
             format!(

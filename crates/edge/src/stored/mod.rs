@@ -5,7 +5,7 @@
 //! may be served without contacting the origin.
 
 use super::answer::{CacheStatus, full};
-use super::forwarded::PublicName;
+use super::forwarded::PublicSiteAddress;
 use super::headers::{directive, directive_time, initial_age, normalise, varies_by};
 use bytes::Bytes;
 use duramen_http_client::Body;
@@ -23,13 +23,13 @@ use std::time::{Duration, SystemTime};
 mod tests;
 
 /// The maximum time that a response is kept without revalidation, whether or not it is fresh.
-pub const KEPT_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const RETENTION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// A response without an explicit lifetime is fresh for this fraction of the time since its `Last-Modified`.
 const HEURISTIC_FRACTION: f32 = 0.1;
 /// The memory overhead of a cached response beyond its headers and body, in bytes.
 const OVERHEAD_BYTES: usize = 1024;
 /// The headers that a 304 response must not update, because they describe the cached body.
-const OF_THE_BODY: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
+const BODY_HEADERS: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
 
 /// A request as it is looked up in the cache and sent to the origin.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct CacheRequest {
     /// The path and query.
     pub url: String,
     /// The name under which the client knows the site.
-    pub name: PublicName,
+    pub name: PublicSiteAddress,
 }
 
 /// The justification for serving a cached response without contacting the origin.
@@ -56,9 +56,9 @@ pub enum CacheReuseReason {
 /// A cached origin response that may be served to other clients. It never contains a cookie.
 #[derive(Debug)]
 pub struct CachedResponse {
-    name: PublicName,
+    name: PublicSiteAddress,
     /// The request headers that `Vary` names, each with all of its values in the original request.
-    selecting: Vec<(HeaderName, Vec<Box<[u8]>>)>,
+    vary_values: Vec<(HeaderName, Vec<Box<[u8]>>)>,
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
@@ -78,7 +78,7 @@ impl CacheRequest {
     /// Wraps a request whose forwarding headers have already been added.
     pub fn new(head: request::Parts) -> Self {
         let url = head.uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string);
-        Self { url, name: PublicName::of(&head.headers), head }
+        Self { url, name: PublicSiteAddress::of(&head.headers), head }
     }
 
     /// Returns a copy of the request without the headers that can make a response uncacheable.
@@ -95,39 +95,45 @@ impl CachedResponse {
     /// Creates the cache entry for a new or revalidated response, still without its body. Returns `None` if the
     /// response must not be shared with other clients, or if caching it would never save a transfer.
     pub fn admit(
-        asked: &CacheRequest,
-        answer: &response::Parts,
+        client_request: &CacheRequest,
+        origin_head: &response::Parts,
         sent: SystemTime,
         received: SystemTime,
     ) -> Option<Self> {
-        let request = &asked.head.headers;
-        let mut headers = answer.headers.clone();
+        let request = &client_request.head.headers;
+        let mut headers = origin_head.headers.clone();
         normalise(&mut headers);
         let initial_age = initial_age(&headers, sent, received);
         headers.remove(AGE);
         let sets_cookie = headers.remove(SET_COOKIE).is_some();
-        let says = |name| directive(&headers, name).is_some();
+        let has_directive = |name| directive(&headers, name).is_some();
         // A response to a request with `Authorization` may be shared only if a directive permits it (RFC 9111, 3.5).
         // Check this here, because `CachePolicy` also treats a repeated `Cache-Control` directive as such a permission.
-        let ignores_login = says("public") || says("s-maxage") || says("must-revalidate");
-        if sets_cookie && !says("public") || request.contains_key(AUTHORIZATION) && !ignores_login {
+        let ignores_login = has_directive("public")
+            || has_directive("s-maxage")
+            || has_directive("must-revalidate");
+        if sets_cookie && !has_directive("public")
+            || request.contains_key(AUTHORIZATION) && !ignores_login
+        {
             return None;
         }
         let varies_by = varies_by(&headers)?;
         let identifies = |name| request.contains_key(name) && !varies_by.contains(name);
-        let lifetime_with = |guess| lifetime(&asked.head, answer.status, &headers, received, guess);
+        let lifetime_with =
+            |guess| lifetime(&client_request.head, origin_head.status, &headers, received, guess);
         let stated = lifetime_with(0.0)?;
-        let may_be_personal =
-            [COOKIE, AUTHORIZATION].iter().any(identifies) && !says("public") && stated.is_zero();
+        let may_be_personal = [COOKIE, AUTHORIZATION].iter().any(identifies)
+            && !has_directive("public")
+            && stated.is_zero();
         let lifetime = if may_be_personal { stated } else { lifetime_with(HEURISTIC_FRACTION)? };
         let selecting = varies_by.into_iter().map(|name| {
             let lines = request.get_all(&name).iter().map(|line| line.as_bytes().into()).collect();
             (name, lines)
         });
         let stored = Self {
-            name: PublicName::of(request),
-            selecting: selecting.collect(),
-            status: answer.status,
+            name: PublicSiteAddress::of(request),
+            vary_values: selecting.collect(),
+            status: origin_head.status,
             headers,
             body: Bytes::new(),
             may_be_personal,
@@ -147,18 +153,24 @@ impl CachedResponse {
     }
 
     /// Returns whether this response matches the request, regardless of freshness.
-    pub fn matches(&self, asked: &CacheRequest) -> bool {
-        self.name == asked.name
-            && self.selecting.iter().all(|(name, lines)| {
-                let sent = asked.head.headers.get_all(name).iter().map(HeaderValue::as_bytes);
+    pub fn matches(&self, client_request: &CacheRequest) -> bool {
+        self.name == client_request.name
+            && self.vary_values.iter().all(|(name, lines)| {
+                let sent =
+                    client_request.head.headers.get_all(name).iter().map(HeaderValue::as_bytes);
                 sent.eq(lines.iter().map(|line| &**line))
             })
     }
 
     /// Returns whether this response may be served to the request without contacting the origin. The request's
     /// `Cache-Control` can tighten the origin's rules but never relax them, so `max-stale` has no effect.
-    pub fn permits(&self, asked: &CacheRequest, reuse: CacheReuseReason, now: SystemTime) -> bool {
-        let request = &asked.head.headers;
+    pub fn permits(
+        &self,
+        client_request: &CacheRequest,
+        reuse: CacheReuseReason,
+        now: SystemTime,
+    ) -> bool {
+        let request = &client_request.head.headers;
         let client_accepts = match reuse {
             CacheReuseReason::Fresh => {
                 let pragma = request.get(PRAGMA).and_then(|pragma| pragma.to_str().ok());
@@ -174,7 +186,7 @@ impl CachedResponse {
             }
             CacheReuseReason::IfError => true,
         };
-        self.matches(asked) && self.origin_permits(reuse, now) && client_accepts
+        self.matches(client_request) && self.origin_permits(reuse, now) && client_accepts
     }
 
     /// Returns whether this response could still be served to any client without contacting the origin.
@@ -190,11 +202,11 @@ impl CachedResponse {
     /// Builds the response for a client, if [`CachedResponse::permits`] allows it.
     pub fn serve(
         &self,
-        asked: &CacheRequest,
+        client_request: &CacheRequest,
         reuse: CacheReuseReason,
         now: SystemTime,
     ) -> Option<Response<Body>> {
-        if !self.permits(asked, reuse, now) {
+        if !self.permits(client_request, reuse, now) {
             return None;
         }
         self.hits.fetch_add(1, Ordering::Relaxed);
@@ -219,13 +231,13 @@ impl CachedResponse {
     /// headers. Returns the cached body to go with it.
     pub fn expand_not_modified(&self, confirmation: &mut response::Parts) -> Bytes {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
-        OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
+        BODY_HEADERS.iter().for_each(|name| drop(new.remove(name)));
         // If the 304 has its own `Vary`, add the header names from the original `Vary` to it, because the cached body
         // still depends on those headers.
         if new.contains_key(VARY)
             && let Some(named) = varies_by(&new)
         {
-            for (name, _) in self.selecting.iter().filter(|(name, _)| !named.contains(name)) {
+            for (name, _) in self.vary_values.iter().filter(|(name, _)| !named.contains(name)) {
                 new.append(VARY, name.clone().into());
             }
         }
@@ -236,7 +248,7 @@ impl CachedResponse {
     }
 
     /// Returns the public name under which the response was requested.
-    pub fn name(&self) -> &PublicName {
+    pub fn name(&self) -> &PublicSiteAddress {
         &self.name
     }
 
@@ -263,7 +275,7 @@ impl CachedResponse {
     /// Returns the memory that the response occupies, in bytes.
     pub fn len_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
-        let selecting = self.selecting.iter().flat_map(|(_, lines)| lines).map(|line| line.len());
+        let selecting = self.vary_values.iter().flat_map(|(_, lines)| lines).map(|line| line.len());
         let text_bytes: usize = headers.chain(selecting).sum();
         OVERHEAD_BYTES + self.name.len_bytes() + text_bytes + self.body.len()
     }
@@ -282,28 +294,28 @@ impl CachedResponse {
         };
         let age = self.age(now);
         beyond_lifetime.is_some_and(|time| age < self.lifetime.saturating_add(time))
-            && age < self.initial_age + KEPT_MAX
+            && age < self.initial_age + RETENTION_MAX
     }
 }
 
 /// Returns a response's freshness lifetime, or `None` if its status or a directive forbids caching. `headers` must not
 /// contain `Age`.
 fn lifetime(
-    asked: &request::Parts,
+    client_request: &request::Parts,
     status: StatusCode,
     headers: &HeaderMap,
     now: SystemTime,
     heuristic_fraction: f32,
 ) -> Option<Duration> {
-    let mut answer = Response::new(());
-    *answer.status_mut() = status;
-    *answer.headers_mut() = headers.clone();
+    let mut origin_head = Response::new(());
+    *origin_head.status_mut() = status;
+    *origin_head.headers_mut() = headers.clone();
     let options = CacheOptions {
         cache_heuristic: heuristic_fraction,
         // Give `immutable` no implicit lifetime. It only says that a response does not change while fresh (RFC 8246).
         immutable_min_time_to_live: Duration::ZERO,
         ..CacheOptions::default()
     };
-    let policy = CachePolicy::new_options(asked, &answer, now, options);
+    let policy = CachePolicy::new_options(client_request, &origin_head, now, options);
     policy.is_storable().then(|| policy.time_to_live(now))
 }

@@ -1,7 +1,7 @@
 //! Tests of when a response may be cached and reused.
 
 use super::*;
-use crate::variants::{ANSWERS_MAX, ResponseVariants, VARIANTS_MAX};
+use crate::variants::{RESPONSES_MAX, ResponseVariants, VARIANTS_MAX};
 use http::Request;
 use std::time::UNIX_EPOCH;
 
@@ -27,9 +27,9 @@ fn asked(lines: &[&str]) -> CacheRequest {
 }
 
 fn answer(lines: &[&str]) -> response::Parts {
-    let (mut answer, ()) = Response::new(()).into_parts();
-    answer.headers = headers(lines);
-    answer
+    let (mut reply, ()) = Response::new(()).into_parts();
+    reply.headers = headers(lines);
+    reply
 }
 
 fn admit(request: &[&str], lines: &[&str]) -> Option<CachedResponse> {
@@ -52,7 +52,11 @@ fn an_answer_is_fresh_for_its_time_and_then_given_only_with_permission() {
         );
     }
     let lasting = admit(&[], &["cache-control: max-age=18446744073709551615, stale-if-error=1"]);
-    assert!(!lasting.unwrap().permits(&asked(&[]), CacheReuseReason::IfError, at(0) + KEPT_MAX));
+    assert!(!lasting.unwrap().permits(
+        &asked(&[]),
+        CacheReuseReason::IfError,
+        at(0) + RETENTION_MAX
+    ));
 }
 
 #[test]
@@ -162,10 +166,10 @@ fn each_variant_has_one_answer_and_their_number_is_limited() {
         add(&mut variants, &["x-forwarded-host: other", &format!("cookie: {number}")]);
     }
     assert_eq!(variants.all().count(), 2 + VARIANTS_MAX, "each name has its own limit");
-    for number in 0..ANSWERS_MAX {
+    for number in 0..RESPONSES_MAX {
         add(&mut variants, &[&format!("x-forwarded-host: {number}")]);
     }
-    assert_eq!(variants.all().count(), ANSWERS_MAX);
+    assert_eq!(variants.all().count(), RESPONSES_MAX);
 }
 
 #[test]

@@ -31,7 +31,7 @@ const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 /// How often [`wait_until`] checks its condition.
 const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The maximum number of names listed in one message.
-const NAMED_MAX: usize = 5;
+const LISTED_NAMES_MAX: usize = 5;
 
 /// The error message for a request that needs the complete catalogue while this node is still behind.
 pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster \
@@ -73,18 +73,17 @@ pub async fn change<E: From<ControlError> + Display>(
 pub async fn await_and_audit<E: From<ControlError> + Display>(
     auth: &AuthContext,
     what: String,
-    answer: duramen_api::control::Answering<Outcome>,
+    response: duramen_api::control::Answering<Outcome>,
     time: Duration,
     late: fn() -> E,
 ) -> Result<Outcome, E> {
-    let answer = tokio::time::timeout(time, answer).await;
-    let is_denied =
-        matches!(&answer, Ok(Err(ControlError::Rejected(no))) if no.kind == RejectionKind::Denied);
-    let changed = answer.map_or_else(|_| Err(late()), |changed| changed.map_err(E::from));
+    let response = tokio::time::timeout(time, response).await;
+    let is_denied = matches!(&response, Ok(Err(ControlError::Rejected(no))) if no.kind == RejectionKind::Denied);
+    let changed = response.map_or_else(|_| Err(late()), |changed| changed.map_err(E::from));
     match &changed {
-        Ok(_) => auth.acted(what, "done".into()),
-        Err(error) if is_denied => auth.was_denied(what, error.to_string()),
-        Err(error) => auth.acted(what, error.to_string()),
+        Ok(_) => auth.audit_admin_action(what, "done".into()),
+        Err(error) if is_denied => auth.audit_denied_command(what, error.to_string()),
+        Err(error) => auth.audit_admin_action(what, error.to_string()),
     }
     changed
 }
@@ -127,18 +126,22 @@ impl ClusterView {
     /// members are returned.
     pub fn alive(&self, catalogue: &Catalogue) -> BTreeSet<NodeId> {
         let gossips = self.has_gossip_peers();
-        let is_there = |node: &NodeId| {
+        let is_reachable = |node: &NodeId| {
             let seen = self.gossip_state(*node);
             !gossips || matches!(seen, Some(Seen::Alive | Seen::Suspect))
         };
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        members.map(|(id, _)| *id).filter(is_there).collect()
+        members.map(|(id, _)| *id).filter(is_reachable).collect()
     }
 
     /// Returns the nodes that have announced their shutdown through gossip.
     pub fn stopped(&self) -> BTreeSet<NodeId> {
         let present = self.presence.now();
-        present.values().filter(|one| one.seen == Seen::Left).filter_map(|one| one.node).collect()
+        present
+            .values()
+            .filter(|member| member.seen == Seen::Left)
+            .filter_map(|member| member.node)
+            .collect()
     }
 
     /// Whether a node is reachable: gossip sees it as alive, and the connection to it is not lost.
@@ -168,13 +171,13 @@ impl ClusterView {
         if wait_for_catalogue(&**control).await {
             return Ok(control.catalogue());
         }
-        let why = match self.control.leader() {
+        let reason = match self.control.leader() {
             _ if self.control.joining().is_some() => "it is waiting to join",
             None => "the controller has no known leader",
             Some(_) => "it is still loading them after startup",
         };
         let message = format!(
-            "this node does not know all topics and nodes of its cluster yet ({why}): retry in a \
+            "this node does not know all topics and nodes of its cluster yet ({reason}): retry in a \
              moment, or try another node; run `duramen explain node` for details"
         );
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
@@ -237,7 +240,7 @@ impl ClusterView {
             let leads = leaders.get(id).copied().unwrap_or_default();
             self.node(&catalogue, *id, node, leads)
         });
-        let troubles: Vec<String> =
+        let problems: Vec<String> =
             self.troubles(&catalogue).into_iter().map(|trouble| trouble.sentence).collect();
         let mut status = pb::ClusterStatus {
             cluster_id: catalogue.cluster_id.clone(),
@@ -247,8 +250,8 @@ impl ClusterView {
             protocol: catalogue.protocol,
             nodes: nodes.collect(),
             topics: catalogue.topics.iter().map(|(name, topic)| self.topic(name, topic)).collect(),
-            healthy: troubles.is_empty(),
-            troubles,
+            healthy: problems.is_empty(),
+            troubles: problems,
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
             notes: Vec::new(),
             backup_age_ms: None,
@@ -338,8 +341,9 @@ pub fn describe_handover(catalogue: &Catalogue, node: NodeId) -> String {
 /// Joins the first few names, and appends the number of those omitted.
 #[doc(hidden)]
 pub fn join_names(names: &[String]) -> String {
-    let shown = names.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMED_MAX) {
+    let shown =
+        names.iter().take(LISTED_NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(LISTED_NAMES_MAX) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }

@@ -39,24 +39,24 @@ impl ClusterView {
                  one, or start it with an empty --data-dir to join as a new node",
             )];
         }
-        let mut troubles = Vec::new();
+        let mut problems = Vec::new();
         if !self.control.is_current() {
-            troubles.push(not_ready(
+            problems.push(not_ready(
                 "has not read all of its cluster's catalogue since it started: its view may be \
                  stale",
             ));
         }
         if let Some(reason) = self.gate.waits_for() {
             let problem = format!("does not know the access policy yet: {reason}");
-            troubles.push(not_ready(&problem));
+            problems.push(not_ready(&problem));
         }
-        self.add_node_problems(catalogue, &mut troubles);
-        self.add_group_problems(catalogue, &mut troubles);
-        troubles
+        self.add_node_problems(catalogue, &mut problems);
+        self.add_group_problems(catalogue, &mut problems);
+        problems
     }
 
     /// Adds a problem for each unreachable member.
-    fn add_node_problems(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
+    fn add_node_problems(&self, catalogue: &Catalogue, problems: &mut Vec<Symptom>) {
         let gossips = self.has_gossip_peers();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         for (id, Node { name, rpc_addr, .. }) in members {
@@ -70,7 +70,7 @@ impl ClusterView {
                 None if self.peers.misses(*id) => "there is no connection to it".into(),
                 None => continue,
             };
-            troubles.push(Symptom {
+            problems.push(Symptom {
                 kind: &NODE_LOST,
                 part: Part::Node(*id),
                 sentence: format!("{}{NOT_THERE}{sign}", id.named_at(name, rpc_addr)),
@@ -84,12 +84,13 @@ impl ClusterView {
     }
 
     /// Adds a problem for each Raft group that cannot accept writes, and for each under-replicated partition.
-    fn add_group_problems(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
+    fn add_group_problems(&self, catalogue: &Catalogue, problems: &mut Vec<Symptom>) {
         let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
-        if let Some((kind, why)) = self.why_unwritable(GroupId::CONTROLLER, voters.collect()) {
+        if let Some((kind, reason)) = self.unwritable_reason(GroupId::CONTROLLER, voters.collect())
+        {
             let sentence =
-                format!("the controller has {why}: topics, nodes and access cannot be changed");
-            troubles.push(partition_symptom(kind, "controller".into(), sentence));
+                format!("the controller has {reason}: topics, nodes and access cannot be changed");
+            problems.push(partition_symptom(kind, "controller".into(), sentence));
         }
         let active = catalogue.active_nodes().count();
         for (group, topic_name, topic, placement) in catalogue.partitions() {
@@ -97,13 +98,13 @@ impl ClusterView {
                 let number = group.partition().map_or(0, |(_, number)| number);
                 let name = format!("{topic_name}/{number}");
                 let sentence = partition_problem(&name, &what);
-                troubles.push(partition_symptom(kind, name, sentence));
+                problems.push(partition_symptom(kind, name, sentence));
             };
             let replicas = placement.replicas.iter();
             let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
             let voters = voters.map(|replica| replica.id.node());
-            if let Some((kind, why)) = self.why_unwritable(group, voters.collect()) {
-                add(kind, why);
+            if let Some((kind, reason)) = self.unwritable_reason(group, voters.collect()) {
+                add(kind, reason);
             }
             let goal = (topic.replication_factor as usize).min(active);
             let has = count_active_replicas(catalogue, placement);
@@ -115,7 +116,7 @@ impl ClusterView {
 
     /// Returns the reason why a Raft group cannot accept writes, or `None` if it can. The voters are checked even if
     /// there is a leader, because an idle leader may not notice that it has lost its majority.
-    fn why_unwritable(
+    fn unwritable_reason(
         &self,
         group: GroupId,
         voters: BTreeSet<NodeId>,
@@ -128,9 +129,9 @@ impl ClusterView {
         let lost = voters.iter().filter(is_lost).count();
         if all > 0 && all - lost <= all / 2 {
             let there = all - lost;
-            let why =
+            let reason =
                 format!("no leader that can commit: {there} of its {all} replicas are reachable");
-            return Some((&NO_MAJORITY, why));
+            return Some((&NO_MAJORITY, reason));
         }
         self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))
     }

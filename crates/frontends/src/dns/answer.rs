@@ -26,7 +26,7 @@ use std::time::Duration;
 /// The maximum number of aliases (CNAME) followed for one query.
 const ALIASES_MAX: usize = 8;
 /// The minimum interval between warnings about names that cannot be resolved externally.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The transport over which a query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,14 +37,14 @@ pub enum Transport {
 
 pub struct Resolver {
     pub records: Arc<ArcSwap<DnsRecordFile>>,
-    pub members: ClusterZone,
+    pub cluster_zone: ClusterZone,
     /// The upstream server for names that this node does not serve. If `None`, queries for such names are refused.
     pub upstream: Option<UpstreamResolver>,
-    pub machine: SystemResolver,
+    pub system_resolver: SystemResolver,
     /// Whether clients on other machines may also have arbitrary names resolved upstream.
     pub open_recursion: bool,
     /// The number of responses so far, used to vary the order of records.
-    pub answered: AtomicU64,
+    pub response_count: AtomicU64,
     pub faults: DnsFaults,
     /// The query quota usage of each remote machine.
     pub usage: Mutex<QuotaUsage>,
@@ -52,7 +52,7 @@ pub struct Resolver {
     pub calls: Arc<CallRecorder>,
     pub clock: Arc<dyn Clock>,
     /// Throttles the warning about names that cannot be resolved externally.
-    pub complained: Mutex<LogThrottle>,
+    pub warning_throttle: Mutex<LogThrottle>,
     pub logger: Logger,
 }
 
@@ -65,9 +65,9 @@ enum LocalNameLookup {
     Refused,
     /// This node has not learned all of the cluster's names yet, so it cannot tell whether the name exists. Another
     /// node may know the name.
-    Unsure,
+    NotKnownYet,
     /// The name can only be resolved by another server.
-    Elsewhere,
+    NotAuthoritative,
 }
 
 impl Resolver {
@@ -88,20 +88,20 @@ impl Resolver {
         }
         let name = query.queries.first().map(|question| question.name.clone()).unwrap_or_default();
         let call = self.calls.open(CallLabels { method: self.method(&name), trace: None });
-        let mut answer = self.build_response(&query, client).await;
+        let mut response = self.build_response(&query, client).await;
         match self.faults.draw(&name) {
             Some(DnsFaultKind::Delay(time)) => tokio::time::sleep(time).await,
             Some(DnsFaultKind::Drop) => return None,
             Some(DnsFaultKind::Truncate) if transport == Transport::Udp => {
-                answer = answer.truncate()
+                response = response.truncate()
             }
             Some(DnsFaultKind::Fail) => {
-                answer.take_all_sections().for_each(drop);
-                answer.metadata.response_code = ResponseCode::ServFail;
+                response.take_all_sections().for_each(drop);
+                response.metadata.response_code = ResponseCode::ServFail;
             }
             Some(DnsFaultKind::Truncate) | None => {}
         }
-        let outcome = match answer.metadata.response_code {
+        let outcome = match response.metadata.response_code {
             ResponseCode::NoError | ResponseCode::NXDomain => Outcome::Ok,
             ResponseCode::Refused => Outcome::Refused,
             ResponseCode::ServFail => Outcome::Failed,
@@ -111,7 +111,7 @@ impl Resolver {
             Transport::Udp => query.max_payload().min(UDP_BYTES_MAX).into(),
             Transport::Tcp => u16::MAX.into(),
         };
-        let packet = encode_or_truncate(answer, bytes_max);
+        let packet = encode_or_truncate(response, bytes_max);
         call.finish(outcome, || "see the response code".into());
         packet
     }
@@ -136,31 +136,31 @@ impl Resolver {
     }
 
     async fn build_response(&self, query: &Message, client: SocketAddr) -> Message {
-        let asked = &query.metadata;
-        let mut answer = Message::response(asked.id, asked.op_code);
-        answer.queries.clone_from(&query.queries);
-        answer.metadata.recursion_desired = asked.recursion_desired;
-        answer.metadata.recursion_available = self.upstream_for(client.ip()).is_some();
+        let query_header = &query.metadata;
+        let mut reply = Message::response(query_header.id, query_header.op_code);
+        reply.queries.clone_from(&query.queries);
+        reply.metadata.recursion_desired = query_header.recursion_desired;
+        reply.metadata.recursion_available = self.upstream_for(client.ip()).is_some();
         if query.edns.is_some() {
             let mut edns = Edns::new();
             edns.set_max_payload(UDP_BYTES_MAX);
-            answer.set_edns(edns);
+            reply.set_edns(edns);
         }
-        answer.metadata.response_code = match &query.queries[..] {
-            _ if asked.op_code != OpCode::Query => ResponseCode::NotImp,
+        reply.metadata.response_code = match &query.queries[..] {
+            _ if query_header.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if query.version() > 0 => ResponseCode::BADVERS,
             [question] if question.query_class != DNSClass::IN => ResponseCode::Refused,
             [question] => {
-                let code = self.resolve(question, client, &mut answer).await;
-                without_alias_of_node(&mut answer, question.query_type, code)
+                let code = self.resolve(question, client, &mut reply).await;
+                without_alias_of_node(&mut reply, question.query_type, code)
             }
             _ => ResponseCode::FormErr,
         };
         // Rotate the records by a random amount. With round-robin, a client that always queries both A and AAAA would
         // see only every second rotation of each.
-        let turn = Chance::new(self.answered.fetch_add(1, Ordering::Relaxed)).next_u64();
-        rotate(&mut answer.answers, turn);
-        answer
+        let rotation = Chance::new(self.response_count.fetch_add(1, Ordering::Relaxed)).next_u64();
+        rotate(&mut reply.answers, rotation);
+        reply
     }
 
     /// Adds the records of a name to the response, following aliases.
@@ -168,7 +168,7 @@ impl Resolver {
         &self,
         question: &Query,
         client: SocketAddr,
-        answer: &mut Message,
+        response: &mut Message,
     ) -> ResponseCode {
         let mut name = question.name.clone();
         let kind = question.query_type;
@@ -176,17 +176,17 @@ impl Resolver {
             let records = match self.look_up_locally(&name, client) {
                 LocalNameLookup::Records(records) => records,
                 LocalNameLookup::Absent => {
-                    answer.metadata.authoritative = true;
-                    answer.add_authority(self.negative_soa(&name));
+                    response.metadata.authoritative = true;
+                    response.add_authority(self.negative_soa(&name));
                     return ResponseCode::NXDomain;
                 }
                 LocalNameLookup::Refused => return ResponseCode::Refused,
-                LocalNameLookup::Unsure => return ResponseCode::ServFail,
-                LocalNameLookup::Elsewhere => {
-                    return self.forward(&name, kind, client, answer).await;
+                LocalNameLookup::NotKnownYet => return ResponseCode::ServFail,
+                LocalNameLookup::NotAuthoritative => {
+                    return self.forward(&name, kind, client, response).await;
                 }
             };
-            answer.metadata.authoritative = true;
+            response.metadata.authoritative = true;
             let alias = records.iter().find_map(|record| match &record.data {
                 RData::CNAME(target) if kind != RecordType::CNAME => Some(target.0.clone()),
                 _ => None,
@@ -194,13 +194,13 @@ impl Resolver {
             let is_wanted = |record: &Record| {
                 [kind, RecordType::CNAME].contains(&record.record_type()) || kind == RecordType::ANY
             };
-            let aliases = answer.answers.len();
-            answer.answers.extend(records.into_iter().filter(is_wanted));
+            let aliases = response.answers.len();
+            response.answers.extend(records.into_iter().filter(is_wanted));
             let Some(target) = alias else {
-                if answer.answers.len() == aliases {
-                    answer.add_authority(self.negative_soa(&name));
+                if response.answers.len() == aliases {
+                    response.add_authority(self.negative_soa(&name));
                 }
-                self.add_addresses(client, answer);
+                self.add_addresses(client, response);
                 return ResponseCode::NoError;
             };
             name = target;
@@ -212,23 +212,25 @@ impl Resolver {
         let file = self.records.load();
         if let Some(records) = file.lookup(name) {
             // Wildcard records carry the wildcard's name, so replace it with the queried name.
-            let named = |one: &Record| Record::from_rdata(name.clone(), one.ttl, one.data.clone());
+            let named = |candidate: &Record| {
+                Record::from_rdata(name.clone(), candidate.ttl, candidate.data.clone())
+            };
             return LocalNameLookup::Records(records.iter().map(named).collect());
         }
-        let Some(asked) = ZoneName::of(name) else {
+        let Some(zone_name) = ZoneName::of(name) else {
             return if file.zone_above(name).is_some() {
                 LocalNameLookup::Absent
             } else {
-                LocalNameLookup::Elsewhere
+                LocalNameLookup::NotAuthoritative
             };
         };
-        if !self.may_look_up(client, &asked) {
+        if !self.may_look_up(client, &zone_name) {
             return LocalNameLookup::Refused;
         }
-        match self.members.records(name, &asked) {
+        match self.cluster_zone.records(name, &zone_name) {
             Some(records) => LocalNameLookup::Records(records),
-            None if !self.members.is_complete(&asked) => LocalNameLookup::Unsure,
-            None if file.is_branch(name) || self.members.is_branch(&asked) => {
+            None if !self.cluster_zone.is_complete(&zone_name) => LocalNameLookup::NotKnownYet,
+            None if file.is_branch(name) || self.cluster_zone.is_branch(&zone_name) => {
                 LocalNameLookup::Records(Vec::new())
             }
             None => LocalNameLookup::Absent,
@@ -252,17 +254,17 @@ impl Resolver {
     /// Returns whether the client may look up this name in the cluster's zone. DNS cannot authenticate clients, so all
     /// such lookups are denied while access control is on. Denials are neither counted in metrics nor audited, because
     /// anyone can forge a query's source address.
-    fn may_look_up(&self, client: SocketAddr, asked: &ZoneName) -> bool {
+    fn may_look_up(&self, client: SocketAddr, zone_name: &ZoneName) -> bool {
         let nobody = Caller::nobody();
         let call = (&PROTOCOL, "DNS");
-        let auth = self.authenticator.ask(Credentials::default(), &nobody, client, call);
-        let object = if let ZoneName::Topic(topic) = asked { topic } else { ANYONE };
+        let auth = self.authenticator.authenticate(Credentials::default(), &nobody, client, call);
+        let object = if let ZoneName::Topic(topic) = zone_name { topic } else { ANYONE };
         auth.is_ok_and(|auth| auth.may(Action::Describe, object))
     }
 
     /// Adds the addresses of the response's SRV targets, which the client would query next.
-    fn add_addresses(&self, client: SocketAddr, answer: &mut Message) {
-        let services = answer.answers.iter().filter_map(|record| match &record.data {
+    fn add_addresses(&self, client: SocketAddr, response: &mut Message) {
+        let services = response.answers.iter().filter_map(|record| match &record.data {
             RData::SRV(service) => Some(&service.target),
             _ => None,
         });
@@ -271,7 +273,7 @@ impl Resolver {
             _ => None,
         });
         let is_address = |record: &Record| record.data.ip_addr().is_some();
-        answer.additionals = found.flatten().filter(is_address).collect();
+        response.additionals = found.flatten().filter(is_address).collect();
     }
 
     fn upstream_for(&self, client: IpAddr) -> Option<&UpstreamResolver> {
@@ -288,19 +290,19 @@ impl Resolver {
         name: &Name,
         kind: RecordType,
         client: SocketAddr,
-        answer: &mut Message,
+        response: &mut Message,
     ) -> ResponseCode {
-        let has_alias = !answer.answers.is_empty();
-        let is_of_node = answer.answers.last().is_some_and(|alias| is_node(&alias.name));
-        let is_wanted = answer.metadata.recursion_desired || is_of_node;
+        let has_alias = !response.answers.is_empty();
+        let is_of_node = response.answers.last().is_some_and(|alias| is_node(&alias.name));
+        let is_wanted = response.metadata.recursion_desired || is_of_node;
         let upstream =
             if has_alias { self.upstream.as_ref() } else { self.upstream_for(client.ip()) };
         // Look up a node's host name with the system resolver, because that is how the nodes find each other.
-        let asks_machine = is_of_node || has_alias && is_wanted && upstream.is_none();
-        if asks_machine && kind.is_ip_addr() {
+        let uses_system_resolver = is_of_node || has_alias && is_wanted && upstream.is_none();
+        if uses_system_resolver && kind.is_ip_addr() {
             // Many machines resolve their own name to a loopback address, which is useless to remote clients.
             let is_for_others = is_of_node && !client.ip().to_canonical().is_loopback();
-            match self.query_system_resolver(name, kind, is_for_others, answer).await {
+            match self.query_system_resolver(name, kind, is_for_others, response).await {
                 Ok(()) => return ResponseCode::NoError,
                 Err(_) if upstream.is_some() => {}
                 Err(error) if self.may_log_failure() => {
@@ -319,8 +321,8 @@ impl Resolver {
         };
         match upstream.resolve(name, kind).await {
             Ok(found) => {
-                answer.answers.extend(found.answers);
-                answer.authorities = found.authorities;
+                response.answers.extend(found.answers);
+                response.authorities = found.authorities;
                 found.metadata.response_code
             }
             Err(error) => {
@@ -339,9 +341,9 @@ impl Resolver {
         name: &Name,
         kind: RecordType,
         is_for_others: bool,
-        answer: &mut Message,
+        response: &mut Message,
     ) -> Result<(), String> {
-        let mut addresses = self.machine.addresses(name).await?;
+        let mut addresses = self.system_resolver.addresses(name).await?;
         addresses.retain(|address| !(is_for_others && address.is_loopback()));
         if addresses.is_empty() {
             return Err("it has only loopback addresses".into());
@@ -350,17 +352,17 @@ impl Resolver {
             |address: IpAddr| Record::from_rdata(name.clone(), members::TTL, address.into());
         let records = addresses.into_iter().map(record);
         let wanted: Vec<Record> =
-            records.filter(|one: &Record| one.record_type() == kind).collect();
+            records.filter(|candidate: &Record| candidate.record_type() == kind).collect();
         if wanted.is_empty() {
-            answer.add_authority(soa(name.clone(), members::TTL));
+            response.add_authority(soa(name.clone(), members::TTL));
         }
-        answer.answers.extend(wanted);
+        response.answers.extend(wanted);
         Ok(())
     }
 
     fn may_log_failure(&self) -> bool {
-        let mut complained = self.complained.lock();
-        complained.take(self.clock.monotonic(), COMPLAIN_EVERY)
+        let mut throttle = self.warning_throttle.lock();
+        throttle.take(self.clock.monotonic(), WARNING_INTERVAL)
     }
 }
 
@@ -374,38 +376,42 @@ fn is_node(name: &Name) -> bool {
 /// This is needed because SRV records point to node names, and an SRV target must not be an alias (RFC 2782). Other
 /// resolvers may also not know the host.
 fn without_alias_of_node(
-    answer: &mut Message,
+    response: &mut Message,
     kind: RecordType,
     code: ResponseCode,
 ) -> ResponseCode {
     let is_alias = |record: &Record| record.record_type() == RecordType::CNAME;
-    let Some(at) = answer.answers.iter().position(|one| is_alias(one) && is_node(&one.name)) else {
+    let Some(at) = response
+        .answers
+        .iter()
+        .position(|candidate| is_alias(candidate) && is_node(&candidate.name))
+    else {
         return code;
     };
     let is_found = code == ResponseCode::NoError
-        && !(answer.authorities.is_empty() && answer.answers.iter().all(is_alias));
+        && !(response.authorities.is_empty() && response.answers.iter().all(is_alias));
     if [RecordType::CNAME, RecordType::ANY].contains(&kind) || kind.is_ip_addr() && !is_found {
         return code;
     }
-    let of_host = answer.answers.split_off(at);
+    let of_host = response.answers.split_off(at);
     let node = &of_host[0].name;
     let addresses = of_host.iter().filter_map(|record| record.data.ip_addr());
     let record = |address: IpAddr| Record::from_rdata(node.clone(), members::TTL, address.into());
-    answer.answers.extend(addresses.map(record));
-    answer.authorities.clear();
-    if answer.answers.len() == at {
-        answer.add_authority(soa(node.trim_to(1), members::TTL));
+    response.answers.extend(addresses.map(record));
+    response.authorities.clear();
+    if response.answers.len() == at {
+        response.add_authority(soa(node.trim_to(1), members::TTL));
     }
     ResponseCode::NoError
 }
 
 /// Spreads the load by rotating each set of address or SRV records, because most clients use the first record.
-fn rotate(records: &mut [Record], turn: u64) {
+fn rotate(records: &mut [Record], rotation: u64) {
     let is_same_set =
         |a: &Record, b: &Record| a.record_type() == b.record_type() && a.name == b.name;
     for set in records.chunk_by_mut(is_same_set) {
         if matches!(set[0].data, RData::A(_) | RData::AAAA(_) | RData::SRV(_)) {
-            set.rotate_left((turn % set.len() as u64) as usize);
+            set.rotate_left((rotation % set.len() as u64) as usize);
         }
     }
 }
@@ -416,20 +422,20 @@ fn format_error_response(packet: &[u8]) -> Option<Vec<u8>> {
     if header.message_type != MessageType::Query {
         return None;
     }
-    let answer = Message::error_msg(header.id, header.op_code, ResponseCode::FormErr);
-    answer.to_vec().ok()
+    let response = Message::error_msg(header.id, header.op_code, ResponseCode::FormErr);
+    response.to_vec().ok()
 }
 
 /// Encodes a response. If it is too large, a truncated response is returned instead, and the client retries over TCP.
-fn encode_or_truncate(mut answer: Message, bytes_max: usize) -> Option<Vec<u8>> {
-    let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
+fn encode_or_truncate(mut response: Message, bytes_max: usize) -> Option<Vec<u8>> {
+    let packet = response.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
     if packet.is_some() {
         return packet;
     }
     // The additional records are optional, so drop them first.
-    answer.additionals.clear();
-    let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
-    packet.or_else(|| answer.truncate().to_vec().ok())
+    response.additionals.clear();
+    let packet = response.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
+    packet.or_else(|| response.truncate().to_vec().ok())
 }
 
 #[cfg(test)]
@@ -438,12 +444,12 @@ mod tests {
     use std::net::Ipv4Addr;
 
     fn answer(addresses: u32) -> Message {
-        let mut answer = Message::response(7, OpCode::Query);
+        let mut reply = Message::response(7, OpCode::Query);
         for at in 0..addresses {
             let data = RData::A(Ipv4Addr::from_bits(at).into());
-            answer.add_answer(Record::from_rdata(Name::root(), 5, data));
+            reply.add_answer(Record::from_rdata(Name::root(), 5, data));
         }
-        answer
+        reply
     }
 
     #[test]

@@ -87,8 +87,8 @@ impl DnsFaults {
         let faults = self.0.0.load();
         let mut concerned = faults.iter().filter(|fault| fault.name.zone_of(name)).peekable();
         concerned.peek()?;
-        let mut chance = self.0.1.lock();
-        concerned.find(|fault| chance.fraction() < fault.share).map(|fault| fault.kind)
+        let mut rng = self.0.1.lock();
+        concerned.find(|fault| rng.fraction() < fault.share).map(|fault| fault.kind)
     }
 }
 

@@ -48,15 +48,15 @@ impl SystemResolver {
     /// would delay shutdown.
     async fn look_up(&self, host: String) -> Result<Vec<IpAddr>, String> {
         let permit = Arc::clone(&self.lookups).acquire_owned().await.map_err(|e| e.to_string())?;
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let lookup = move || {
             // Sending fails if the DNS query has already timed out, which is harmless.
-            let _ = answer.send((host.as_str(), 0).to_socket_addrs());
+            let _ = sender.send((host.as_str(), 0).to_socket_addrs());
             drop(permit);
         };
         let thread = std::thread::Builder::new().name("dns-lookup".into());
         thread.spawn(lookup).map_err(|error| error.to_string())?;
-        let found = answered.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
+        let found = receiver.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
         let mut addresses: Vec<_> = found.map(|address| address.ip()).collect();
         addresses.sort_unstable();
         addresses.dedup();

@@ -4,7 +4,7 @@
 use crate::kafka::KAFKA_LABEL;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
-use duramen_api::topics::{NodeAt, Topics};
+use duramen_api::topics::{NodeEndpoint, Topics};
 use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record};
 use std::collections::BTreeSet;
@@ -71,8 +71,8 @@ pub struct ClusterZone {
 
 impl ClusterZone {
     /// Returns the records of a name, or `None` if there is no such node or topic.
-    pub fn records(&self, name: &Name, asked: &ZoneName) -> Option<Vec<Record>> {
-        let data: Vec<RData> = match asked {
+    pub fn records(&self, name: &Name, zone_name: &ZoneName) -> Option<Vec<Record>> {
+        let data: Vec<RData> = match zone_name {
             ZoneName::Apex => return Some(vec![soa(name.clone(), TTL)]),
             ZoneName::Branch => return Some(Vec::new()),
             ZoneName::Unknown => return None,
@@ -98,19 +98,19 @@ impl ClusterZone {
                     .collect()
             }
         };
-        let is_list = matches!(asked, ZoneName::Topic(_) | ZoneName::Brokers);
+        let is_list = matches!(zone_name, ZoneName::Topic(_) | ZoneName::Brokers);
         let records = data.into_iter().map(|data| Record::from_rdata(name.clone(), TTL, data));
         (is_list || records.len() > 0).then(|| records.collect())
     }
 
-    /// Returns whether `asked` has subdomains in the cluster's zone. For example, a topic called `orders.v2` gives
+    /// Returns whether `zone_name` has subdomains in the cluster's zone. For example, a topic called `orders.v2` gives
     /// `v2.topic.duramen.` a subdomain.
-    pub fn is_branch(&self, asked: &ZoneName) -> bool {
+    pub fn is_branch(&self, zone_name: &ZoneName) -> bool {
         let is_below = |name: &str, branch: &str| {
             let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
             ends.any(|end| end.eq_ignore_ascii_case(branch))
         };
-        match asked {
+        match zone_name {
             ZoneName::Node(branch) | ZoneName::Broker(branch) => {
                 self.nodes().any(|node| is_below(&node.name, branch))
             }
@@ -121,25 +121,25 @@ impl ClusterZone {
         }
     }
 
-    /// Returns whether this node knows enough to report that `asked` does not exist. A node that has just started may
+    /// Returns whether this node knows enough to report that `zone_name` does not exist. A node that has just started may
     /// not have loaded all nodes, topics and services yet.
-    pub fn is_complete(&self, asked: &ZoneName) -> bool {
-        let is_known = match (asked, &self.directory) {
+    pub fn is_complete(&self, zone_name: &ZoneName) -> bool {
+        let is_known = match (zone_name, &self.directory) {
             (ZoneName::Service(name), Some(directory)) => directory.find(name).is_some(),
             _ => true,
         };
         is_known && self.control.is_current() && self.control.catalogue().is_founded()
     }
 
-    fn nodes(&self) -> impl Iterator<Item = NodeAt> {
+    fn nodes(&self) -> impl Iterator<Item = NodeEndpoint> {
         self.topics.nodes().into_iter().filter(|node| node.is_there)
     }
 
-    fn nodes_named(&self, name: &str) -> impl Iterator<Item = NodeAt> {
+    fn nodes_named(&self, name: &str) -> impl Iterator<Item = NodeEndpoint> {
         self.nodes().filter(move |node| node.name.eq_ignore_ascii_case(name))
     }
 
-    fn kafka_addr(&self, node: &NodeAt) -> Option<String> {
+    fn kafka_addr(&self, node: &NodeEndpoint) -> Option<String> {
         self.control.catalogue().nodes.get(&node.id)?.labels.get(KAFKA_LABEL).cloned()
     }
 
@@ -202,7 +202,7 @@ fn address_in(label: &str) -> Option<IpAddr> {
 }
 
 /// Returns the SRV record for a node's port, with the target `NAME.KIND.duramen.`
-fn node_srv_record(node: &NodeAt, kind: &str, address: &str) -> Option<RData> {
+fn node_srv_record(node: &NodeEndpoint, kind: &str, address: &str) -> Option<RData> {
     let (_, port) = split(address)?;
     let labels = node.name.split('.').chain([kind, ZONE]);
     let target = Name::from_labels(labels.map(str::as_bytes)).ok()?;

@@ -10,8 +10,8 @@ use super::upstream::{UpstreamResolver, read_packet, write_packet};
 use crate::backend::Backend;
 use crate::calls::CallRecorder;
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::Drain;
-use crate::net::listener::Admitted;
+use crate::net::drain::DrainWatch;
+use crate::net::listener::AcceptedConnection;
 use crate::net::quota::{QuotaLimits, QuotaUsage};
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlApi;
@@ -81,7 +81,7 @@ impl DnsFrontend {
         self,
         tcp: std::net::TcpListener,
         udp: std::net::UdpSocket,
-        drain: Drain,
+        drain: DrainWatch,
     ) -> LocalBoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
@@ -92,7 +92,7 @@ impl DnsFrontend {
         self,
         tcp: std::net::TcpListener,
         udp: std::net::UdpSocket,
-        drain: Drain,
+        drain: DrainWatch,
     ) -> io::Result<()> {
         udp.set_nonblocking(true)?;
         let udp = Arc::new(UdpSocket::from_std(udp)?);
@@ -133,17 +133,17 @@ impl DnsFrontend {
         let requests = Some(self.limits.queries_per_second);
         Resolver {
             records: self.records,
-            members: ClusterZone { topics, control: self.control, directory: self.directory },
+            cluster_zone: ClusterZone { topics, control: self.control, directory: self.directory },
             upstream: self.upstream.map(|addr| UpstreamResolver::new(addr, Arc::clone(&clock))),
-            machine: SystemResolver::default(),
+            system_resolver: SystemResolver::default(),
             open_recursion: self.open_recursion,
-            answered: AtomicU64::new(0),
+            response_count: AtomicU64::new(0),
             faults: self.faults,
             usage: Mutex::new(QuotaUsage::new(QuotaLimits { requests, bytes: None })),
             authenticator,
             calls: Arc::new(CallRecorder::new(instruments, &PROTOCOL)),
             clock,
-            complained: Mutex::default(),
+            warning_throttle: Mutex::default(),
             logger,
         }
     }
@@ -152,7 +152,7 @@ impl DnsFrontend {
 /// Serves the queries on a TCP connection, one at a time.
 async fn serve_tcp_connection(
     resolver: &Resolver,
-    Admitted { stream, peer, drain, slot, .. }: Admitted,
+    AcceptedConnection { stream, peer, drain, slot, .. }: AcceptedConnection,
     metrics: Arc<ProtocolMetrics>,
     idle_max: Duration,
 ) -> io::Result<()> {
@@ -164,8 +164,8 @@ async fn serve_tcp_connection(
             () = &mut drained => return Ok(()),
         };
         let _call = slot.call().authorized();
-        if let Some(answer) = resolver.handle_packet(&packet, peer, Transport::Tcp).await {
-            tokio::time::timeout(idle_max, write_packet(&mut stream, &answer)).await??;
+        if let Some(response) = resolver.handle_packet(&packet, peer, Transport::Tcp).await {
+            tokio::time::timeout(idle_max, write_packet(&mut stream, &response)).await??;
         }
     }
 }
@@ -199,22 +199,22 @@ impl UdpQueryServer {
             self.metrics.received.add(len as u64);
             let resolver = Arc::clone(&self.resolver);
             let packet = buffer[..len].to_vec();
-            let answer =
+            let response =
                 async move { resolver.handle_packet(&packet, client, Transport::Udp).await };
-            let mut answer = Box::pin(answer);
+            let mut response = Box::pin(response);
             let socket = Arc::clone(&self.socket);
             let metrics = Arc::clone(&self.metrics);
-            let send = async move |answer: Option<Vec<u8>>| {
-                let Some(answer) = answer else { return };
+            let send = async move |response: Option<Vec<u8>>| {
+                let Some(response) = response else { return };
                 // If the send fails, the client will retry.
-                if let Ok(len) = socket.send_to(&answer, client).await {
+                if let Ok(len) = socket.send_to(&response, client).await {
                     metrics.sent.add(len as u64);
                 }
             };
-            match futures_util::poll!(answer.as_mut()) {
-                Poll::Ready(answer) => send(answer).await,
+            match futures_util::poll!(response.as_mut()) {
+                Poll::Ready(response) => send(response).await,
                 Poll::Pending if waiting.len() < waiting_max => {
-                    waiting.spawn(async move { send(answer.await).await });
+                    waiting.spawn(async move { send(response.await).await });
                 }
                 Poll::Pending => {}
             }

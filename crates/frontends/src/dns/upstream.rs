@@ -22,7 +22,7 @@ const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 /// The number of attempts for each query, since packets can be lost.
 const TRIES: u32 = 2;
 /// The timeout of each attempt. All attempts together stay below the five seconds after which DNS clients retry.
-const TRY_MAX: Duration = Duration::from_millis(1500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The largest packet size, in bytes, that avoids fragmentation on any path.
 pub const UDP_BYTES_MAX: u16 = 1232;
 
@@ -38,7 +38,7 @@ pub struct UpstreamResolver {
 pub enum UpstreamQueryError {
     /// The server did not respond in time.
     #[error("the query timed out")]
-    Late,
+    TimedOut,
     /// The server cannot be reached.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -52,35 +52,35 @@ pub enum UpstreamQueryError {
 struct CachedDnsResponse {
     packet: Box<[u8]>,
     /// The monotonic time at which the response arrived.
-    at: Duration,
+    received_at: Duration,
     lifetime: Duration,
 }
 
 impl CachedDnsResponse {
     /// Creates a cache entry. A negative response may be cached for as long as the zone's SOA record allows.
-    fn new(answer: &Message, packet: &[u8], at: Duration) -> Self {
-        let of_answers = answer.answers.iter().map(|record| record.ttl);
-        let of_absence = answer.authorities.iter().filter_map(|record| match &record.data {
+    fn new(response: &Message, packet: &[u8], at: Duration) -> Self {
+        let answer_ttls = response.answers.iter().map(|record| record.ttl);
+        let of_absence = response.authorities.iter().filter_map(|record| match &record.data {
             RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
             _ => None,
         });
-        let least = of_answers.chain(of_absence).min().unwrap_or(0);
+        let least = answer_ttls.chain(of_absence).min().unwrap_or(0);
         let lifetime = Duration::from_secs(least.into()).min(LIFETIME_MAX);
-        Self { packet: packet.into(), at, lifetime }
+        Self { packet: packet.into(), received_at: at, lifetime }
     }
 
     fn is_expired(&self, now: Duration) -> bool {
-        now >= self.at + self.lifetime
+        now >= self.received_at + self.lifetime
     }
 
     /// Decodes the response, with its TTLs reduced by the time it has spent in the cache.
     fn decode_with_remaining_ttl(&self, now: Duration) -> Result<Message, ProtoError> {
-        let age = u32::try_from(now.saturating_sub(self.at).as_secs()).unwrap_or(u32::MAX);
-        let mut answer = Message::from_vec(&self.packet)?;
-        for record in answer.answers.iter_mut().chain(&mut answer.authorities) {
+        let age = u32::try_from(now.saturating_sub(self.received_at).as_secs()).unwrap_or(u32::MAX);
+        let mut response = Message::from_vec(&self.packet)?;
+        for record in response.answers.iter_mut().chain(&mut response.authorities) {
             record.decrement_ttl(age);
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -99,13 +99,13 @@ impl UpstreamResolver {
     ) -> Result<Message, Arc<UpstreamQueryError>> {
         // Put the record type's number into the cache key, because the DNS library formats all unknown types alike.
         let key = format!("{} {}", u16::from(kind), name.to_ascii().to_ascii_lowercase());
-        let kept = self.cache.get(&key).await;
-        if kept.is_some_and(|kept| kept.is_expired(self.clock.monotonic())) {
+        let cached = self.cache.get(&key).await;
+        if cached.is_some_and(|cached| cached.is_expired(self.clock.monotonic())) {
             self.cache.delete(&key).await;
         }
         let fetch = async { self.fetch(Query::query(name.clone(), kind)).await.map(Some) };
         let found = self.cache.get_or_fetch(&key, fetch).await?;
-        let found = found.ok_or(UpstreamQueryError::Late)?;
+        let found = found.ok_or(UpstreamQueryError::TimedOut)?;
         Ok(found
             .decode_with_remaining_ttl(self.clock.monotonic())
             .map_err(UpstreamQueryError::from)?)
@@ -118,9 +118,9 @@ impl UpstreamResolver {
         edns.set_max_payload(UDP_BYTES_MAX);
         query.add_query(question).set_edns(edns);
         let packet = query.to_vec()?;
-        let mut failed = UpstreamQueryError::Late;
+        let mut failed = UpstreamQueryError::TimedOut;
         for _ in 0..TRIES {
-            match tokio::time::timeout(TRY_MAX, self.exchange(&query, &packet)).await {
+            match tokio::time::timeout(ATTEMPT_TIMEOUT, self.exchange(&query, &packet)).await {
                 Ok(Ok(found)) => return Ok(Arc::new(found)),
                 Ok(Err(error)) => failed = error.into(),
                 Err(_) => {}
@@ -134,7 +134,7 @@ impl UpstreamResolver {
     async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<CachedDnsResponse> {
         let found = |packet: &[u8]| {
             decode_response_to(query, packet)
-                .map(|answer| CachedDnsResponse::new(&answer, packet, self.clock.monotonic()))
+                .map(|response| CachedDnsResponse::new(&response, packet, self.clock.monotonic()))
         };
         let any: SocketAddr = match self.addr {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -171,9 +171,9 @@ fn is_truncated_response_to(query: &Message, packet: &[u8]) -> bool {
 
 /// Decodes a packet, provided that it is the response to `query`.
 fn decode_response_to(query: &Message, packet: &[u8]) -> Option<Message> {
-    let answer = Message::from_vec(packet).ok()?;
-    let is_it = answer.metadata.id == query.metadata.id && answer.queries == query.queries;
-    is_it.then_some(answer)
+    let response = Message::from_vec(packet).ok()?;
+    let is_it = response.metadata.id == query.metadata.id && response.queries == query.queries;
+    is_it.then_some(response)
 }
 
 /// Reads a length-prefixed packet from a TCP connection.
@@ -200,17 +200,17 @@ mod tests {
     use hickory_proto::rr::Record;
     use hickory_proto::rr::rdata::SOA;
 
-    fn found(answers: &[u32], absence: Option<(u32, u32)>) -> CachedDnsResponse {
+    fn found(responses: &[u32], absence: Option<(u32, u32)>) -> CachedDnsResponse {
         let record = |ttl, data| Record::from_rdata(Name::root(), ttl, data);
-        let mut answer = Message::new(1, MessageType::Response, OpCode::Query);
-        for ttl in answers {
-            answer.add_answer(record(*ttl, RData::A(Ipv4Addr::LOCALHOST.into())));
+        let mut response = Message::new(1, MessageType::Response, OpCode::Query);
+        for ttl in responses {
+            response.add_answer(record(*ttl, RData::A(Ipv4Addr::LOCALHOST.into())));
         }
         if let Some((ttl, minimum)) = absence {
             let soa = SOA::new(Name::root(), Name::root(), 1, 1, 1, 1, minimum);
-            answer.add_authority(record(ttl, RData::SOA(soa)));
+            response.add_authority(record(ttl, RData::SOA(soa)));
         }
-        CachedDnsResponse::new(&answer, &answer.to_vec().unwrap(), Duration::from_secs(1000))
+        CachedDnsResponse::new(&response, &response.to_vec().unwrap(), Duration::from_secs(1000))
     }
 
     #[test]

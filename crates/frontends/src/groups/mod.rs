@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Returns the permissions to pass to the coordinator with each of this client's requests.
 pub fn caller_permissions(auth: &AuthContext) -> CallerPermissions {
-    auth.is_judged().then(|| Arc::new(auth.clone()) as Arc<dyn Permissions>)
+    auth.is_access_control_on().then(|| Arc::new(auth.clone()) as Arc<dyn Permissions>)
 }
 
 /// Filters a list of groups down to those that the client may describe.
@@ -26,13 +26,13 @@ pub fn visible(
     by: &CallerPermissions,
 ) -> Result<Vec<(ListedGroup, GroupType)>, GroupError> {
     let Some(by) = by else { return listed };
-    let mut shown = Vec::new();
+    let mut permitted = Vec::new();
     for group in listed? {
-        if by.sees_group(&group.0.group)? {
-            shown.push(group);
+        if by.may_list_group(&group.0.group)? {
+            permitted.push(group);
         }
     }
-    Ok(shown)
+    Ok(permitted)
 }
 
 /// Describes a group. Unless it is a classic group, also returns the details specific to its type.
@@ -41,7 +41,7 @@ pub async fn describe(
     group: &str,
     by: CallerPermissions,
 ) -> Result<(DescribedGroup, Option<ConsumerGroup>), GroupError> {
-    match groups.ask_consumer(group, ConsumerRequest::Describe, by).await {
+    match groups.send_consumer_request(group, ConsumerRequest::Describe, by).await {
         Ok(ConsumerResponse::Described(described)) => Ok(*described),
         Err(ConsumerError::Group(error)) => Err(error),
         _ => Err(GroupError::Loading),
@@ -60,7 +60,7 @@ impl Permissions for AuthContext {
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError> {
         let checked = match topic {
             Some(topic) => self.check(Action::Consume, topic.as_str()),
-            None => self.check(Action::Consume, &self.some_object(Action::Consume)),
+            None => self.check(Action::Consume, &self.any_permitted_object(Action::Consume)),
         };
         checked.map_err(group_error)
     }
@@ -76,7 +76,7 @@ impl Permissions for AuthContext {
         self.is_granted(Action::Consume, Named::Group, group)
     }
 
-    fn sees_group(&self, group: &str) -> Result<bool, GroupError> {
+    fn may_list_group(&self, group: &str) -> Result<bool, GroupError> {
         self.permits_named(Action::Describe, Named::Group, group).map_err(group_error)
     }
 }

@@ -4,9 +4,9 @@
 //! stream reads requests, passes them to the partition, and waits for the oldest response. Its queue is bounded: when
 //! it is full, reading stops, and HTTP/2 flow control holds the client back.
 
-use super::pauses::{LanePauses, TooManyPausedLanes};
+use super::pauses::{PausedPartitions, TooManyPausedPartitions};
 use crate::calls::{CallLabels, CallRecorder};
-use crate::net::drain::{Drain, DrainPoller};
+use crate::net::drain::{DrainPoller, DrainWatch};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
 use duramen_observe::Begun;
@@ -50,10 +50,10 @@ pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     fn propose(&mut self, request: Self::Request) -> Result<PendingAck, Refusal>;
 
     /// Converts a produce error into the error for the client.
-    fn refused(&self, error: ProduceError) -> Refusal;
+    fn to_rejection(&self, error: ProduceError) -> Refusal;
 
     /// Builds the response. An error terminates the stream.
-    fn answer(
+    fn build_response(
         &self,
         tag: Self::Tag,
         outcome: Result<Ack, Refusal>,
@@ -73,40 +73,40 @@ enum RequestStreamState {
 
 /// The stream of responses to a stream of produce requests.
 pub struct AckStream<D: ProduceStreamProtocol> {
-    dialect: D,
+    protocol: D,
     requests: Streaming<D::Request>,
     input: RequestStreamState,
     preparing: Option<(D::Request, PrepareFuture)>,
     outstanding: VecDeque<(D::Tag, u64, Begun, OutstandingAck)>,
     outstanding_max: usize,
-    pauses: LanePauses,
+    pauses: PausedPartitions,
     drain: DrainPoller,
     calls: Arc<CallRecorder>,
     /// The method and trace context under which each request is recorded.
-    head: CallLabels,
+    labels: CallLabels,
 }
 
 impl<D: ProduceStreamProtocol> AckStream<D> {
     /// Creates the response stream of a call, with at most `outstanding_max` requests in flight.
     pub fn new(
-        dialect: D,
+        protocol: D,
         call: Request<Streaming<D::Request>>,
         outstanding_max: usize,
-        drain: &Drain,
+        drain: &DrainWatch,
         calls: &Arc<CallRecorder>,
     ) -> Self {
-        let head = call.extensions().get().copied().unwrap_or_default();
+        let labels = call.extensions().get().copied().unwrap_or_default();
         Self {
-            dialect,
+            protocol,
             requests: call.into_inner(),
             input: RequestStreamState::Open,
             preparing: None,
             outstanding: VecDeque::new(),
             outstanding_max: outstanding_max.max(1),
-            pauses: LanePauses::default(),
+            pauses: PausedPartitions::default(),
             drain: drain.clone().poller(),
             calls: Arc::clone(calls),
-            head,
+            labels,
         }
     }
 
@@ -145,9 +145,9 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
     /// A request does not wait if its partition is paused after an earlier rejection, because it will be rejected too.
     /// Otherwise every request in a pipelined series would wait in turn.
     fn prepare(&mut self, request: &D::Request) -> Option<PrepareFuture> {
-        let preparing = self.dialect.prepare(request)?;
+        let preparing = self.protocol.prepare(request)?;
         self.pauses
-            .rejection_for(self.dialect.lane(request), Instant::now())
+            .rejection_for(self.protocol.lane(request), Instant::now())
             .is_none()
             .then_some(preparing)
     }
@@ -159,9 +159,9 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         prepared: Result<(), Refusal>,
         cx: &mut Context<'_>,
     ) {
-        let tag = self.dialect.tag(&request);
-        let lane = self.dialect.lane(&request);
-        let begun = self.calls.begin(self.head);
+        let tag = self.protocol.tag(&request);
+        let lane = self.protocol.lane(&request);
+        let begun = self.calls.begin(self.labels);
         self.pause_if_newest_rejected(lane, cx);
         let waiting = match self.propose(prepared.map(|()| request), lane, &begun) {
             Ok(ack) => OutstandingAck::Ack(ack),
@@ -178,7 +178,7 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
             && let OutstandingAck::Ack(ack) = waiting
             && let Poll::Ready(outcome) = Pin::new(ack).poll(cx)
         {
-            let outcome = outcome.map_err(|error| self.dialect.refused(error));
+            let outcome = outcome.map_err(|error| self.protocol.to_rejection(error));
             let paused = match &outcome {
                 Ok(_) => Ok(()),
                 Err(refusal) => self.pauses.begin(lane, refusal, Instant::now()),
@@ -202,7 +202,7 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         }
         let proposed = {
             let _for_it = self.calls.enter(begun.call);
-            request.and_then(|request| self.dialect.propose(request))
+            request.and_then(|request| self.protocol.propose(request))
         };
         if let Err(refusal) = &proposed {
             let paused = self.pauses.begin(lane, refusal, Instant::now());
@@ -220,7 +220,7 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
 
     /// Ends the stream if a partition could not be paused because too many are paused already. Without the pause, the
     /// order of the partition's requests cannot be guaranteed.
-    fn end_if_pause_failed(&mut self, paused: Result<(), TooManyPausedLanes>) {
+    fn end_if_pause_failed(&mut self, paused: Result<(), TooManyPausedPartitions>) {
         if let Err(too_many) = paused {
             self.input = RequestStreamState::Ended(Some(Refusal::from(too_many).into()));
         }
@@ -248,7 +248,7 @@ impl<D: ProduceStreamProtocol> Stream for AckStream<D> {
         let outcome = match waiting {
             OutstandingAck::Ack(ack) => match Pin::new(ack).poll(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(outcome) => outcome.map_err(|error| this.dialect.refused(error)),
+                Poll::Ready(outcome) => outcome.map_err(|error| this.protocol.to_rejection(error)),
             },
             OutstandingAck::Done(outcome) => {
                 outcome.take().expect("an outcome is taken once, then leaves the queue")
@@ -267,11 +267,11 @@ impl<D: ProduceStreamProtocol> Stream for AckStream<D> {
                 this.end_if_pause_failed(paused);
             }
         }
-        let answer = this.dialect.answer(tag, outcome);
-        if answer.is_err() {
+        let response = this.protocol.build_response(tag, outcome);
+        if response.is_err() {
             this.input = RequestStreamState::Ended(None);
             this.cancel_outstanding();
         }
-        Poll::Ready(Some(answer))
+        Poll::Ready(Some(response))
     }
 }

@@ -3,7 +3,7 @@
 
 use super::RpcLimits;
 use crate::backend::Backend;
-use crate::net::drain::Drain;
+use crate::net::drain::DrainWatch;
 use http::{Request, Response};
 use std::convert::Infallible;
 use tonic::body::Body;
@@ -14,7 +14,12 @@ use tower::util::BoxCloneSyncService;
 /// Builds the administrative services of a port.
 pub trait AdminServices: Send + Sync {
     /// Returns this node's administrative services. Their long-lived streams end when `drain` signals shutdown.
-    fn services(&self, backend: &Backend, limits: &RpcLimits, drain: &Drain) -> Vec<BoxedService>;
+    fn services(
+        &self,
+        backend: &Backend,
+        limits: &RpcLimits,
+        drain: &DrainWatch,
+    ) -> Vec<BoxedService>;
 }
 
 /// A type-erased gRPC service. Its code, including tonic's, is compiled in the crate that boxes it.

@@ -1,7 +1,7 @@
 //! A client's read position in a partition, with support for waiting for new records.
 
-use crate::net::authenticator::StreamPass;
-use crate::net::drain::Drain;
+use crate::net::authenticator::CachedPermissions;
+use crate::net::drain::DrainWatch;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
@@ -19,10 +19,10 @@ pub struct PartitionReadCursor {
     pub next: Offset,
     /// The client's isolation level, initially [`Isolation::Committed`].
     pub isolation: Isolation,
-    pub drain: Drain,
+    pub drain: DrainWatch,
     topic: String,
     /// The client's permission, checked before each response.
-    pass: StreamPass,
+    permissions: CachedPermissions,
     quotas: Quotas,
     high_watermark: watch::Receiver<Offset>,
     reader: Option<Reader>,
@@ -43,14 +43,24 @@ impl PartitionReadCursor {
         topic: String,
         next: Offset,
         peer: Option<SocketAddr>,
-        pass: StreamPass,
+        permissions: CachedPermissions,
         quotas: Quotas,
-        drain: Drain,
+        drain: DrainWatch,
     ) -> Self {
         let reader = partition.reader(peer, next);
         let high_watermark = partition.watch();
         let isolation = Isolation::Committed;
-        Self { partition, next, isolation, drain, topic, pass, quotas, high_watermark, reader }
+        Self {
+            partition,
+            next,
+            isolation,
+            drain,
+            topic,
+            permissions,
+            quotas,
+            high_watermark,
+            reader,
+        }
     }
 
     /// Returns the offset up to which the client can currently read.
@@ -60,7 +70,7 @@ impl PartitionReadCursor {
 
     /// Checks that the client may read the topic.
     pub fn check(&mut self) -> Result<(), Denied> {
-        self.pass.check(Action::Consume, &self.topic)
+        self.permissions.check(Action::Consume, &self.topic)
     }
 
     /// Records what the client is waiting for, so that operators can see it.
@@ -79,25 +89,25 @@ impl PartitionReadCursor {
             None => Ok(()),
             Some(Gone::Deleted) => {
                 let message = format!("the topic {:?}{WAS_DELETED}", self.topic);
-                Err(Refusal::not_found(message).because(DetailedReason::TopicDeleted))
+                Err(Refusal::not_found(message).with_detailed_reason(DetailedReason::TopicDeleted))
             }
-            Some(Gone::Replaced) => Err(Refusal::gone()),
+            Some(Gone::Replaced) => Err(Refusal::partition_stopped()),
         }
     }
 
     /// Charges the bytes read to the client's quota.
     pub fn charge_quota(&self, bytes: impl FnOnce() -> usize) {
-        self.quotas.count_read(self.pass.client(), bytes);
+        self.quotas.count_read(self.permissions.client(), bytes);
     }
 
     /// Waits while the client is over its quota. An open stream is throttled rather than closed.
     pub async fn wait_for_quota(&self) -> Result<(), Refusal> {
-        if self.quotas.throttle(self.pass.client(), Flow::Read, 0, || 0).is_zero() {
+        if self.quotas.throttle(self.permissions.client(), Flow::Read, 0, || 0).is_zero() {
             return Ok(());
         }
         self.set_wait_reason(ReaderWait::Node);
         tokio::select! {
-            () = self.quotas.until_readable(self.pass.client()) => self.check_partition_exists(),
+            () = self.quotas.until_readable(self.permissions.client()) => self.check_partition_exists(),
             () = self.drain.clone().begun() => Err(Refusal::draining()),
         }
     }
@@ -115,12 +125,12 @@ impl PartitionReadCursor {
             || reader.is_some_and(|reader| reader.gone().is_some() || reader.is_left_behind());
         let partition = &self.partition;
         let isolation = self.isolation;
-        let is_there = |_| end_for(partition, isolation) > next || is_gone();
+        let is_reachable = |_| end_for(partition, isolation) > next || is_gone();
         tokio::select! {
-            moved = until_stable(partition, &mut self.high_watermark, is_there) => {
-                moved.map_err(|_| Refusal::gone())?;
+            moved = until_stable(partition, &mut self.high_watermark, is_reachable) => {
+                moved.map_err(|_| Refusal::partition_stopped())?;
             }
-            () = self.pass.news() => return Ok(false),
+            () = self.permissions.wait_for_change() => return Ok(false),
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
         }
         if self.end() <= next && self.reader.as_ref().is_some_and(Reader::is_left_behind) {

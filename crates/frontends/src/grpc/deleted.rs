@@ -3,7 +3,7 @@
 
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_model::Offset;
-use duramen_model::batch::{self, BatchError, Unpacked};
+use duramen_model::batch::{self, BatchError, DecompressedBatch};
 
 /// Returns the chunk without the records before `start`. A batch that spans `start` is rebuilt.
 pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> {
@@ -21,7 +21,7 @@ pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> 
         if header.base_offset < start {
             // Verify the old checksum first, because the rebuilt batch's new checksum would hide corruption.
             batch::verify_crc(&bytes).map_err(damaged)?;
-            let rest = Unpacked::new(&header, &bytes).and_then(|it| it.starting_at(start));
+            let rest = DecompressedBatch::new(&header, &bytes).and_then(|it| it.starting_at(start));
             let Some(rest) = rest.map_err(damaged)? else { continue };
             header = batch::BatchHeader::parse(&rest).map_err(damaged)?;
             bytes = rest;

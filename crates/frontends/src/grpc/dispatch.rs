@@ -8,10 +8,10 @@ use super::methods::{self, PROTOCOL};
 use super::reauthorize::ReauthorizeAtEnd;
 use super::relay::{self, CallRelay};
 use super::reply::{self, ReplyBody, rewrite_response};
-use crate::calls::{CallLabels, CallRecorder, OpenCall, basic_auth_header, credentials};
-use crate::net::authenticator::{Authenticator, Credentials, Needed, PasswordVerdict};
+use crate::calls::{CallLabels, CallRecorder, InFlightCallGuard, basic_auth_header, credentials};
+use crate::net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
 use crate::net::call_limit::{CallLimit, CallPermit, ConnectionCalls, TooManyCalls};
-use crate::net::connections::{ConnectionCall, ConnectionSlot};
+use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
 use crate::net::request_body::{BodyError, MessageSizeLimit, RequestBody, RequestBudget};
 use crate::net::unread::DrainOnDrop;
 use crate::peers::links::is_forwarded;
@@ -45,7 +45,7 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
 /// The client methods that nodes forward to each other.
-const PASSED_ON: [&str; 5] = [
+const FORWARDED_METHODS: [&str; 5] = [
     "/duramen.v1.Log/Produce",
     "/duramen.v1.Admin/RegisterService",
     "/duramen.v1.Admin/DeregisterService",
@@ -55,9 +55,9 @@ const PASSED_ON: [&str; 5] = [
 /// The path prefix of the work queue's methods, all of which nodes forward.
 const QUEUE: &str = "/duramen.v1.Queue/";
 /// The work queue methods in which a worker's call may stay open while it waits for messages.
-const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
+const WORKER_METHODS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
 /// The services whose messages may be as large as a batch.
-const WITH_RECORDS: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
+const RECORD_SERVICES: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
 /// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
@@ -71,25 +71,25 @@ type NamedServices =
 #[derive(Debug, Clone)]
 pub struct PortLimits {
     /// The memory budget shared by clients' incomplete requests.
-    pub of_clients: RequestBudget,
+    pub client_budget: RequestBudget,
     /// The memory budget for other nodes' incomplete requests. It is separate so that clients cannot exhaust it.
-    pub of_nodes: RequestBudget,
+    pub peer_budget: RequestBudget,
     /// How long a request may take to arrive.
-    pub time: Duration,
+    pub receive_timeout: Duration,
     /// The maximum size of a `duramen.v1.Log` message.
     pub bytes_max: MessageSizeLimit,
     /// The limit on open calls from clients.
     pub calls: CallLimit,
     /// The separate limit on open calls from other nodes.
-    pub calls_of_nodes: CallLimit,
+    pub peer_calls: CallLimit,
     /// A separate allowance of open calls for queue workers. Workers' calls beyond it count against `calls`.
-    pub calls_of_workers: CallLimit,
+    pub worker_calls: CallLimit,
 }
 
 impl PortLimits {
     /// Returns the call limits for a new connection.
-    fn of_connection(&self) -> [ConnectionCalls; 3] {
-        [&self.calls, &self.calls_of_nodes, &self.calls_of_workers].map(CallLimit::of_connection)
+    fn for_connection(&self) -> [ConnectionCalls; 3] {
+        [&self.calls, &self.peer_calls, &self.worker_calls].map(CallLimit::for_connection)
     }
 }
 
@@ -98,7 +98,7 @@ impl PortLimits {
 pub struct GrpcDispatcher {
     log_v1: log_v1::LogServer<LogV1Service>,
     duramen: duramen::LogServer<DuramenLogService>,
-    others: Arc<NamedServices>,
+    other_services: Arc<NamedServices>,
     calls: Arc<CallRecorder>,
     authenticator: Arc<Authenticator>,
     limits: PortLimits,
@@ -129,7 +129,7 @@ pub struct ConnectedClient {
     /// The log in which the client's invalid requests are recorded.
     pub invalid_requests: Arc<InvalidRequestLog>,
     /// Tracks the calls on the client's connection.
-    pub slot: ConnectionSlot,
+    pub slot: ConnectionUsageTracker,
 }
 
 impl ConnectedClient {
@@ -149,14 +149,14 @@ impl GrpcDispatcher {
         limits: PortLimits,
     ) -> Self {
         let others = Arc::default();
-        let call_limits = limits.of_connection();
+        let call_limits = limits.for_connection();
         let client = None;
         let reserved = None;
         let relay = None;
         Self {
             log_v1,
             duramen,
-            others,
+            other_services: others,
             calls,
             authenticator,
             limits,
@@ -183,7 +183,7 @@ impl GrpcDispatcher {
         Self {
             client: Some(client),
             reserved,
-            call_limits: self.limits.of_connection(),
+            call_limits: self.limits.for_connection(),
             ..self.clone()
         }
     }
@@ -194,7 +194,7 @@ impl GrpcDispatcher {
             log_v1::LogServer::<LogV1Service>::NAME,
             duramen::LogServer::<DuramenLogService>::NAME,
         ];
-        self.others.iter().map(|(name, _)| *name).chain(logs).collect()
+        self.other_services.iter().map(|(name, _)| *name).chain(logs).collect()
     }
 
     /// Adds a service that is not on the hot path. Does nothing if `service` is `None`.
@@ -206,7 +206,7 @@ impl GrpcDispatcher {
         S::Future: Send + 'static,
     {
         let service = service.map(|service| (S::NAME, BoxCloneSyncService::new(service)));
-        Arc::make_mut(&mut self.others).extend(service);
+        Arc::make_mut(&mut self.other_services).extend(service);
         self
     }
 
@@ -216,7 +216,7 @@ impl GrpcDispatcher {
         for BoxedService { name, service } in services {
             let service =
                 service.map_request(|call: GrpcHttpRequest| call.map(tonic::body::Body::new));
-            Arc::make_mut(&mut self.others).push((name, BoxCloneSyncService::new(service)));
+            Arc::make_mut(&mut self.other_services).push((name, BoxCloneSyncService::new(service)));
         }
         self
     }
@@ -229,13 +229,16 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
 
     fn call(&self, call: http::Request<Incoming>) -> Self::Future {
         let needed = methods::required_access(call.uri().path());
-        let header =
-            if needed == Needed::Nothing { None } else { basic_auth_header(call.headers()) };
+        let header = if needed == RequiredAccess::Nothing {
+            None
+        } else {
+            basic_auth_header(call.headers())
+        };
         let password = header.zip(self.client.as_ref().map(|client| client.peer));
         // While the node starts, client calls wait until it knows the access policy. Calls from other nodes must not
         // wait, because they deliver the catalogue that contains the policy.
-        let is_held =
-            !matches!(needed, Needed::Nothing | Needed::Node) && self.authenticator.holds_clients();
+        let is_held = !matches!(needed, RequiredAccess::Nothing | RequiredAccess::Node)
+            && self.authenticator.holds_clients();
         if password.is_none() && !is_held {
             return Either::Left(self.handle_call(call, needed, None));
         }
@@ -244,13 +247,13 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
             if is_held {
                 own.authenticator.until_released().await;
             }
-            let verdict = match password {
+            let password_result = match password {
                 Some((header, peer)) => {
                     Some(own.authenticator.check_basic(header.as_bytes(), peer).await)
                 }
                 None => None,
             };
-            own.handle_call(call, needed, verdict.as_ref()).await
+            own.handle_call(call, needed, password_result.as_ref()).await
         }))
     }
 }
@@ -259,8 +262,8 @@ impl GrpcDispatcher {
     fn handle_call(
         &self,
         call: http::Request<Incoming>,
-        needed: Needed,
-        password: Option<&PasswordVerdict>,
+        needed: RequiredAccess,
+        password: Option<&PasswordCheckResult>,
     ) -> GrpcResponseFuture {
         let mut call = self.limit_request(call, needed);
         if let Some(client) = &self.client {
@@ -273,7 +276,7 @@ impl GrpcDispatcher {
             client: self.client.clone(),
             open,
             permit: None,
-            used: None,
+            connection_call: None,
         };
         let uri = call.uri().clone();
         let service = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
@@ -300,8 +303,11 @@ impl GrpcDispatcher {
             return replying;
         }
         // A health check does not protect its connection from eviction at the connection limit.
-        replying.used =
-            if needed == Needed::Nothing { used } else { used.map(ConnectionCall::authorized) };
+        replying.connection_call = if needed == RequiredAccess::Nothing {
+            used
+        } else {
+            used.map(ConnectionCallGuard::authorized)
+        };
         if let Some(relay) = &self.relay
             && let Some(target) = relay.target(&call)
         {
@@ -317,7 +323,9 @@ impl GrpcDispatcher {
                 replying.reply = self.log_v1.clone().call(call);
             }
             Some(name) => {
-                if let Some((_, service)) = self.others.iter().find(|(known, _)| *known == name) {
+                if let Some((_, service)) =
+                    self.other_services.iter().find(|(known, _)| *known == name)
+                {
                     replying.reply = Box::pin(service.clone().oneshot(call));
                     // Invalid requests are only recorded for clients of the log services, not for operators and probes.
                     replying.client = None;
@@ -329,20 +337,25 @@ impl GrpcDispatcher {
     }
 
     /// Limits the time and memory that a call's request may take.
-    fn limit_request(&self, call: http::Request<Incoming>, needed: Needed) -> GrpcHttpRequest {
+    fn limit_request(
+        &self,
+        call: http::Request<Incoming>,
+        needed: RequiredAccess,
+    ) -> GrpcHttpRequest {
         let (head, body) = call.into_parts();
         let path = head.uri.path();
         let limits = &self.limits;
         let (request_budget, bytes_max) = match needed {
-            Needed::Node => (&limits.of_nodes, MessageSizeLimit::Other),
-            _ if WITH_RECORDS.iter().any(|service| path.starts_with(service)) => {
-                (&limits.of_clients, limits.bytes_max)
+            RequiredAccess::Node => (&limits.peer_budget, MessageSizeLimit::Other),
+            _ if RECORD_SERVICES.iter().any(|service| path.starts_with(service)) => {
+                (&limits.client_budget, limits.bytes_max)
             }
-            _ => (&limits.of_clients, MessageSizeLimit::Fixed(MESSAGE_BYTES_MAX)),
+            _ => (&limits.client_budget, MessageSizeLimit::Fixed(MESSAGE_BYTES_MAX)),
         };
         let is_stream = methods::is_stream(path);
         let body = DrainOnDrop::new(body).skip_drain_if(is_stream);
-        let body = request_budget.of_call(&PROTOCOL, body, limits.time, bytes_max, is_stream);
+        let body =
+            request_budget.of_call(&PROTOCOL, body, limits.receive_timeout, bytes_max, is_stream);
         let status: fn(BodyError) -> Status = |error| match error {
             BodyError::Broken(error) => Status::from_error(error),
             other => Refusal::from(other).into(),
@@ -351,11 +364,11 @@ impl GrpcDispatcher {
     }
 
     /// Acquires a permit from the limit on open calls that applies to this call. Fails if that limit has been reached.
-    fn permit(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
+    fn permit(&self, needed: RequiredAccess, path: &str) -> Result<CallPermit, TooManyCalls> {
         let [of_clients, of_nodes, of_workers] = &self.call_limits;
-        if needed == Needed::Node {
+        if needed == RequiredAccess::Node {
             of_nodes.try_acquire()
-        } else if path.strip_prefix(QUEUE).is_some_and(|method| OF_WORKERS.contains(&method)) {
+        } else if path.strip_prefix(QUEUE).is_some_and(|method| WORKER_METHODS.contains(&method)) {
             of_workers.try_acquire().or_else(|_| of_clients.try_acquire())
         } else {
             of_clients.try_acquire()
@@ -366,16 +379,16 @@ impl GrpcDispatcher {
     fn admit(
         &self,
         call: &mut GrpcHttpRequest,
-        needed: Needed,
-        password: Option<&PasswordVerdict>,
+        needed: RequiredAccess,
+        password: Option<&PasswordCheckResult>,
     ) -> Result<(), Denied> {
         // A call without a connection comes from this process.
         let Some(client) = &self.client else { return Ok(()) };
         let path = call.uri().path();
-        if needed == Needed::Nothing {
+        if needed == RequiredAccess::Nothing {
             return Ok(());
         }
-        let mut auth = self.authenticator.ask(
+        let mut auth = self.authenticator.authenticate(
             Credentials { password, ..credentials(call.headers()) },
             &client.caller,
             client.peer,
@@ -385,13 +398,13 @@ impl GrpcDispatcher {
             auth = auth.relayed_for(&name);
         }
         if !is_for_nodes(needed, call) {
-            auth.is_client()?;
+            auth.check_is_client()?;
         }
         let is_log_v1 = path.starts_with("/log.v1.");
         let admitted = auth
-            .has(needed)
+            .check_required_access(needed)
             .map_err(|denied| if is_log_v1 { denied.of_the_book() } else { denied });
-        if !methods::is_stream(path) && !matches!(needed, Needed::Topic(_)) {
+        if !methods::is_stream(path) && !matches!(needed, RequiredAccess::Topic(_)) {
             let again = auth.clone();
             call.body_mut().require(again, needed);
         }
@@ -401,7 +414,7 @@ impl GrpcDispatcher {
 
     /// Assigns a call its request id and trace context. Returns `None` for a produce stream, in which each request is
     /// instead assigned its own id when it is read.
-    fn begin_call(&self, call: &mut GrpcHttpRequest) -> Option<OpenCall> {
+    fn begin_call(&self, call: &mut GrpcHttpRequest) -> Option<InFlightCallGuard> {
         let path = call.uri().path();
         let counts_requests = methods::counts_requests(path);
         let method = methods::index(path);
@@ -418,14 +431,14 @@ impl GrpcDispatcher {
 
 /// Returns whether a node may make this call under its own identity. That holds for calls between nodes and for
 /// forwarded calls.
-fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
+fn is_for_nodes<B>(needed: RequiredAccess, call: &http::Request<B>) -> bool {
     let path = call.uri().path();
-    let is_passed_on = PASSED_ON.contains(&path) || path.starts_with(QUEUE);
-    needed == Needed::Node || (is_passed_on && is_forwarded(call.headers()))
+    let is_passed_on = FORWARDED_METHODS.contains(&path) || path.starts_with(QUEUE);
+    needed == RequiredAccess::Node || (is_passed_on && is_forwarded(call.headers()))
 }
 
-fn rejection_response(why: impl Into<Refusal>) -> BoxFuture<GrpcHttpResponse, Infallible> {
-    Box::pin(std::future::ready(Ok(Status::from(why.into()).into_http())))
+fn rejection_response(error: impl Into<Refusal>) -> BoxFuture<GrpcHttpResponse, Infallible> {
+    Box::pin(std::future::ready(Ok(Status::from(error.into()).into_http())))
 }
 
 fn relay_call(
@@ -455,10 +468,10 @@ pub struct GrpcResponseFuture {
     client: Option<ConnectedClient>,
     /// Records the call's outcome in the metrics. It is `None` for a produce stream, which records each request
     /// instead.
-    open: Option<OpenCall>,
+    open: Option<InFlightCallGuard>,
     /// The call's slot in the limit on open calls, held until the response has ended. `None` if the call was rejected.
     permit: Option<CallPermit>,
-    used: Option<ConnectionCall>,
+    connection_call: Option<ConnectionCallGuard>,
 }
 
 impl Future for GrpcResponseFuture {
@@ -474,8 +487,8 @@ impl Future for GrpcResponseFuture {
                 status.map_or_else(String::new, |status| status.message().to_owned())
             });
         }
-        let held = (self.permit.take(), self.used.take());
-        Poll::Ready(Ok(rewrite_response(reply, &self.client, held)))
+        let guards = (self.permit.take(), self.connection_call.take());
+        Poll::Ready(Ok(rewrite_response(reply, &self.client, guards)))
     }
 }
 

@@ -6,8 +6,8 @@ use super::holes::{before_end, before_hole};
 use super::key_filter::KeyFilter;
 use super::message_limit::MessageLimit;
 use super::{ConnectedClient, GrpcResponseStream};
-use crate::net::authenticator::StreamPass;
-use crate::net::drain::Drain;
+use crate::net::authenticator::CachedPermissions;
+use crate::net::drain::DrainWatch;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_to;
@@ -41,13 +41,13 @@ pub struct FetchContext {
     /// The client that sent the request.
     pub client: Option<ConnectedClient>,
     /// The client's permission, checked before each response.
-    pub pass: StreamPass,
+    pub permissions: CachedPermissions,
     /// The quotas that limit how much the client reads.
     pub quotas: Quotas,
     /// The topic's id, sent with each response, or 0 if it is unknown.
     pub topic_id: u32,
     /// The largest message that the client accepts.
-    pub message: MessageLimit,
+    pub message_limit: MessageLimit,
 }
 
 /// A fetch in progress: its position in the partition, and what it still has to read.
@@ -56,14 +56,14 @@ pub struct GrpcFetchState {
     format: pb::FetchFormat,
     filter: Option<KeyFilter>,
     /// Whether the client can handle holes, which are offsets without a record.
-    has_holes: bool,
+    accepts_holes: bool,
     /// The offset at which a fetch without `follow` stops, which is the log's end when the fetch began.
     end: Option<Offset>,
     /// The number of records still wanted, or `None` if there is no limit.
-    wanted: Option<u64>,
+    remaining_records: Option<u64>,
     bytes_max: usize,
     topic_id: u32,
-    message: MessageLimit,
+    message_limit: MessageLimit,
 }
 
 impl GrpcFetchState {
@@ -72,10 +72,11 @@ impl GrpcFetchState {
         partition: Partition,
         request: pb::FetchRequest,
         limits: FetchLimits,
-        drain: Drain,
-        asked: FetchContext,
+        drain: DrainWatch,
+        requested: FetchContext,
     ) -> Result<Self, Refusal> {
-        let FetchContext { client, pass, quotas, topic_id, message } = asked;
+        let FetchContext { client, permissions: pass, quotas, topic_id, message_limit: message } =
+            requested;
         let format = pb::FetchFormat::try_from(request.format)
             .map_err(|_| Refusal::invalid(format!("fetch format {} is unknown", request.format)))?;
         let isolation = match (request.uncommitted, request.holes, format) {
@@ -106,7 +107,7 @@ impl GrpcFetchState {
         };
         let bytes_max = match request.max_bytes as usize {
             0 => limits.bytes_default,
-            asked => asked.min(limits.bytes_max),
+            requested => requested.min(limits.bytes_max),
         };
         let wanted = (request.max_records > 0).then_some(request.max_records);
         let end = (!request.follow).then_some(end);
@@ -115,12 +116,22 @@ impl GrpcFetchState {
         let mut cursor =
             PartitionReadCursor::new(partition, request.topic, next, peer, pass, quotas, drain);
         cursor.isolation = isolation;
-        Ok(Self { cursor, format, filter, has_holes, end, wanted, bytes_max, topic_id, message })
+        Ok(Self {
+            cursor,
+            format,
+            filter,
+            accepts_holes: has_holes,
+            end,
+            remaining_records: wanted,
+            bytes_max,
+            topic_id,
+            message_limit: message,
+        })
     }
 
     /// Returns the next response, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<pb::FetchResponse>, Refusal> {
-        while self.wanted != Some(0) {
+        while self.remaining_records != Some(0) {
             if self.end.is_some_and(|end| self.cursor.next >= end) {
                 return Ok(None);
             }
@@ -138,13 +149,13 @@ impl GrpcFetchState {
                 self.cursor.check_partition_exists()?;
             }
             let (mut response, in_batches) = read?;
-            self.message.fit(&mut response)?;
+            self.message_limit.fit(&mut response)?;
             if response.next_offset <= self.cursor.next.0 {
                 tokio::time::sleep(EMPTY_READ_PAUSE).await;
                 continue;
             }
             self.cursor.next = Offset(response.next_offset);
-            if response.records.is_empty() && response.batches.is_empty() && !self.has_holes {
+            if response.records.is_empty() && response.batches.is_empty() && !self.accepts_holes {
                 // Reading through a long range of offsets without records never waits, so yield to the other tasks on
                 // this thread.
                 tokio::task::yield_now().await;
@@ -152,7 +163,8 @@ impl GrpcFetchState {
             }
             self.cursor.charge_quota(|| response.encoded_len());
             let sent = in_batches + response.records.len() as u64;
-            self.wanted = self.wanted.map(|wanted| wanted.saturating_sub(sent));
+            self.remaining_records =
+                self.remaining_records.map(|wanted| wanted.saturating_sub(sent));
             self.cursor.set_wait_reason(ReaderWait::Client);
             return Ok(Some(response));
         }
@@ -196,7 +208,7 @@ impl GrpcFetchState {
     async fn read_records(&self) -> Result<pb::FetchResponse, Refusal> {
         let from = self.cursor.next;
         let end = self.end.unwrap_or(Offset(u64::MAX));
-        let wanted = self.wanted.unwrap_or(u64::MAX).min(RESPONSE_RECORDS_MAX);
+        let wanted = self.remaining_records.unwrap_or(u64::MAX).min(RESPONSE_RECORDS_MAX);
         let count =
             if self.filter.is_some() { RESPONSE_RECORDS_MAX } else { wanted }.min(end.0 - from.0);
         let mut page =
@@ -209,7 +221,7 @@ impl GrpcFetchState {
         }
         let mut response = self.empty_response();
         response.next_offset = page.next.min(end).0;
-        if !self.has_holes
+        if !self.accepts_holes
             && let Some((first, _)) = page.records.first()
         {
             response.base_offset = first.0;
@@ -223,13 +235,13 @@ impl GrpcFetchState {
     /// batch may begin earlier. That count may be too low if a batch has gaps in its offsets.
     async fn read_batches(&self) -> Result<(pb::FetchResponse, u64), Refusal> {
         let from = self.cursor.next;
-        let bytes_max = self.bytes_max.min(self.message.batches_bytes_max());
+        let bytes_max = self.bytes_max.min(self.message_limit.batches_bytes_max());
         let mut chunk =
             self.cursor.partition.read_isolated(from, bytes_max, self.cursor.isolation).await?;
         if chunk.base < from {
             chunk = without_deleted(chunk, self.cursor.partition.start_offset().min(from))?;
         }
-        if !self.has_holes {
+        if !self.accepts_holes {
             chunk = before_hole(chunk, from)?;
         }
         if let Some(filter) = &self.filter {

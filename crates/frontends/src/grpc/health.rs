@@ -1,7 +1,7 @@
 //! The `grpc.health.v1.Health` service, which reports the serving status of the node and of each named service.
 
 use super::{GrpcResponseStream, GrpcResult};
-use crate::net::drain::Drain;
+use crate::net::drain::DrainWatch;
 use duramen_api::readiness::Readiness;
 use std::pin::pin;
 use std::time::Duration;
@@ -18,16 +18,16 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A handle that sets the status that the gRPC health service reports. Clones share the status.
 #[derive(Debug, Clone, Default)]
-pub struct HealthSwitch(HealthReporter);
+pub struct HealthStatusHandle(HealthReporter);
 
-impl HealthSwitch {
+impl HealthStatusHandle {
     /// Keeps the status of the node and of `services` in sync with the node's readiness. A degraded node counts as
     /// serving. Once graceful shutdown begins, everything is reported as not serving.
     pub(super) async fn follow(
         &self,
         services: &[&'static str],
         readiness: &dyn Readiness,
-        drain: Drain,
+        drain: DrainWatch,
     ) {
         let mut drained = pin!(drain.begun());
         let mut last_sent = None;
@@ -59,7 +59,7 @@ impl HealthSwitch {
     }
 }
 
-/// Corrects how tonic's health service handles a `Watch` call for an unknown service. tonic ends the call, which makes
+/// Corrects how tonic's health service handles a `EpollControl` call for an unknown service. tonic ends the call, which makes
 /// clients retry. The health protocol instead requires sending `SERVICE_UNKNOWN` and keeping the call open.
 struct HealthWatch(HealthService);
 

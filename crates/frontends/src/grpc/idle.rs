@@ -1,7 +1,7 @@
 //! Closes gRPC connections that have had no calls for a while, because the number of connections to the port is
 //! limited.
 
-use crate::net::connections::ConnectionSlot;
+use crate::net::connections::ConnectionUsageTracker;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,20 +11,20 @@ use tokio::time::{Sleep, sleep};
 /// Watches one connection for idleness.
 #[derive(Debug)]
 pub struct IdleConnectionTimer {
-    slot: ConnectionSlot,
-    max: Duration,
+    slot: ConnectionUsageTracker,
+    idle_timeout: Duration,
     grace: Duration,
     next_check: Pin<Box<Sleep>>,
     /// The number of calls that had begun at the last check.
-    begun: u64,
-    is_asked_to_close: bool,
+    calls_started: u64,
+    has_sent_goaway: bool,
 }
 
 /// The action to take on an idle connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleAction {
     /// Send GOAWAY, which asks the client to close the connection.
-    AskToClose,
+    SendGoaway,
     /// Close the connection, because the client has ignored the GOAWAY.
     Close,
 }
@@ -32,27 +32,38 @@ pub enum IdleAction {
 impl IdleConnectionTimer {
     /// Starts watching a connection. Activity is checked once every `max`, so an idle connection is detected between
     /// `max` and twice `max` after its last call. The client then has the time `grace` to close the connection.
-    pub fn new(slot: ConnectionSlot, max: Duration, grace: Duration) -> Self {
+    pub fn new(slot: ConnectionUsageTracker, max: Duration, grace: Duration) -> Self {
         let next_check = Box::pin(sleep(max));
-        Self { slot, max, grace, next_check, begun: 0, is_asked_to_close: false }
+        Self {
+            slot,
+            idle_timeout: max,
+            grace,
+            next_check,
+            calls_started: 0,
+            has_sent_goaway: false,
+        }
     }
 
     /// Polls for the next action. Must be polled again after it has returned one.
     pub fn poll_action(&mut self, cx: &mut Context<'_>) -> Poll<IdleAction> {
         loop {
             ready!(self.next_check.as_mut().poll(cx));
-            let begun = self.slot.begun();
-            let is_used = begun != self.begun || self.slot.is_in_use();
-            self.begun = begun;
+            let begun = self.slot.calls_started();
+            let is_used = begun != self.calls_started || self.slot.is_in_use();
+            self.calls_started = begun;
             // Close only once the connection is unused, so that calls sent before the client saw GOAWAY can finish.
-            if !is_used && self.is_asked_to_close {
+            if !is_used && self.has_sent_goaway {
                 return Poll::Ready(IdleAction::Close);
             }
             let asks_to_close = !is_used;
-            self.is_asked_to_close |= asks_to_close;
-            self.next_check.set(sleep(if self.is_asked_to_close { self.grace } else { self.max }));
+            self.has_sent_goaway |= asks_to_close;
+            self.next_check.set(sleep(if self.has_sent_goaway {
+                self.grace
+            } else {
+                self.idle_timeout
+            }));
             if asks_to_close {
-                return Poll::Ready(IdleAction::AskToClose);
+                return Poll::Ready(IdleAction::SendGoaway);
             }
         }
     }
@@ -66,8 +77,8 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
     const LONG: Duration = Duration::from_secs(3_600);
 
-    fn idle(max: Duration, grace: Duration) -> (IdleConnectionTimer, ConnectionSlot) {
-        let slot = ConnectionSlot::default();
+    fn idle(max: Duration, grace: Duration) -> (IdleConnectionTimer, ConnectionUsageTracker) {
+        let slot = ConnectionUsageTracker::default();
         (IdleConnectionTimer::new(slot.clone(), max, grace), slot)
     }
 
@@ -78,7 +89,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_without_calls_is_asked_to_close_and_then_closed() {
         let (mut idle, _slot) = idle(SHORT, SHORT);
-        assert_eq!(action(&mut idle).await, IdleAction::AskToClose);
+        assert_eq!(action(&mut idle).await, IdleAction::SendGoaway);
         assert_eq!(action(&mut idle).await, IdleAction::Close);
     }
 
@@ -94,14 +105,14 @@ mod tests {
         drop(slot.call());
         idle.next_check.set(sleep(Duration::ZERO));
         assert!(tokio::time::timeout(SHORT / 2, action(&mut idle)).await.is_err());
-        assert_eq!(action(&mut idle).await, IdleAction::AskToClose);
+        assert_eq!(action(&mut idle).await, IdleAction::SendGoaway);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_crosses_the_request_to_close_keeps_its_connection_open() {
         let (mut idle, slot) = idle(SHORT, SHORT);
         let mut open = None;
-        assert_eq!(action(&mut idle).await, IdleAction::AskToClose);
+        assert_eq!(action(&mut idle).await, IdleAction::SendGoaway);
         open.replace(slot.call());
         assert!(tokio::time::timeout(5 * SHORT, action(&mut idle)).await.is_err());
         drop(open);

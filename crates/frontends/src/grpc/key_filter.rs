@@ -5,12 +5,12 @@ use bytes::Bytes;
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::batch::{self, BatchError, Unpacked};
+use duramen_model::batch::{self, BatchError, DecompressedBatch};
 use std::collections::HashSet;
 
 pub struct KeyFilter {
     keys: HashSet<Bytes>,
-    has_encoded: bool,
+    accepts_encoded_keys: bool,
 }
 
 impl KeyFilter {
@@ -27,13 +27,13 @@ impl KeyFilter {
         }
         Ok(Some(Self {
             keys: request.keys.iter().cloned().collect(),
-            has_encoded: request.encoded_keys,
+            accepts_encoded_keys: request.encoded_keys,
         }))
     }
 
     pub fn accepts(&self, key: Option<&[u8]>) -> bool {
         key.is_some_and(|key| {
-            self.keys.contains(key) || self.has_encoded && key.first() == Some(&0)
+            self.keys.contains(key) || self.accepts_encoded_keys && key.first() == Some(&0)
         })
     }
 
@@ -42,9 +42,9 @@ impl KeyFilter {
         let mut kept = Vec::new();
         let mut rebuilt = Vec::new();
         let mut records = 0;
-        let sifted = batch::batches(&chunk.batches).try_for_each(|one| {
-            let (header, bytes) = one?;
-            let count = Unpacked::new(&header, &bytes)?
+        let sifted = batch::batches(&chunk.batches).try_for_each(|parsed_batch| {
+            let (header, bytes) = parsed_batch?;
+            let count = DecompressedBatch::new(&header, &bytes)?
                 .rebuild(&mut |it| self.accepts(it.key), &mut rebuilt)?;
             match count {
                 0 => {}

@@ -22,7 +22,12 @@ impl KeysService {
     ) -> KeyRequestContext<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
-        KeyRequestContext { auth, time, is_forwarded, topic_id: forwarded_topic_id(metadata) }
+        KeyRequestContext {
+            auth,
+            timeout: time,
+            is_forwarded,
+            topic_id: forwarded_topic_id(metadata),
+        }
     }
 }
 

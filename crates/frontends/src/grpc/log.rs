@@ -6,8 +6,8 @@ use super::message_limit::MessageLimit;
 use super::{ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline};
 use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
-use crate::net::authenticator::{AuthContext, StreamPass};
-use crate::net::drain::Drain;
+use crate::net::authenticator::{AuthContext, CachedPermissions};
+use crate::net::drain::DrainWatch;
 use crate::peers::links::is_forwarded;
 use crate::refusal::{self, Refusal};
 use crate::route::{AppendPayload, PartitionRouter};
@@ -18,7 +18,7 @@ use duramen_api::partition::{
 };
 use duramen_api::readiness::NodeInfo;
 use duramen_api::tiering::TieringStatus;
-use duramen_api::topics::ClusterView;
+use duramen_api::topics::ClusterTopology;
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
@@ -38,7 +38,7 @@ pub struct DuramenLogService {
     pub fetch_limits: FetchLimits,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
-    pub drain: Drain,
+    pub drain: DrainWatch,
     pub calls: Arc<CallRecorder>,
 }
 
@@ -48,19 +48,21 @@ impl DuramenLogService {
         request: Request<pb::FetchRequest>,
     ) -> Result<GrpcFetchState, Refusal> {
         let client = request.extensions().get::<ConnectedClient>().cloned();
-        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
         let message = MessageLimit::of(request.metadata())?;
         let request = request.into_inner();
-        pass.check(Action::Consume, &request.topic)?;
+        permissions.check(Action::Consume, &request.topic)?;
         let route = &self.proposer.route;
         let partition = match pb::Consistency::try_from(request.consistency) {
             Ok(pb::Consistency::Committed) => {
                 catch_up_if_unknown(&route.topics, &request.topic, request.partition).await?;
-                route.readable(&request.topic, request.partition, pass.auth())?
+                route.readable(&request.topic, request.partition, permissions.auth())?
             }
             Ok(pb::Consistency::Linearizable) => {
                 let time = self.wait_max;
-                route.linearizable(&request.topic, request.partition, pass.auth(), time).await?
+                route
+                    .linearizable(&request.topic, request.partition, permissions.auth(), time)
+                    .await?
             }
             Err(_) => {
                 let message = format!("consistency {} is unknown", request.consistency);
@@ -74,12 +76,15 @@ impl DuramenLogService {
                 "the topic {:?} that was read before{WAS_DELETED}, and another one has its name now",
                 request.topic
             );
-            return Err(Refusal::not_found(message).because(DetailedReason::TopicDeleted));
+            return Err(
+                Refusal::not_found(message).with_detailed_reason(DetailedReason::TopicDeleted)
+            );
         }
         let drain = self.drain.clone();
         let quotas = route.quotas.clone();
-        let asked = FetchContext { client, pass, quotas, topic_id, message };
-        GrpcFetchState::begin(partition, request, self.fetch_limits.clone(), drain, asked).await
+        let context =
+            FetchContext { client, permissions, quotas, topic_id, message_limit: message };
+        GrpcFetchState::begin(partition, request, self.fetch_limits.clone(), drain, context).await
     }
 }
 
@@ -93,10 +98,16 @@ impl pb::log_server::Log for DuramenLogService {
     ) -> GrpcResult<Self::ProduceStream> {
         let client = request.extensions().get::<ConnectedClient>().cloned();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
-        let pass = Some(AuthContext::of(request.extensions()).pass(is_forwarded));
+        let permissions =
+            Some(AuthContext::of(request.extensions()).cached_permissions(is_forwarded));
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
-        let dialect =
-            ProduceProposer { client, is_forwarded, is_audited, pass, ..self.proposer.clone() };
+        let dialect = ProduceProposer {
+            client,
+            is_forwarded,
+            is_audited,
+            permissions,
+            ..self.proposer.clone()
+        };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
     }
@@ -108,16 +119,17 @@ impl pb::log_server::Log for DuramenLogService {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
-        let mut pass = AuthContext::of(request.extensions()).pass(is_forwarded);
+        let mut permissions =
+            AuthContext::of(request.extensions()).cached_permissions(is_forwarded);
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
         let request = request.into_inner();
         let correlation_id = request.correlation_id;
-        if let Some(learning) = self.proposer.catalogue_catch_up(&request, &pass) {
+        if let Some(learning) = self.proposer.catalogue_catch_up(&request, &permissions) {
             learning.await?;
         }
         let proposed = {
             let _for_it = self.calls.enter(call);
-            self.proposer.try_propose(request, is_forwarded, is_audited, &mut pass)?
+            self.proposer.try_propose(request, is_forwarded, is_audited, &mut permissions)?
         };
         let ack = deadline::within(time, proposed, || ProduceError::Deadline).await;
         let ack = ack.map_err(|error| Refusal::from(self.proposer.route.with_address(error)))?;
@@ -149,13 +161,13 @@ impl pb::log_server::Log for DuramenLogService {
         auth.check(Action::Describe, &topic).map_err(Refusal::from)?;
         let topics = &self.proposer.route.topics;
         catch_up_if_unknown(topics, &topic, 0).await.map_err(Refusal::from)?;
-        let here = topics.here(&topic).map_err(Refusal::from)?;
+        let here = topics.local_partitions(&topic).map_err(Refusal::from)?;
         let partitions = here.into_iter().map(|(id, status)| {
             let leader = topics.leader(&topic, id).map(refusal::to_pb);
             let compaction = topics.compaction(&topic, id).map(crate::storage::compaction::to_pb);
             let described = pb::Partition { compaction, ..partition(id, status, leader) };
             match topics.partition(&topic, id) {
-                Ok(duramen_api::topics::Found::Here(here)) => {
+                Ok(duramen_api::topics::PartitionLookup::Here(here)) => {
                     let tiering = here.tiering().map(tiering);
                     pb::Partition { tiering, ..with_transactions(described, &here) }
                 }
@@ -176,21 +188,24 @@ impl pb::log_server::Log for DuramenLogService {
         request: Request<pb::MetadataRequest>,
     ) -> GrpcResult<pb::MetadataResponse> {
         let auth = AuthContext::of(request.extensions());
-        let pb::MetadataRequest { topics: asked, probe } = request.into_inner();
+        let pb::MetadataRequest { topics: requested_topics, probe } = request.into_inner();
         let topics = &self.proposer.route.topics;
         // Respond even if the catalogue is still stale after this wait, because clients can read committed records
         // while the cluster has no majority.
         let mut is_current = wait_until(|| topics.is_current()).await;
-        let may_use = |name: &str| AuthContext::TOPIC_USES.iter().any(|it| auth.may(*it, name));
-        if let Some(name) = asked.iter().find(|name| topics.may_lack(name, 0) && may_use(name)) {
+        let may_use = |name: &str| AuthContext::TOPIC_ACTIONS.iter().any(|it| auth.may(*it, name));
+        if let Some(name) =
+            requested_topics.iter().find(|name| topics.may_be_stale_for(name, 0) && may_use(name))
+        {
             is_current = catch_up_if_unknown(topics, name, 0).await.is_ok();
         }
         let mut view = topics.cluster();
         let all = std::mem::take(&mut view.topics);
-        let shown = auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str());
-        view.topics = shown.map_err(Refusal::from)?;
+        let visible =
+            auth.filter_permitted(&AuthContext::TOPIC_ACTIONS, all, |topic| topic.name.as_str());
+        view.topics = visible.map_err(Refusal::from)?;
         let is_missing = |name: &String| view.topics.iter().all(|topic| topic.name != *name);
-        if !is_current && (view.nodes.is_empty() || asked.iter().any(is_missing)) {
+        if !is_current && (view.nodes.is_empty() || requested_topics.iter().any(is_missing)) {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
         let mut fitness = None;
@@ -203,7 +218,7 @@ impl pb::log_server::Log for DuramenLogService {
             incomplete: !is_current,
             node: node.map_or(0, |node| node.0),
             fitness,
-            ..metadata(view, &asked)
+            ..metadata(view, &requested_topics)
         }))
     }
 }
@@ -245,14 +260,15 @@ fn tiering(status: TieringStatus) -> pb::Tiering {
     }
 }
 
-fn with_transactions(described: pb::Partition, here: &Partition) -> pb::Partition {
-    let stable_offset = Some(here.stable_offset().0.min(described.high_watermark));
-    let oldest_transaction = here.open_transactions().first().map(|open| pb::OldestTransaction {
-        producer_id: open.producer_id,
-        producer_epoch: open.epoch.into(),
-        first_offset: open.first_offset.0,
-        since_ms: open.since.0,
-    });
+fn with_transactions(described: pb::Partition, replica: &Partition) -> pb::Partition {
+    let stable_offset = Some(replica.stable_offset().0.min(described.high_watermark));
+    let oldest_transaction =
+        replica.open_transactions().first().map(|open| pb::OldestTransaction {
+            producer_id: open.producer_id,
+            producer_epoch: open.epoch.into(),
+            first_offset: open.first_offset.0,
+            since_ms: open.since.0,
+        });
     pb::Partition { stable_offset, oldest_transaction, ..described }
 }
 
@@ -267,11 +283,11 @@ fn progress(of: ReplicaProgress) -> pb::ReplicaProgress {
     }
 }
 
-/// Builds a response with the nodes, and the leaders and replicas of the topics in `asked`. An empty `asked` means all
+/// Builds a response with the nodes, and the leaders and replicas of the topics in `requested_topics`. An empty `requested_topics` means all
 /// topics.
-fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
-    let ClusterView { cluster_id, nodes, mut topics, controller_leader } = view;
-    topics.retain(|topic| asked.is_empty() || asked.contains(&topic.name));
+fn metadata(view: ClusterTopology, requested_topics: &[String]) -> pb::MetadataResponse {
+    let ClusterTopology { cluster_id, nodes, mut topics, controller_leader } = view;
+    topics.retain(|topic| requested_topics.is_empty() || requested_topics.contains(&topic.name));
     let nodes = nodes.into_iter().map(|node| pb::MetadataNode {
         id: node.id.0,
         name: node.name,
@@ -308,7 +324,7 @@ pub struct ProduceProposer {
     /// Whether the client requested an audit log entry for each request.
     pub is_audited: bool,
     /// The permissions of the stream's client; `None` outside a stream.
-    pub pass: Option<StreamPass>,
+    pub permissions: Option<CachedPermissions>,
 }
 
 impl ProduceProposer {
@@ -317,12 +333,14 @@ impl ProduceProposer {
     fn catalogue_catch_up(
         &self,
         request: &pb::ProduceRequest,
-        pass: &StreamPass,
+        permissions: &CachedPermissions,
     ) -> Option<PrepareFuture> {
         let topics = &self.route.topics;
         let topic = &request.topic;
         let partition = request.partition;
-        if !topics.may_lack(topic, partition) || !pass.auth().may(Action::Produce, topic) {
+        if !topics.may_be_stale_for(topic, partition)
+            || !permissions.auth().may(Action::Produce, topic)
+        {
             return None;
         }
         let topics = topics.clone();
@@ -335,9 +353,9 @@ impl ProduceProposer {
         request: pb::ProduceRequest,
         is_forwarded: bool,
         is_audited: bool,
-        pass: &mut StreamPass,
+        permissions: &mut CachedPermissions,
     ) -> Result<PendingAck, Refusal> {
-        let auth = pass.check_for(&request.on_behalf_of, Action::Produce, &request.topic)?;
+        let auth = permissions.check_for(&request.on_behalf_of, Action::Produce, &request.topic)?;
         let topic = request.topic;
         let partition = request.partition;
         if request.topic_id != 0 {
@@ -362,9 +380,12 @@ impl ProduceProposer {
         };
         let may_forward = !is_forwarded && !request.no_forward;
         let forward_for = may_forward.then_some(&*auth);
-        let pending = self.route.append(&topic, partition, what, forward_for, pass.client())?;
+        let pending =
+            self.route.append(&topic, partition, what, forward_for, permissions.client())?;
         if is_audited {
-            pass.auth().changed(format!("append to the topic {topic}"), "requested".into());
+            permissions
+                .auth()
+                .audit_client_change(format!("append to the topic {topic}"), "requested".into());
         }
         Ok(pending)
     }
@@ -388,25 +409,26 @@ impl ProduceStreamProtocol for ProduceProposer {
     }
 
     fn prepare(&self, request: &pb::ProduceRequest) -> Option<PrepareFuture> {
-        self.catalogue_catch_up(request, self.pass.as_ref()?)
+        self.catalogue_catch_up(request, self.permissions.as_ref()?)
     }
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {
-        // `pass` is always set for a stream. Should it ever be missing, fail closed and deny the request.
-        let Some(mut pass) = self.pass.take() else {
+        // `permissions` is always set for a stream. Should it ever be missing, fail closed and deny the request.
+        let Some(mut permissions) = self.permissions.take() else {
             return Err(Denied::nobody().into());
         };
-        let proposed = self.try_propose(request, self.is_forwarded, self.is_audited, &mut pass);
-        self.pass = Some(pass);
+        let proposed =
+            self.try_propose(request, self.is_forwarded, self.is_audited, &mut permissions);
+        self.permissions = Some(permissions);
         proposed
     }
 
-    fn refused(&self, error: ProduceError) -> Refusal {
+    fn to_rejection(&self, error: ProduceError) -> Refusal {
         self.route.with_address(error).into()
     }
 
     /// Reports a rejection as an ordinary response, so the stream continues.
-    fn answer(
+    fn build_response(
         &self,
         correlation_id: u64,
         outcome: Result<Ack, Refusal>,
@@ -414,7 +436,9 @@ impl ProduceStreamProtocol for ProduceProposer {
         Ok(match outcome {
             Ok(ack) => response(correlation_id, ack),
             Err(refusal) => {
-                if let (Some(client), Some(mistake)) = (&self.client, refusal.mistake()) {
+                if let (Some(client), Some(mistake)) =
+                    (&self.client, refusal.invalid_request_message())
+                {
                     client.invalid_requests.note(client.peer, mistake);
                 }
                 let error = Some(refusal.into_pb());

@@ -7,8 +7,8 @@ use super::message_limit::MessageLimit;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
 use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
-use crate::net::authenticator::{AuthContext, StreamPass};
-use crate::net::drain::Drain;
+use crate::net::authenticator::{AuthContext, CachedPermissions};
+use crate::net::drain::DrainWatch;
 use crate::peers::links::is_forwarded;
 use crate::refusal::Refusal;
 use crate::route::{AppendPayload, PartitionRouter, RouteAppendError};
@@ -35,7 +35,7 @@ pub struct LogV1Service {
     pub outstanding_max: usize,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
-    pub drain: Drain,
+    pub drain: DrainWatch,
     pub calls: Arc<CallRecorder>,
 }
 
@@ -52,12 +52,13 @@ fn propose(
     route: &PartitionRouter,
     record: Record,
     is_forwarded: bool,
-    pass: &mut StreamPass,
+    permissions: &mut CachedPermissions,
 ) -> Result<PendingAck, Refusal> {
-    let auth = pass.check_for("", Action::Produce, FIRST_TOPIC).map_err(denial_to_rejection)?;
+    let auth =
+        permissions.check_for("", Action::Produce, FIRST_TOPIC).map_err(denial_to_rejection)?;
     let what = AppendPayload::Records(vec![record]);
     let forward_for = (!is_forwarded).then_some(&*auth);
-    let appended = route.append(FIRST_TOPIC, 0, what, forward_for, pass.client());
+    let appended = route.append(FIRST_TOPIC, 0, what, forward_for, permissions.client());
     appended.map_err(|error| match error {
         RouteAppendError::Produce(error) => produce_rejection(error.into()),
         other => other.into(),
@@ -88,11 +89,11 @@ impl pb::log_server::Log for LogV1Service {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
-        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
         let record = record_from_book(request.into_inner().record, self.clock.wall());
         let pending = {
             let _for_it = self.calls.enter(call);
-            propose(&self.route, record, is_forwarded, &mut pass)?
+            propose(&self.route, record, is_forwarded, &mut permissions)?
         };
         let ack = deadline::within(time, pending, || ProduceError::Deadline).await;
         let ack = ack.map_err(produce_rejection)?;
@@ -124,21 +125,23 @@ impl pb::log_server::Log for LogV1Service {
         &self,
         request: Request<pb::ConsumeRequest>,
     ) -> GrpcResult<Self::ConsumeStreamStream> {
-        let mut pass = AuthContext::of(request.extensions()).pass(false);
-        pass.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
-        let partition = self.readable(pass.auth())?;
+        let mut permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        permissions.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
+        let partition = self.readable(permissions.auth())?;
         let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
         let message = MessageLimit::of(request.metadata())?;
         let next = Offset(request.into_inner().offset);
         let topic = FIRST_TOPIC.to_owned();
         let drain = self.drain.clone();
         let quotas = self.route.quotas.clone();
-        let cursor = PartitionReadCursor::new(partition, topic, next, peer, pass, quotas, drain);
-        let follower = LogV1TailReader { cursor, ahead: VecDeque::new(), message };
+        let cursor =
+            PartitionReadCursor::new(partition, topic, next, peer, permissions, quotas, drain);
+        let follower =
+            LogV1TailReader { cursor, read_ahead: VecDeque::new(), message_limit: message };
         let records = futures_util::stream::try_unfold(follower, |mut follower| async move {
             let (offset, record) = follower.next().await?;
             let response = response(offset, record);
-            follower.message.check(offset.0, &response)?;
+            follower.message_limit.check(offset.0, &response)?;
             Ok::<_, Status>(Some((response, follower)))
         });
         Ok(Response::new(Box::pin(records)))
@@ -153,8 +156,8 @@ impl pb::log_server::Log for LogV1Service {
         let route = self.route.clone();
         let clock = Arc::clone(&self.clock);
         let is_forwarded = is_forwarded(request.metadata().as_ref());
-        let pass = AuthContext::of(request.extensions()).pass(false);
-        let dialect = LogV1ProduceStream { route, clock, is_forwarded, pass };
+        let permissions = AuthContext::of(request.extensions()).cached_permissions(false);
+        let dialect = LogV1ProduceStream { route, clock, is_forwarded, permissions };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
     }
@@ -194,7 +197,7 @@ pub struct LogV1ProduceStream {
     route: PartitionRouter,
     clock: Arc<dyn Clock>,
     is_forwarded: bool,
-    pass: StreamPass,
+    permissions: CachedPermissions,
 }
 
 impl ProduceStreamProtocol for LogV1ProduceStream {
@@ -210,14 +213,18 @@ impl ProduceStreamProtocol for LogV1ProduceStream {
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {
         let record = record_from_book(request.record, self.clock.wall());
-        propose(&self.route, record, self.is_forwarded, &mut self.pass)
+        propose(&self.route, record, self.is_forwarded, &mut self.permissions)
     }
 
-    fn refused(&self, error: ProduceError) -> Refusal {
+    fn to_rejection(&self, error: ProduceError) -> Refusal {
         produce_rejection(error)
     }
 
-    fn answer(&self, (): (), outcome: Result<Ack, Refusal>) -> Result<pb::ProduceResponse, Status> {
+    fn build_response(
+        &self,
+        (): (),
+        outcome: Result<Ack, Refusal>,
+    ) -> Result<pb::ProduceResponse, Status> {
         Ok(pb::ProduceResponse { offset: outcome?.base_offset.0 })
     }
 }
@@ -226,9 +233,9 @@ impl ProduceStreamProtocol for LogV1ProduceStream {
 /// the log's end.
 struct LogV1TailReader {
     cursor: PartitionReadCursor,
-    ahead: VecDeque<(Offset, Record)>,
+    read_ahead: VecDeque<(Offset, Record)>,
     /// The largest message that the client accepts.
-    message: MessageLimit,
+    message_limit: MessageLimit,
 }
 
 impl LogV1TailReader {
@@ -236,7 +243,7 @@ impl LogV1TailReader {
         let cursor = &mut self.cursor;
         loop {
             cursor.check().map_err(denial_to_rejection)?;
-            if let Some(found) = self.ahead.pop_front() {
+            if let Some(found) = self.read_ahead.pop_front() {
                 return Ok(found);
             }
             cursor.set_wait_reason(ReaderWait::Records);
@@ -247,10 +254,12 @@ impl LogV1TailReader {
             let records_max = READ_AHEAD_RECORDS;
             let read = cursor.partition.read_page(next, records_max, READ_AHEAD_BYTES);
             let page = read.await.map_err(status)?;
-            self.ahead = page.records.into();
+            self.read_ahead = page.records.into();
             cursor.next = page.next;
-            cursor.charge_quota(|| self.ahead.iter().map(|(_, record)| record.len_bytes()).sum());
-            if !self.ahead.is_empty() {
+            cursor.charge_quota(|| {
+                self.read_ahead.iter().map(|(_, record)| record.len_bytes()).sum()
+            });
+            if !self.read_ahead.is_empty() {
                 cursor.set_wait_reason(ReaderWait::Client);
             } else if page.next > next {
                 // Reading through a long range of offsets without records never waits, so yield to the other tasks on

@@ -1,12 +1,12 @@
 //! The methods of the gRPC port, with their metric labels and required permissions. A test checks that the permission
 //! table lists every method, because any authenticated client could call a missing one.
 
-use crate::net::authenticator::Needed;
+use crate::net::authenticator::RequiredAccess;
 use duramen_metadata::access::Action;
 use duramen_observe::metrics::Protocol;
 
 use Action::{Admin, Alter, Consume, Create, Delete, Describe, Observe, Produce};
-use Needed::{Known, Node, Nothing, Topic, Whole};
+use RequiredAccess::{Authenticated, Cluster, Node, Nothing, Topic};
 
 /// The metric labels and span names of the gRPC methods. A method's spans are named after its path.
 pub static PROTOCOL: Protocol = Protocol {
@@ -92,64 +92,64 @@ pub static PROTOCOL: Protocol = Protocol {
 };
 
 /// The permission that each method requires.
-const TABLE: &[(&str, Needed)] = &[
+const TABLE: &[(&str, RequiredAccess)] = &[
     ("/log.v1.Log/Produce", Topic(Produce)),
     ("/log.v1.Log/Consume", Topic(Consume)),
     ("/log.v1.Log/ConsumeStream", Topic(Consume)),
     ("/log.v1.Log/ProduceStream", Topic(Produce)),
     // In `log.v1`, any authenticated client may list the servers.
-    ("/log.v1.Log/GetServers", Known),
+    ("/log.v1.Log/GetServers", Authenticated),
     ("/duramen.v1.Log/Produce", Topic(Produce)),
     ("/duramen.v1.Log/ProduceOnce", Topic(Produce)),
     ("/duramen.v1.Log/Fetch", Topic(Consume)),
     ("/duramen.v1.Log/FetchOnce", Topic(Consume)),
     ("/duramen.v1.Log/Describe", Topic(Describe)),
     // The handler leaves out topics that the client may not use.
-    ("/duramen.v1.Log/Metadata", Known),
+    ("/duramen.v1.Log/Metadata", Authenticated),
     ("/duramen.v1.Admin/CreateTopic", Topic(Create)),
     ("/duramen.v1.Admin/AlterTopic", Topic(Alter)),
     ("/duramen.v1.Admin/DeleteTopic", Topic(Delete)),
     ("/duramen.v1.Admin/DescribeTopic", Topic(Describe)),
-    ("/duramen.v1.Admin/ListTopics", Known),
+    ("/duramen.v1.Admin/ListTopics", Authenticated),
     ("/duramen.v1.Admin/CompactTopic", Topic(Alter)),
     ("/duramen.v1.Admin/DescribeCompaction", Topic(Describe)),
-    ("/duramen.v1.Admin/ClusterStatus", Whole(Describe)),
-    ("/duramen.v1.Admin/LeaveNode", Whole(Admin)),
-    ("/duramen.v1.Admin/ReplaceNode", Whole(Admin)),
-    ("/duramen.v1.Admin/RemoveNode", Whole(Admin)),
-    ("/duramen.v1.Admin/TransferLeader", Whole(Admin)),
-    ("/duramen.v1.Admin/CheckReplicas", Whole(Admin)),
-    ("/duramen.v1.Admin/RepairReplica", Whole(Admin)),
-    ("/duramen.v1.Admin/FinishUpgrade", Whole(Admin)),
-    ("/duramen.v1.Admin/GetAccess", Whole(Admin)),
-    ("/duramen.v1.Admin/ChangeAccess", Whole(Admin)),
-    ("/duramen.v1.Admin/TestAccess", Whole(Admin)),
-    ("/duramen.v1.Admin/SetUser", Whole(Admin)),
-    ("/duramen.v1.Admin/DeleteUser", Whole(Admin)),
-    ("/duramen.v1.Admin/ListUsers", Whole(Admin)),
-    ("/duramen.v1.Admin/SetQuota", Whole(Admin)),
-    ("/duramen.v1.Admin/DeleteQuota", Whole(Admin)),
-    ("/duramen.v1.Admin/ListQuotas", Whole(Describe)),
+    ("/duramen.v1.Admin/ClusterStatus", Cluster(Describe)),
+    ("/duramen.v1.Admin/LeaveNode", Cluster(Admin)),
+    ("/duramen.v1.Admin/ReplaceNode", Cluster(Admin)),
+    ("/duramen.v1.Admin/RemoveNode", Cluster(Admin)),
+    ("/duramen.v1.Admin/TransferLeader", Cluster(Admin)),
+    ("/duramen.v1.Admin/CheckReplicas", Cluster(Admin)),
+    ("/duramen.v1.Admin/RepairReplica", Cluster(Admin)),
+    ("/duramen.v1.Admin/FinishUpgrade", Cluster(Admin)),
+    ("/duramen.v1.Admin/GetAccess", Cluster(Admin)),
+    ("/duramen.v1.Admin/ChangeAccess", Cluster(Admin)),
+    ("/duramen.v1.Admin/TestAccess", Cluster(Admin)),
+    ("/duramen.v1.Admin/SetUser", Cluster(Admin)),
+    ("/duramen.v1.Admin/DeleteUser", Cluster(Admin)),
+    ("/duramen.v1.Admin/ListUsers", Cluster(Admin)),
+    ("/duramen.v1.Admin/SetQuota", Cluster(Admin)),
+    ("/duramen.v1.Admin/DeleteQuota", Cluster(Admin)),
+    ("/duramen.v1.Admin/ListQuotas", Cluster(Describe)),
     ("/duramen.v1.Admin/RegisterService", Topic(Produce)),
     ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
     ("/duramen.v1.Admin/ListServices", Topic(Describe)),
-    // These handlers also check `consume`: `Hold` on every topic, and `ReadCut` on the topic that it reads.
-    ("/duramen.v1.Admin/Hold", Whole(Admin)),
-    ("/duramen.v1.Admin/ReadCut", Whole(Admin)),
+    // These handlers also check `consume`: `BackupHoldCall` on every topic, and `ReadCut` on the topic that it reads.
+    ("/duramen.v1.Admin/Hold", Cluster(Admin)),
+    ("/duramen.v1.Admin/ReadCut", Cluster(Admin)),
     // As on the Kafka port, access to a topic's committed offsets requires the `consume` permission on that topic. The
     // handlers check this.
-    ("/duramen.v1.Groups/ListGroups", Known),
-    ("/duramen.v1.Groups/DescribeGroup", Known),
+    ("/duramen.v1.Groups/ListGroups", Authenticated),
+    ("/duramen.v1.Groups/DescribeGroup", Authenticated),
     ("/duramen.v1.Groups/CommitPositions", Topic(Consume)),
     ("/duramen.v1.Groups/DeleteGroup", Topic(Consume)),
     ("/duramen.v1.Groups/Join", Topic(Consume)),
     ("/duramen.v1.Queue/CreateNamespace", Topic(Create)),
     ("/duramen.v1.Queue/DeleteNamespace", Topic(Delete)),
-    ("/duramen.v1.Queue/ListNamespaces", Known),
+    ("/duramen.v1.Queue/ListNamespaces", Authenticated),
     ("/duramen.v1.Queue/Enqueue", Topic(Produce)),
     ("/duramen.v1.Queue/Dequeue", Topic(Consume)),
     // The namespaces are encoded in the message ids, so the handler checks the permission for each of them.
-    ("/duramen.v1.Queue/Settle", Known),
+    ("/duramen.v1.Queue/Settle", Authenticated),
     ("/duramen.v1.Queue/DescribeQueues", Topic(Consume)),
     ("/duramen.v1.Queue/PeekQueue", Topic(Consume)),
     ("/duramen.v1.Queue/PurgeQueue", Topic(Consume)),
@@ -163,36 +163,36 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Queue/ListMessages", Topic(Consume)),
     // Other nodes call these methods too, so the permission check is left to the handlers. A client needs `describe` on
     // the cluster to list transactions, and `admin` to abort one.
-    ("/duramen.v1.Transactions/ListTransactions", Known),
-    ("/duramen.v1.Transactions/AbortTransaction", Known),
+    ("/duramen.v1.Transactions/ListTransactions", Authenticated),
+    ("/duramen.v1.Transactions/AbortTransaction", Authenticated),
     // The required permissions depend on the schema subject that the request names.
-    ("/duramen.v1.Schemas/Send", Known),
+    ("/duramen.v1.Schemas/Send", Authenticated),
     ("/duramen.v1.Keys/GetKeys", Topic(Consume)),
     // A conditional put also requires `consume`.
     ("/duramen.v1.Keys/PutKey", Topic(Produce)),
-    ("/duramen.v1.Restores/DescribeRestore", Whole(Admin)),
-    ("/duramen.v1.Restores/BeginRestore", Whole(Admin)),
-    ("/duramen.v1.Restores/FillPartition", Whole(Admin)),
-    ("/duramen.v1.Restores/UploadPart", Whole(Admin)),
-    ("/duramen.v1.Restores/RestorePositions", Whole(Admin)),
-    ("/duramen.v1.Restores/FinishRestore", Whole(Admin)),
-    ("/duramen.v1.Observe/Tree", Whole(Observe)),
-    ("/duramen.v1.Observe/Tap", Whole(Observe)),
-    ("/duramen.v1.Observe/Explain", Whole(Observe)),
-    ("/duramen.v1.Observe/Command", Whole(Admin)),
-    ("/duramen.v1.Observe/GetLogLevels", Whole(Observe)),
-    ("/duramen.v1.Observe/SetLogLevels", Whole(Admin)),
-    ("/duramen.v1.Observe/ListDnsFaults", Whole(Observe)),
-    ("/duramen.v1.Observe/AddDnsFault", Whole(Admin)),
-    ("/duramen.v1.Observe/ClearDnsFaults", Whole(Admin)),
-    ("/duramen.v1.Observe/ListKafkaFaults", Whole(Admin)),
-    ("/duramen.v1.Observe/AddKafkaFault", Whole(Admin)),
-    ("/duramen.v1.Observe/ClearKafkaFaults", Whole(Admin)),
-    ("/duramen.v1.Observe/Alerts", Whole(Observe)),
-    ("/duramen.v1.Observe/Usage", Whole(Observe)),
-    ("/duramen.v1.Observe/ListPlugins", Whole(Observe)),
-    ("/duramen.v1.Observe/CallPlugin", Whole(Admin)),
-    ("/duramen.v1.Observe/PluginDocs", Whole(Observe)),
+    ("/duramen.v1.Restores/DescribeRestore", Cluster(Admin)),
+    ("/duramen.v1.Restores/BeginRestore", Cluster(Admin)),
+    ("/duramen.v1.Restores/FillPartition", Cluster(Admin)),
+    ("/duramen.v1.Restores/UploadPart", Cluster(Admin)),
+    ("/duramen.v1.Restores/RestorePositions", Cluster(Admin)),
+    ("/duramen.v1.Restores/FinishRestore", Cluster(Admin)),
+    ("/duramen.v1.Observe/Tree", Cluster(Observe)),
+    ("/duramen.v1.Observe/Tap", Cluster(Observe)),
+    ("/duramen.v1.Observe/Explain", Cluster(Observe)),
+    ("/duramen.v1.Observe/Command", Cluster(Admin)),
+    ("/duramen.v1.Observe/GetLogLevels", Cluster(Observe)),
+    ("/duramen.v1.Observe/SetLogLevels", Cluster(Admin)),
+    ("/duramen.v1.Observe/ListDnsFaults", Cluster(Observe)),
+    ("/duramen.v1.Observe/AddDnsFault", Cluster(Admin)),
+    ("/duramen.v1.Observe/ClearDnsFaults", Cluster(Admin)),
+    ("/duramen.v1.Observe/ListKafkaFaults", Cluster(Admin)),
+    ("/duramen.v1.Observe/AddKafkaFault", Cluster(Admin)),
+    ("/duramen.v1.Observe/ClearKafkaFaults", Cluster(Admin)),
+    ("/duramen.v1.Observe/Alerts", Cluster(Observe)),
+    ("/duramen.v1.Observe/Usage", Cluster(Observe)),
+    ("/duramen.v1.Observe/ListPlugins", Cluster(Observe)),
+    ("/duramen.v1.Observe/CallPlugin", Cluster(Admin)),
+    ("/duramen.v1.Observe/PluginDocs", Cluster(Observe)),
     ("/duramen.v1.Peer/Exchange", Node),
     ("/duramen.v1.Peer/Join", Node),
     ("/duramen.v1.Peer/Change", Node),
@@ -205,8 +205,8 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Peer/Check", Node),
     ("/grpc.health.v1.Health/Check", Nothing),
     ("/grpc.health.v1.Health/Watch", Nothing),
-    ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Known),
-    ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Known),
+    ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Authenticated),
+    ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Authenticated),
 ];
 
 /// The client-streaming methods.
@@ -238,8 +238,8 @@ pub fn counts_requests(path: &str) -> bool {
 
 /// Returns the permission that the method at this path requires. An unknown method requires authentication, so only
 /// authenticated clients learn that it does not exist.
-pub fn required_access(path: &str) -> Needed {
-    TABLE.iter().find(|(known, _)| *known == path).map_or(Known, |(_, needed)| *needed)
+pub fn required_access(path: &str) -> RequiredAccess {
+    TABLE.iter().find(|(known, _)| *known == path).map_or(Authenticated, |(_, needed)| *needed)
 }
 
 #[cfg(test)]

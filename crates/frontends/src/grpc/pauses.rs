@@ -11,16 +11,16 @@ const PAUSES_MAX: usize = 1024;
 
 /// The paused lanes of a produce stream. A lane identifies a partition, whose requests must not overtake one another.
 #[derive(Debug, Default)]
-pub struct LanePauses(HashMap<u64, LanePause>);
+pub struct PausedPartitions(HashMap<u64, PartitionPause>);
 
 #[derive(Debug)]
-struct LanePause {
+struct PartitionPause {
     refusal: Refusal,
     /// The time at which the client may retry. `None` until the rejection has been sent to it.
     until: Option<Instant>,
 }
 
-impl LanePause {
+impl PartitionPause {
     fn is_expired(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
@@ -29,15 +29,15 @@ impl LanePause {
 /// The error when a produce stream has reached its limit on paused partitions. The stream must end, because later
 /// requests could otherwise overtake a rejected one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooManyPausedLanes;
+pub struct TooManyPausedPartitions;
 
-impl From<TooManyPausedLanes> for Refusal {
-    fn from(_: TooManyPausedLanes) -> Self {
+impl From<TooManyPausedPartitions> for Refusal {
+    fn from(_: TooManyPausedPartitions) -> Self {
         Self::too_many_paused(PAUSES_MAX)
     }
 }
 
-impl LanePauses {
+impl PausedPartitions {
     /// Whether no lane is paused.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -57,35 +57,35 @@ impl LanePauses {
     /// rejection are rejected too.
     ///
     /// # Errors
-    /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.
+    /// Returns [`TooManyPausedPartitions`] if the limit on paused lanes has been reached.
     pub fn begin(
         &mut self,
         lane: u64,
         refusal: &Refusal,
         now: Instant,
-    ) -> Result<(), TooManyPausedLanes> {
+    ) -> Result<(), TooManyPausedPartitions> {
         if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
             return Ok(());
         }
-        self.insert(lane, LanePause { refusal: refusal.clone(), until: None }, now)
+        self.insert(lane, PartitionPause { refusal: refusal.clone(), until: None }, now)
     }
 
     /// Records that a rejection was sent to the client. The first rejection sent for a paused partition starts the
     /// retry delay, after which the pause ends.
     ///
     /// # Errors
-    /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.
+    /// Returns [`TooManyPausedPartitions`] if the limit on paused lanes has been reached.
     pub fn record_rejection_sent(
         &mut self,
         lane: u64,
         refusal: &Refusal,
         now: Instant,
-    ) -> Result<(), TooManyPausedLanes> {
+    ) -> Result<(), TooManyPausedPartitions> {
         let Some(after) = refusal.retry_after() else { return Ok(()) };
         let until = Some(now + after);
         match self.0.get_mut(&lane) {
             Some(pause) => pause.until = pause.until.or(until),
-            None => self.insert(lane, LanePause { refusal: refusal.clone(), until }, now)?,
+            None => self.insert(lane, PartitionPause { refusal: refusal.clone(), until }, now)?,
         }
         Ok(())
     }
@@ -93,14 +93,14 @@ impl LanePauses {
     fn insert(
         &mut self,
         lane: u64,
-        pause: LanePause,
+        pause: PartitionPause,
         now: Instant,
-    ) -> Result<(), TooManyPausedLanes> {
+    ) -> Result<(), TooManyPausedPartitions> {
         if self.0.len() >= PAUSES_MAX {
             self.0.retain(|_, pause| !pause.is_expired(now));
         }
         if self.0.len() >= PAUSES_MAX {
-            return Err(TooManyPausedLanes);
+            return Err(TooManyPausedPartitions);
         }
         self.0.insert(lane, pause);
         Ok(())
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn nothing_overtakes_what_was_refused_before_the_client_could_know() {
-        let mut pauses = LanePauses::default();
+        let mut pauses = PausedPartitions::default();
         let no = for_now();
         let start = Instant::now();
         let at = |milliseconds: u64| start + Duration::from_millis(milliseconds);
@@ -147,13 +147,13 @@ mod tests {
 
     #[test]
     fn the_lanes_of_a_client_are_limited_and_old_ones_are_dropped() {
-        let mut pauses = LanePauses::default();
+        let mut pauses = PausedPartitions::default();
         let no = for_now();
         let now = Instant::now();
         let max = PAUSES_MAX as u64;
         assert!((0..max).all(|lane| pauses.record_rejection_sent(lane, &no, now).is_ok()));
-        assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPausedLanes));
-        assert_eq!(pauses.begin(max, &no, now), Err(TooManyPausedLanes));
+        assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPausedPartitions));
+        assert_eq!(pauses.begin(max, &no, now), Err(TooManyPausedPartitions));
         assert_eq!(pauses.begin(0, &no, now), Ok(()), "one that is known takes no room");
         pauses.begin(max, &no, now + Duration::from_millis(100)).unwrap();
         assert_eq!(pauses.0.len(), 1);

@@ -4,8 +4,8 @@
 //! A peer's frames are handled one at a time. The next frame is read only after the previous one has been delivered.
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
-use crate::net::authenticator::{AuthContext, Needed, StreamPass};
-use crate::net::drain::Drain;
+use crate::net::authenticator::{AuthContext, CachedPermissions, RequiredAccess};
+use crate::net::drain::DrainWatch;
 use crate::refusal::Refusal;
 use crate::storage::compaction::CompactionApi;
 use crate::storage::integrity::IntegrityApi;
@@ -37,14 +37,14 @@ use tokio::time::{Instant, sleep_until};
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// How long a connecting node may take to send its first frame, which identifies it.
-const INTRODUCTION_MAX: Duration = Duration::from_secs(10);
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which received frames are acknowledged to a peer. Acknowledging each frame would double the number
 /// of messages.
-const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
+const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between log entries about the same rejected node.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of rejected nodes tracked for log throttling.
-const STRANGERS_MAX: usize = 64;
+const REJECTED_NODES_MAX: usize = 64;
 /// The maximum length of a node's uuid, name, address or label.
 const TEXT_BYTES_MAX: usize = 1024;
 /// The maximum number of labels accepted from a node.
@@ -55,14 +55,14 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// The `duramen.v1.Peer` service. Clones share their state.
 #[derive(Clone)]
 pub struct PeerService {
-    parts: Arc<PeerServiceDeps>,
-    strangers: Arc<Mutex<RejectedNodeLog>>,
+    deps: Arc<PeerServiceDeps>,
+    rejected_nodes: Arc<Mutex<RejectedNodeLog>>,
 }
 
 #[derive(Default)]
 struct RejectedNodeLog {
     /// The time of the last log entry for each node, by node id.
-    logged: BTreeMap<u32, Duration>,
+    last_logged_at: BTreeMap<u32, Duration>,
     unlogged: u64,
 }
 
@@ -79,7 +79,7 @@ pub struct PeerServiceDeps {
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// Provides the end offsets of the partitions that this node leads.
-    pub ends: Arc<dyn EndOffsetsApi>,
+    pub end_offsets: Arc<dyn EndOffsetsApi>,
     /// Provides the compaction status of this node's replicas, and their cold files (the immutable files that replace
     /// closed segments).
     pub compaction: Option<Arc<dyn CompactionApi>>,
@@ -98,11 +98,11 @@ pub struct PeerServiceDeps {
 impl PeerService {
     /// Creates the service.
     pub fn new(parts: PeerServiceDeps) -> Self {
-        Self { parts: Arc::new(parts), strangers: Arc::default() }
+        Self { deps: Arc::new(parts), rejected_nodes: Arc::default() }
     }
 
     /// Wraps the service for the gRPC port. It serves until graceful shutdown begins.
-    pub(super) fn serve(self, drain: Drain) -> PeerServer<DrainablePeerService> {
+    pub(super) fn serve(self, drain: DrainWatch) -> PeerServer<DrainablePeerService> {
         PeerServer::new(DrainablePeerService { service: self, drain })
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX)
@@ -110,59 +110,59 @@ impl PeerService {
 
     /// Returns this node's identity, or an error if it is not a cluster member yet.
     fn local_identity(&self) -> Result<&LocalIdentity, Status> {
-        self.parts.me.get().ok_or_else(|| {
+        self.deps.me.get().ok_or_else(|| {
             Status::unavailable("this node is not a member of a cluster yet; try again later")
         })
     }
 
     /// Returns the human-readable name of a node of this cluster.
     fn name(&self, node: NodeId) -> String {
-        node.named(&self.parts.addresses.name_of(node).unwrap_or_default())
+        node.named(&self.deps.addresses.name_of(node).unwrap_or_default())
     }
 
     /// Validates the first frame of a peer's stream, in which the peer identifies itself. Returns the sender's node id
     /// and this node's identity.
-    fn admit(&self, said: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
+    fn admit(&self, introduction: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
         let me = self.local_identity()?;
-        let node = NodeId(said.node);
-        if said.cluster_id != me.cluster_id {
+        let node = NodeId(introduction.node);
+        if introduction.cluster_id != me.cluster_id {
             return Err(Status::permission_denied(format!(
                 "node {node} belongs to another cluster ({}); this is {} of cluster {}: start it \
                  with the --join addresses of its own cluster, or on an empty directory to join \
                  this one",
-                sanitize_text(&said.cluster_id),
+                sanitize_text(&introduction.cluster_id),
                 self.name(me.node),
                 me.cluster_id
             )));
         }
-        if (said.to, said.to_uuid.as_str()) != (me.node.0, me.uuid.as_str()) {
+        if (introduction.to, introduction.to_uuid.as_str()) != (me.node.0, me.uuid.as_str()) {
             return Err(Status::failed_precondition(format!(
                 "{} looks for {} with the directory {}, and this is {} with the \
                  directory {}: an address was given to another node, or a directory was wiped or \
                  copied; `duramen node list` shows all addresses",
                 self.name(node),
-                self.name(NodeId(said.to)),
-                sanitize_text(&said.to_uuid),
+                self.name(NodeId(introduction.to)),
+                sanitize_text(&introduction.to_uuid),
                 self.name(me.node),
                 me.uuid
             )));
         }
         let uuid = self.member_uuid(node, me)?;
-        if uuid != said.uuid {
+        if uuid != introduction.uuid {
             return Err(Status::permission_denied(format!(
                 "the directory of {} differs from the one that the cluster knows (uuid {}, \
                  expected {uuid}): a wiped directory must not vote; restore the old directory, or \
                  run `duramen node replace`",
                 self.name(node),
-                sanitize_text(&said.uuid)
+                sanitize_text(&introduction.uuid)
             )));
         }
-        self.check_protocol(node, said).map(|()| (node, me))
+        self.check_protocol(node, introduction).map(|()| (node, me))
     }
 
     /// Returns a node's uuid, or an error if it is not a member.
     fn member_uuid(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
-        match self.parts.addresses.standing(node) {
+        match self.deps.addresses.standing(node) {
             MemberState::Member { uuid } => Ok(uuid),
             MemberState::Removed => Err(removed_node_status(&self.name(node))),
             MemberState::Unknown => Err(Status::unavailable(format!(
@@ -172,9 +172,9 @@ impl PeerService {
         }
     }
 
-    fn check_protocol(&self, node: NodeId, said: &pb::Introduction) -> Result<(), Status> {
-        let theirs = said.protocol_min..=said.protocol_max;
-        let spoken = self.parts.addresses.protocol();
+    fn check_protocol(&self, node: NodeId, introduction: &pb::Introduction) -> Result<(), Status> {
+        let theirs = introduction.protocol_min..=introduction.protocol_max;
+        let spoken = self.deps.addresses.protocol();
         let overlap = theirs.start().max(&PROTOCOL_MIN) <= theirs.end().min(&PROTOCOL_MAX);
         if overlap && spoken.is_none_or(|protocol| theirs.contains(&protocol)) {
             return Ok(());
@@ -184,28 +184,33 @@ impl PeerService {
             "{} with version {} speaks protocols {} to {}, this node {PROTOCOL_MIN} to \
              {PROTOCOL_MAX}{spoken}: upgrade the older one",
             self.name(node),
-            sanitize_text(&said.version),
-            said.protocol_min,
-            said.protocol_max
+            sanitize_text(&introduction.version),
+            introduction.protocol_min,
+            introduction.protocol_max
         )))
     }
 
     /// Reports a rejected node in the log, at most once a second for each node.
-    fn log_rejected_node(&self, said: &pb::Introduction, from: Option<SocketAddr>, why: &Status) {
-        let now = self.parts.clock.monotonic();
-        let mut strangers = self.strangers.lock();
-        let RejectedNodeLog { logged, unlogged } = &mut *strangers;
+    fn log_rejected_node(
+        &self,
+        introduction: &pb::Introduction,
+        from: Option<SocketAddr>,
+        status: &Status,
+    ) {
+        let now = self.deps.clock.monotonic();
+        let mut strangers = self.rejected_nodes.lock();
+        let RejectedNodeLog { last_logged_at: logged, unlogged } = &mut *strangers;
         let is_recent = |at: &Duration| now.saturating_sub(*at) < LOG_INTERVAL;
         logged.retain(|_, at| is_recent(at));
-        if logged.contains_key(&said.node) || logged.len() >= STRANGERS_MAX {
+        if logged.contains_key(&introduction.node) || logged.len() >= REJECTED_NODES_MAX {
             *unlogged += 1;
             return;
         }
-        logged.insert(said.node, now);
+        logged.insert(introduction.node, now);
         let unlogged = std::mem::take(unlogged);
         drop(strangers);
-        warn!(self.parts.logger, "a node was rejected"; "node" => %NodeId(said.node),
-            "from" => from.map(|from| from.to_string()), "reason" => why.message(),
+        warn!(self.deps.logger, "a node was rejected"; "node" => %NodeId(introduction.node),
+            "from" => from.map(|from| from.to_string()), "reason" => status.message(),
             "untold_before" => unlogged);
     }
 
@@ -214,7 +219,7 @@ impl PeerService {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
         if let Some(report) = frame.condition {
-            self.parts.leadership.conditions().learn(from, super::peer_condition::from_pb(report));
+            self.deps.leadership.conditions().learn(from, super::peer_condition::from_pb(report));
         }
         for leads in frame.leads {
             let group = GroupId::from_raw(leads.group);
@@ -222,7 +227,7 @@ impl PeerService {
             let (Some(group), Some(replica)) = (group, replica) else {
                 return Err(wrong("a leader announcement for a replica on another node".into()));
             };
-            self.parts.leadership.learn(group, Term(leads.term), Some(replica));
+            self.deps.leadership.learn(group, Term(leads.term), Some(replica));
         }
         for message in frame.messages {
             let message = message_from_pb(message).map_err(|error| wrong(error.to_string()))?;
@@ -231,9 +236,9 @@ impl PeerService {
             }
             let group = message.group;
             let to = message.to;
-            if let Err(why) = self.parts.inbox.deliver(message) {
-                debug!(self.parts.logger, "a peer's message was not delivered"; "peer" => %from,
-                    "peer_name" => self.parts.addresses.name_of(from), "group" => %group, "to" => %to, "why" => ?why);
+            if let Err(status) = self.deps.inbox.deliver(message) {
+                debug!(self.deps.logger, "a peer's message was not delivered"; "peer" => %from,
+                    "peer_name" => self.deps.addresses.name_of(from), "group" => %group, "to" => %to, "why" => ?status);
             }
         }
         for notice in frame.commits {
@@ -241,7 +246,7 @@ impl PeerService {
             if (notice.from.node(), notice.to.node()) != (from, me) {
                 return Err(wrong(format!("a commit from {} to {}", notice.from, notice.to)));
             }
-            self.parts.inbox.deliver_commit(notice);
+            self.deps.inbox.deliver_commit(notice);
         }
         Ok(())
     }
@@ -280,23 +285,23 @@ fn sanitize_text(text: &str) -> String {
 /// The peer service together with its port's shutdown signal.
 pub(super) struct DrainablePeerService {
     service: PeerService,
-    drain: Drain,
+    drain: DrainWatch,
 }
 
 /// A peer's stream of frames.
 struct PeerFrameStream {
     service: PeerService,
-    drain: Drain,
+    drain: DrainWatch,
     /// The peer's permission, checked again when the policy changes.
-    pass: StreamPass,
+    permissions: CachedPermissions,
     frames: Streaming<pb::PeerFrame>,
     changes: AddressChanges,
     from: NodeId,
     me: NodeId,
-    taken: u64,
+    frames_received: u64,
     /// The number of frames that this node has acknowledged to the peer so far.
     acknowledged: u64,
-    due: Instant,
+    next_ack_at: Instant,
 }
 
 impl PeerFrameStream {
@@ -305,19 +310,19 @@ impl PeerFrameStream {
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
             // A removed node receives no more catalogue records, so it learns of its removal from this error.
-            if self.service.parts.addresses.standing(self.from) == MemberState::Removed {
+            if self.service.deps.addresses.standing(self.from) == MemberState::Removed {
                 return Err(removed_node_status(&self.service.name(self.from)));
             }
             let frame = tokio::select! {
                 biased;
-                () = self.pass.news() => {
-                    self.pass.has(Needed::Node).map_err(Refusal::from)?;
+                () = self.permissions.wait_for_change() => {
+                    self.permissions.check_required_access(RequiredAccess::Node).map_err(Refusal::from)?;
                     continue;
                 }
-                () = sleep_until(self.due), if self.acknowledged < self.taken => {
-                    self.acknowledged = self.taken;
-                    self.due = Instant::now() + NOTICE_INTERVAL;
-                    return Ok(Some(pb::PeerNotice { frames: self.taken, takes_commits: true }));
+                () = sleep_until(self.next_ack_at), if self.acknowledged < self.frames_received => {
+                    self.acknowledged = self.frames_received;
+                    self.next_ack_at = Instant::now() + ACK_INTERVAL;
+                    return Ok(Some(pb::PeerNotice { frames: self.frames_received, takes_commits: true }));
                 }
                 () = self.changes.next() => continue,
                 () = self.drain.clone().begun() => return Err(shutting_down_status()),
@@ -325,7 +330,7 @@ impl PeerFrameStream {
             };
             let Some(frame) = frame else { return Ok(None) };
             self.service.deliver_frame(self.from, self.me, frame)?;
-            self.taken += 1;
+            self.frames_received += 1;
         }
     }
 
@@ -350,63 +355,63 @@ impl Peer for DrainablePeerService {
     ) -> GrpcResult<Self::ExchangeStream> {
         let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
         let extensions = request.extensions().clone();
-        let pass = AuthContext::of(&extensions).pass(false);
+        let permissions = AuthContext::of(&extensions).cached_permissions(false);
         // Check after subscribing to policy changes, so that no change is missed.
-        pass.has(Needed::Node).map_err(Refusal::from)?;
+        permissions.check_required_access(RequiredAccess::Node).map_err(Refusal::from)?;
         let mut frames = request.into_inner();
         let first = tokio::select! {
-            first = tokio::time::timeout(INTRODUCTION_MAX, frames.message()) => first,
+            first = tokio::time::timeout(FIRST_FRAME_TIMEOUT, frames.message()) => first,
             () = self.drain.clone().begun() => return Err(shutting_down_status()),
         };
         let first =
             first.map_err(|_| Status::deadline_exceeded("the caller sent no introduction"))??;
-        let said = first.and_then(|frame| frame.introduction);
-        let said = said.ok_or_else(|| {
+        let introduction = first.and_then(|frame| frame.introduction);
+        let introduction = introduction.ok_or_else(|| {
             Status::invalid_argument("the first frame must introduce the node that sends it")
         })?;
         let (from, me) = self
             .service
-            .admit(&said)
+            .admit(&introduction)
             .and_then(|admitted| {
-                let name = self.service.parts.addresses.name_of(admitted.0);
+                let name = self.service.deps.addresses.name_of(admitted.0);
                 check_name(&extensions, name.as_deref()).map(|()| admitted)
             })
-            .inspect_err(|why| self.service.log_rejected_node(&said, peer, why))?;
-        info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
-            "peer_name" => self.service.parts.addresses.name_of(from),
-            "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&said.version));
+            .inspect_err(|status| self.service.log_rejected_node(&introduction, peer, status))?;
+        info!(self.service.deps.logger, "a peer connected"; "peer" => %from,
+            "peer_name" => self.service.deps.addresses.name_of(from),
+            "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
         // The peer may have restarted, so forget the health problems that it last reported. If it is still unhealthy,
         // its next frame will say so.
-        self.service.parts.leadership.conditions().learn(from, NodeCondition::default());
+        self.service.deps.leadership.conditions().learn(from, NodeCondition::default());
         let service = self.service.clone();
         let me = me.node;
         let drain = self.drain.clone();
-        let changes = service.parts.addresses.changes();
+        let changes = service.deps.addresses.changes();
         let due = Instant::now();
         let exchange = PeerFrameStream {
             service,
             drain,
-            pass,
+            permissions,
             frames,
             changes,
             from,
             me,
-            taken: 0,
+            frames_received: 0,
             acknowledged: 0,
-            due,
+            next_ack_at: due,
         };
         Ok(Response::new(exchange.into_stream()))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> GrpcResult<pb::JoinResponse> {
         let extensions = request.extensions().clone();
-        let asked = parse_join_request(request.into_inner())?;
-        check_name(&extensions, Some(&asked.node.name))?;
+        let args = parse_join_request(request.into_inner())?;
+        check_name(&extensions, Some(&args.node.name))?;
         // Accept joins only once this node has saved its own membership. Otherwise a node that bootstraps a cluster and
         // is killed before saving would forget the cluster that the other nodes have joined.
         self.service.local_identity()?;
-        let answer = self.service.parts.control.join_here(asked).await.map_err(Refusal::from)?;
-        Ok(Response::new(match answer {
+        let response = self.service.deps.control.join_here(args).await.map_err(Refusal::from)?;
+        Ok(Response::new(match response {
             Answered::AskAt(ask_addr) => pb::JoinResponse { ask_addr, ..Default::default() },
             Answered::Here(Joined { cluster_id, node, members }) => pb::JoinResponse {
                 ask_addr: String::new(),
@@ -424,7 +429,7 @@ impl Peer for DrainablePeerService {
         let extensions = request.extensions().clone();
         let pb::ChangeRequest { cluster_id, from, command } = request.into_inner();
         let from = NodeId(from);
-        check_name(&extensions, self.service.parts.addresses.name_of(from).as_deref())?;
+        check_name(&extensions, self.service.deps.addresses.name_of(from).as_deref())?;
         let me = self.service.local_identity()?;
         if cluster_id != me.cluster_id {
             let message = format!(
@@ -443,9 +448,9 @@ impl Peer for DrainablePeerService {
                 command.len()
             )));
         }
-        let answer =
-            self.service.parts.control.change_here(command).await.map_err(Refusal::from)?;
-        Ok(Response::new(match answer {
+        let response =
+            self.service.deps.control.change_here(command).await.map_err(Refusal::from)?;
+        Ok(Response::new(match response {
             Answered::AskAt(ask_addr) => pb::ChangeResponse { ask_addr, ..Default::default() },
             Answered::Here(outcome) => pb::ChangeResponse { ask_addr: String::new(), outcome },
         }))
@@ -455,83 +460,83 @@ impl Peer for DrainablePeerService {
         &self,
         request: Request<pb::ReadColdRequest>,
     ) -> GrpcResult<pb::ReadColdResponse> {
-        super::peer_cold::read(&self.service.parts, request.into_inner()).await
+        super::peer_cold::read(&self.service.deps, request.into_inner()).await
     }
 
     async fn compact(
         &self,
         request: Request<pb::CompactRequest>,
     ) -> GrpcResult<pb::CompactResponse> {
-        super::peer_cold::compact(&self.service.parts, &request.into_inner())
+        super::peer_cold::compact(&self.service.deps, &request.into_inner())
     }
 
     async fn check(&self, request: Request<pb::CheckRequest>) -> GrpcResult<pb::CheckResponse> {
-        super::peer_cold::check(&self.service.parts, &request.into_inner())
+        super::peer_cold::check(&self.service.deps, &request.into_inner())
     }
 
     async fn share(&self, request: Request<pb::ShareRequest>) -> GrpcResult<pb::ShareResponse> {
-        let parts = &self.service.parts;
-        let asked = request.into_inner();
-        if parts.me.get().is_none_or(|me| me.cluster_id != asked.cluster_id) {
+        let parts = &self.service.deps;
+        let args = request.into_inner();
+        if parts.me.get().is_none_or(|me| me.cluster_id != args.cluster_id) {
             return Err(Status::permission_denied("this node is not a member of that cluster"));
         }
         let groups = parts
             .groups
             .as_deref()
             .ok_or_else(|| Status::unimplemented("this node has no group coordinator"))?;
-        crate::groups::shares::handle_share_request(groups, asked).await.map(Response::new)
+        crate::groups::shares::handle_share_request(groups, args).await.map(Response::new)
     }
 
     async fn enlist(&self, request: Request<pb::EnlistRequest>) -> GrpcResult<pb::EnlistResponse> {
-        peer_service::enlist(&self.service.parts, request.into_inner()).await
+        peer_service::enlist(&self.service.deps, request.into_inner()).await
     }
 
     async fn mark(&self, request: Request<pb::MarkRequest>) -> GrpcResult<pb::MarkResponse> {
-        peer_service::mark(&self.service.parts, request.into_inner()).await
+        peer_service::mark(&self.service.deps, request.into_inner()).await
     }
 
     async fn ends(&self, request: Request<pb::EndsRequest>) -> GrpcResult<pb::EndsResponse> {
-        let asked = request.into_inner();
-        if asked.cluster_id != self.service.local_identity()?.cluster_id {
+        let args = request.into_inner();
+        if args.cluster_id != self.service.local_identity()?.cluster_id {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
-        let partitions = asked.partitions.iter().map(|named| {
+        let partitions = args.partitions.iter().map(|named| {
             let topic = TopicName::new(&named.topic);
             let topic = topic.map_err(|error| Status::invalid_argument(error.to_string()))?;
             Ok((TopicPartition { topic, partition: named.partition }, named.time_of.map(Offset)))
         });
         let sought = partitions.collect::<Result<Vec<_>, Status>>()?;
-        let ends = &self.service.parts.ends;
+        let ends = &self.service.deps.end_offsets;
         let topic_ids = || sought.iter().map(|(at, _)| ends.topic_id(&at.topic));
         // A topic can be deleted and recreated while its offsets are read, so check the topic ids both before and
         // after.
         let ids_before: Vec<_> = topic_ids().collect();
-        let extents = ends.extents_here(sought.clone()).await;
+        let extents = ends.local_extents(sought.clone()).await;
         let ids_after: Vec<_> = topic_ids().collect();
         let number = |offset: Option<Offset>| offset.and_then(|at| at.0.try_into().ok());
-        let mut answer = pb::EndsResponse::default();
+        let mut response = pb::EndsResponse::default();
         for (index, extent) in extents.into_iter().enumerate() {
-            let wanted = asked.partitions[index].topic_id;
+            let wanted = args.partitions[index].topic_id;
             let known = [ids_before[index], ids_after[index]];
             let is_same_topic = wanted == 0 || known == [Some(TopicId(wanted)); 2];
             let extent = if is_same_topic { extent } else { None };
-            answer.ends.push(number(extent.map(|known| known.end)).unwrap_or(-1));
-            answer.starts.push(number(extent.and_then(|known| known.start)).unwrap_or(-1));
-            answer.times_ms.push(extent.and_then(|known| known.time).map_or(-1, |time| time.0));
+            response.ends.push(number(extent.map(|known| known.end)).unwrap_or(-1));
+            response.starts.push(number(extent.and_then(|known| known.start)).unwrap_or(-1));
+            response.times_ms.push(extent.and_then(|known| known.time).map_or(-1, |time| time.0));
             let uncommitted_end = extent.and_then(|known| known.uncommitted_end);
-            answer.uncommitted_ends.push(number(uncommitted_end).unwrap_or(-1));
+            response.uncommitted_ends.push(number(uncommitted_end).unwrap_or(-1));
             let unreadable_before = extent.and_then(|known| known.unreadable_before);
-            answer.unreadable_before.push(number(unreadable_before).unwrap_or(-1));
+            response.unreadable_before.push(number(unreadable_before).unwrap_or(-1));
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 }
 
-fn parse_join_request(asked: pb::JoinRequest) -> Result<NodeJoinRequest, Status> {
-    let pb::JoinRequest { uuid, name, rpc_addr, gossip_addr, version, .. } = asked;
-    let texts = [&uuid, &name, &rpc_addr, &gossip_addr, &version, &asked.cluster_id];
-    let labels = asked.labels.iter().flat_map(|(key, value)| [key, value]);
-    if asked.labels.len() > LABELS_MAX {
+fn parse_join_request(request: pb::JoinRequest) -> Result<NodeJoinRequest, Status> {
+    let pb::JoinRequest { uuid, name, rpc_addr, gossip_addr, version, .. } = request;
+    let texts = [&uuid, &name, &rpc_addr, &gossip_addr, &version, &request.cluster_id];
+    let labels = request.labels.iter().flat_map(|(key, value)| [key, value]);
+    if request.labels.len() > LABELS_MAX {
         let message = format!("a node has at most {LABELS_MAX} labels");
         return Err(Status::invalid_argument(message));
     }
@@ -545,15 +550,15 @@ fn parse_join_request(asked: pb::JoinRequest) -> Result<NodeJoinRequest, Status>
         rpc_addr,
         gossip_addr,
         version,
-        protocol_min: asked.protocol_min,
-        protocol_max: asked.protocol_max,
-        labels: asked.labels.into_iter().collect(),
+        protocol_min: request.protocol_min,
+        protocol_max: request.protocol_max,
+        labels: request.labels.into_iter().collect(),
     };
-    Ok(NodeJoinRequest { node, cluster_id: asked.cluster_id })
+    Ok(NodeJoinRequest { node, cluster_id: request.cluster_id })
 }
 
 impl fmt::Debug for PeerService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("PeerService").field(&self.parts.me.get()).finish()
+        f.debug_tuple("PeerService").field(&self.deps.me.get()).finish()
     }
 }

@@ -8,32 +8,33 @@ use tonic::{Response, Status};
 
 pub(super) async fn read(
     parts: &PeerServiceDeps,
-    asked: pb::ReadColdRequest,
+    request: pb::ReadColdRequest,
 ) -> GrpcResult<pb::ReadColdResponse> {
-    let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
-    let group = GroupId::from_raw(asked.group);
+    let compaction = for_member(parts, &request.cluster_id, parts.compaction.as_deref())?;
+    let group = GroupId::from_raw(request.group);
     let group = group.ok_or_else(|| Status::invalid_argument("invalid Raft group id"))?;
-    let content = compaction.read_cold(group, asked.file, asked.position_bytes).await;
+    let content = compaction.read_cold(group, request.file, request.position_bytes).await;
     let content = content.map_err(Status::failed_precondition)?;
     Ok(Response::new(pb::ReadColdResponse { content }))
 }
 
 pub(super) fn compact(
     parts: &PeerServiceDeps,
-    asked: &pb::CompactRequest,
+    request: &pb::CompactRequest,
 ) -> GrpcResult<pb::CompactResponse> {
-    let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
-    let replicas = compaction.here(&asked.topic, TopicId(asked.topic_id), asked.start);
+    let compaction = for_member(parts, &request.cluster_id, parts.compaction.as_deref())?;
+    let replicas =
+        compaction.local_status(&request.topic, TopicId(request.topic_id), request.start);
     let replicas = pb::TopicCompaction { replicas }.encode_to_vec().into();
     Ok(Response::new(pb::CompactResponse { replicas }))
 }
 
 pub(super) fn check(
     parts: &PeerServiceDeps,
-    asked: &pb::CheckRequest,
+    request: &pb::CheckRequest,
 ) -> GrpcResult<pb::CheckResponse> {
-    let integrity = for_member(parts, &asked.cluster_id, parts.integrity.as_deref())?;
-    let replicas = integrity.here(asked.first_group..=asked.last_group, asked.start);
+    let integrity = for_member(parts, &request.cluster_id, parts.integrity.as_deref())?;
+    let replicas = integrity.local_status(request.first_group..=request.last_group, request.start);
     let replicas = pb::ReplicaChecks { replicas, node: 0 }.encode_to_vec().into();
     Ok(Response::new(pb::CheckResponse { replicas }))
 }

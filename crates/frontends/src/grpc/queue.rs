@@ -20,13 +20,13 @@ impl QueueService {
     async fn handle_request<Q, A>(
         &self,
         request: Request<Q>,
-        answer: impl AsyncFnOnce(Q, &mut QueueCaller) -> Result<A, Refusal>,
+        handler: impl AsyncFnOnce(Q, &mut QueueCaller) -> Result<A, Refusal>,
     ) -> GrpcResult<A> {
         let time = deadline::at_most(2 * self.0.wait_max, request.metadata());
         let mut client = client(&request);
-        let answering = answer(request.into_inner(), &mut client);
-        let answer = deadline::within(time, answering, Refusal::action_deadline).await?;
-        Ok(Response::new(answer))
+        let response_future = handler(request.into_inner(), &mut client);
+        let handler = deadline::within(time, response_future, Refusal::action_deadline).await?;
+        Ok(Response::new(handler))
     }
 }
 
@@ -34,7 +34,7 @@ fn client<Q>(request: &Request<Q>) -> QueueCaller {
     let metadata = request.metadata();
     let is_forwarded = is_forwarded(metadata.as_ref());
     QueueCaller {
-        pass: AuthContext::of(request.extensions()).pass(is_forwarded),
+        permissions: AuthContext::of(request.extensions()).cached_permissions(is_forwarded),
         forwarded_to: is_forwarded.then(|| requested_shard(metadata)),
         namespace_id: forwarded_topic_id(metadata),
         on_behalf_of: on_behalf_of(metadata),
@@ -48,8 +48,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::CreateNamespaceRequest>,
     ) -> GrpcResult<pb::Namespace> {
-        self.handle_request(request, async |asked, client| {
-            self.0.create_namespace(asked, client).await
+        self.handle_request(request, async |args, client| {
+            self.0.create_namespace(args, client).await
         })
         .await
     }
@@ -58,8 +58,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::ResizeNamespaceRequest>,
     ) -> GrpcResult<pb::Namespace> {
-        self.handle_request(request, async |asked, client| {
-            self.0.resize_namespace(asked, client).await
+        self.handle_request(request, async |args, client| {
+            self.0.resize_namespace(args, client).await
         })
         .await
     }
@@ -68,8 +68,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::DeleteNamespaceRequest>,
     ) -> GrpcResult<pb::DeleteNamespaceResponse> {
-        self.handle_request(request, async |asked, client| {
-            self.0.delete_namespace(asked, client).await
+        self.handle_request(request, async |args, client| {
+            self.0.delete_namespace(args, client).await
         })
         .await
     }
@@ -88,16 +88,14 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::EnqueueRequest>,
     ) -> GrpcResult<pb::EnqueueResponse> {
-        self.handle_request(request, async |asked, client| self.0.enqueue(asked, client).await)
-            .await
+        self.handle_request(request, async |args, client| self.0.enqueue(args, client).await).await
     }
 
     async fn dequeue(
         &self,
         request: Request<pb::DequeueRequest>,
     ) -> GrpcResult<pb::DequeueResponse> {
-        self.handle_request(request, async |asked, client| self.0.dequeue(asked, client).await)
-            .await
+        self.handle_request(request, async |args, client| self.0.dequeue(args, client).await).await
     }
 
     type DequeueStreamStream = ReceiverStream<Result<pb::DequeueResponse, Status>>;
@@ -108,40 +106,39 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<Streaming<pb::DequeueStreamRequest>>,
     ) -> GrpcResult<Self::DequeueStreamStream> {
         let client = client(&request);
-        let (answers, to_client) = mpsc::channel(1);
-        tokio::spawn(self.0.clone().dequeue_stream(request.into_inner(), client, answers));
+        let (responses, to_client) = mpsc::channel(1);
+        tokio::spawn(self.0.clone().dequeue_stream(request.into_inner(), client, responses));
         Ok(Response::new(ReceiverStream::new(to_client)))
     }
 
     async fn get_offer(&self, request: Request<pb::GetOfferRequest>) -> GrpcResult<pb::ShardOffer> {
-        self.handle_request(request, async |asked, client| self.0.offer(asked, client).await).await
+        self.handle_request(request, async |args, client| self.0.offer(args, client).await).await
     }
 
     async fn settle(&self, request: Request<pb::SettleRequest>) -> GrpcResult<pb::SettleResponse> {
-        self.handle_request(request, async |asked, client| self.0.settle(asked, client).await).await
+        self.handle_request(request, async |args, client| self.0.settle(args, client).await).await
     }
 
     async fn describe_queues(
         &self,
         request: Request<pb::DescribeQueuesRequest>,
     ) -> GrpcResult<pb::DescribeQueuesResponse> {
-        self.handle_request(request, async |asked, client| self.0.describe(asked, client).await)
-            .await
+        self.handle_request(request, async |args, client| self.0.describe(args, client).await).await
     }
 
     async fn peek_queue(
         &self,
         request: Request<pb::PeekQueueRequest>,
     ) -> GrpcResult<pb::DequeueResponse> {
-        self.handle_request(request, async |asked, client| self.0.peek(asked, client).await).await
+        self.handle_request(request, async |args, client| self.0.peek(args, client).await).await
     }
 
     async fn purge_queue(
         &self,
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let purge = async |asked, client: &mut QueueCaller| {
-            self.0.sweep(asked, QueueSweepKind::Purge, client).await
+        let purge = async |args, client: &mut QueueCaller| {
+            self.0.sweep(args, QueueSweepKind::Purge, client).await
         };
         self.handle_request(request, purge).await
     }
@@ -150,8 +147,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let redrive = async |asked, client: &mut QueueCaller| {
-            self.0.sweep(asked, QueueSweepKind::Redrive, client).await
+        let redrive = async |args, client: &mut QueueCaller| {
+            self.0.sweep(args, QueueSweepKind::Redrive, client).await
         };
         self.handle_request(request, redrive).await
     }
@@ -160,16 +157,15 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::DeliveredMessage> {
-        self.handle_request(request, async |asked, client| self.0.message(asked, client).await)
-            .await
+        self.handle_request(request, async |args, client| self.0.message(args, client).await).await
     }
 
     async fn redrive_message(
         &self,
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let redrive = async |asked, client: &mut QueueCaller| {
-            self.0.sweep_message(asked, QueueSweepKind::Redrive, client).await
+        let redrive = async |args, client: &mut QueueCaller| {
+            self.0.sweep_message(args, QueueSweepKind::Redrive, client).await
         };
         self.handle_request(request, redrive).await
     }
@@ -178,8 +174,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let delete = async |asked, client: &mut QueueCaller| {
-            self.0.sweep_message(asked, QueueSweepKind::Purge, client).await
+        let delete = async |args, client: &mut QueueCaller| {
+            self.0.sweep_message(args, QueueSweepKind::Purge, client).await
         };
         self.handle_request(request, delete).await
     }
@@ -188,6 +184,6 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::ListMessagesRequest>,
     ) -> GrpcResult<pb::ListMessagesResponse> {
-        self.handle_request(request, async |asked, client| self.0.list(asked, client).await).await
+        self.handle_request(request, async |args, client| self.0.list(args, client).await).await
     }
 }

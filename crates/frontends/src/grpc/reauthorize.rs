@@ -2,7 +2,7 @@
 //! slowly, and the permission may be revoked in the meantime. Topic permissions are checked by the call's handler,
 //! which has the decoded message.
 
-use crate::net::authenticator::{AuthContext, Needed};
+use crate::net::authenticator::{AuthContext, RequiredAccess};
 use crate::refusal::Refusal;
 use http_body::{Body, Frame, SizeHint};
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tonic::Status;
 #[derive(Debug)]
 pub struct ReauthorizeAtEnd<B> {
     body: B,
-    required: Option<(AuthContext, Needed)>,
+    required: Option<(AuthContext, RequiredAccess)>,
 }
 
 impl<B> ReauthorizeAtEnd<B> {
@@ -22,7 +22,7 @@ impl<B> ReauthorizeAtEnd<B> {
     }
 
     /// Requires that `auth` still has the `needed` permission when the body ends.
-    pub fn require(&mut self, auth: AuthContext, needed: Needed) {
+    pub fn require(&mut self, auth: AuthContext, needed: RequiredAccess) {
         self.required = Some((auth, needed));
     }
 }
@@ -43,7 +43,7 @@ impl<B: Body<Error = Status> + Unpin> Body for ReauthorizeAtEnd<B> {
         };
         if is_end
             && let Some((auth, needed)) = self.required.take()
-            && let Err(denied) = auth.has(needed)
+            && let Err(denied) = auth.check_required_access(needed)
         {
             return Poll::Ready(Some(Err(Refusal::from(denied).into())));
         }

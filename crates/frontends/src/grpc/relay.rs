@@ -3,7 +3,7 @@
 //! coordinates and the replicas that it hosts.
 
 use crate::net::authenticator::AuthContext;
-use crate::peers::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
+use crate::peers::links::{CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of};
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::control::ControlApi;
@@ -31,11 +31,11 @@ const FETCH: &str = "/duramen.v1.Log/FetchOnce";
 const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
 /// The methods that a node forwards to the responsible node even if the client names no target. The node that handles
 /// the call authorizes the client.
-const PASSED_ON: [&str; 3] =
+const FORWARDED_METHODS: [&str; 3] =
     ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
 
 /// The methods that can be relayed. None of them waits for new data, and all are safe to retry.
-const RELAYED: &[&str] = &[
+const RELAYABLE_METHODS: &[&str] = &[
     "/duramen.v1.Observe/Usage",
     FETCH,
     COMMIT,
@@ -50,7 +50,7 @@ const RELAYED: &[&str] = &[
 /// Returns the client on whose behalf a call claims to be made, or `None` if the call is not relayed.
 pub fn client_of<B>(call: &Request<B>) -> Option<String> {
     let path = call.uri().path();
-    let is_relayed = (RELAYED.contains(&path) || PASSED_ON.contains(&path))
+    let is_relayed = (RELAYABLE_METHODS.contains(&path) || FORWARDED_METHODS.contains(&path))
         && call.headers().contains_key(ON_BEHALF_OF);
     is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
 }
@@ -58,12 +58,12 @@ pub fn client_of<B>(call: &Request<B>) -> Option<String> {
 #[derive(Debug)]
 pub struct CallRelay {
     pub control: Arc<dyn ControlApi>,
-    pub links: NodeLinks,
+    pub links: PeerConnectionPool,
 }
 
 impl CallRelay {
     /// The timeout for the other node's response.
-    const ANSWER_MAX: Duration = CONNECT_MAX.saturating_mul(2);
+    const RESPONSE_TIMEOUT: Duration = CONNECT_MAX.saturating_mul(2);
 
     /// Returns the address of the node that a call is addressed to, or `None` if it names no node or this one.
     pub fn target<B>(&self, call: &Request<B>) -> Option<Result<String, Refusal>> {
@@ -72,7 +72,7 @@ impl CallRelay {
         if node.is_some() && node == self.control.node() {
             return None;
         }
-        if !RELAYED.contains(&call.uri().path()) {
+        if !RELAYABLE_METHODS.contains(&call.uri().path()) {
             return Some(Err(Refusal::invalid(
                 "this method is not relayed: send the request to that node directly",
             )));
@@ -112,8 +112,9 @@ impl CallRelay {
         }
         let call = Request::from_parts(head, body);
         let client = auth.name();
-        let answer = self.links.ask(address, Self::ANSWER_MAX, client, call, send);
-        Ok(answer.await.map_err(Refusal::from)?)
+        let response =
+            self.links.call_idempotent(address, Self::RESPONSE_TIMEOUT, client, call, send);
+        Ok(response.await.map_err(Refusal::from)?)
     }
 }
 
@@ -150,7 +151,7 @@ fn accessed_resources(
         },
         COMMIT => {
             let pb::CommitPositionsRequest { group, positions } = only_message(body)?;
-            Ok((Some(group), positions.into_iter().map(|position| position.topic).collect()))
+            Ok((Some(group), positions.into_iter().map(|commit| commit.topic).collect()))
         }
         _ => Ok((None, BTreeSet::new())),
     }

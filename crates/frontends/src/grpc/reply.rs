@@ -7,7 +7,7 @@
 
 use super::ConnectedClient;
 use crate::net::call_limit::CallPermit;
-use crate::net::connections::ConnectionCall;
+use crate::net::connections::ConnectionCallGuard;
 use crate::refusal;
 use bytes::Bytes;
 use duramen_observe::metrics::Outcome;
@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 use tonic_types::pb;
 
 const STATUS: &str = "grpc-status";
-const STATUS_WANTED: &str = "duramen-internal-status";
+const STATUS_OVERRIDE: &str = "duramen-internal-status";
 
 /// Returns the `log.v1` error for an offset that is not in the log. It has the code 404 in both the trailer and the
 /// details.
@@ -39,14 +39,14 @@ pub fn log_v1_out_of_range(offset: u64) -> Status {
     let details = pb::Status { code: 404, message: message.clone(), details: vec![detail] };
     let details = Bytes::from(details.encode_to_vec());
     let mut status = Status::with_details(Code::Unknown, message, details);
-    status.metadata_mut().insert(STATUS_WANTED, MetadataValue::from_static("404"));
+    status.metadata_mut().insert(STATUS_OVERRIDE, MetadataValue::from_static("404"));
     status
 }
 
 /// Returns the outcome that the metrics record for a call with this status. The non-standard status 404 of `log.v1`
 /// (offset out of range) counts as an invalid request.
 pub fn outcome_of(status: &Status) -> Outcome {
-    if status.metadata().contains_key(STATUS_WANTED) {
+    if status.metadata().contains_key(STATUS_OVERRIDE) {
         return Outcome::Invalid;
     }
     refusal::outcome_of(status.code())
@@ -57,7 +57,7 @@ pub fn outcome_of(status: &Status) -> Outcome {
 pub fn rewrite_response(
     reply: http::Response<tonic::body::Body>,
     client: &Option<ConnectedClient>,
-    held: CallGuards,
+    guards: CallGuards,
 ) -> http::Response<ReplyBody> {
     let (mut head, body) = reply.into_parts();
     if head.headers.contains_key(STATUS) {
@@ -65,7 +65,7 @@ pub fn rewrite_response(
         record_invalid_request(&head.headers, client.as_ref());
     }
     let client = client.clone();
-    http::Response::from_parts(head, ReplyBody { body, client, _held: held })
+    http::Response::from_parts(head, ReplyBody { body, client, _guards: guards })
 }
 
 /// Records an invalid request, if the reply's status indicates one.
@@ -80,20 +80,20 @@ fn record_invalid_request(trailers: &HeaderMap, client: Option<&ConnectedClient>
 }
 
 fn rewrite(trailers: &mut HeaderMap) {
-    if let Some(wanted) = trailers.remove(STATUS_WANTED) {
+    if let Some(wanted) = trailers.remove(STATUS_OVERRIDE) {
         trailers.insert(STATUS, wanted);
     }
 }
 
 /// The guards that a call holds until its response has ended.
-pub type CallGuards = (Option<CallPermit>, Option<ConnectionCall>);
+pub type CallGuards = (Option<CallPermit>, Option<ConnectionCallGuard>);
 
 /// A response body that passes messages through unchanged, and rewrites the gRPC status in the trailers.
 #[derive(Debug)]
 pub struct ReplyBody {
     body: tonic::body::Body,
     client: Option<ConnectedClient>,
-    _held: CallGuards,
+    _guards: CallGuards,
 }
 
 impl Body for ReplyBody {

@@ -5,7 +5,7 @@ use super::admin::AdminServices;
 use super::dispatch::{GrpcDispatcher, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
 use super::fetch::FetchLimits;
 use super::groups::{GroupsService, GroupsServiceDeps};
-use super::health::HealthSwitch;
+use super::health::HealthStatusHandle;
 use super::idle::{IdleAction, IdleConnectionTimer};
 use super::keys::KeysService;
 use super::log::{DuramenLogService, ProduceProposer};
@@ -21,10 +21,10 @@ use crate::cluster::ClusterView;
 use crate::cluster::health::HealthApi;
 use crate::net::call_limit::CallLimit;
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::Drain;
-use crate::net::listener::{Admitted, Listener};
+use crate::net::drain::DrainWatch;
+use crate::net::listener::{AcceptedConnection, Listener};
 use crate::net::request_body::{MessageSizeLimit, RequestBudget};
-use crate::net::stream::Stream;
+use crate::net::stream::MaybeTlsStream;
 use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
@@ -70,15 +70,15 @@ const KEEPALIVE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PEER_CONNECTIONS: usize = 64;
 
 /// The maximum number of open calls from other nodes. Each node has a few per thread.
-const CALLS_OF_NODES_MAX: usize = 1024;
+const PEER_CALLS_MAX: usize = 1024;
 
 /// The total flow control window of all client connections, in bytes. Each connection gets an equal share, but at least
 /// 256 KiB and at most 1 MiB.
-const WINDOWS_IN_ALL: usize = 4 << 30;
+const TOTAL_WINDOW_BYTES: usize = 4 << 30;
 const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
 /// The HTTP/2 stream and connection flow control windows for other nodes, in bytes. They are large because Raft entries
 /// can be large, and the latency between nodes can be high.
-const WINDOWS_OF_NODES: [u32; 2] = [4 << 20, 16 << 20];
+const PEER_WINDOWS: [u32; 2] = [4 << 20, 16 << 20];
 /// The maximum HTTP/2 frame size, in bytes. Large frames save a sixth of the CPU time for pipelined 64 KiB batches,
 /// measured against 16 KiB frames.
 const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
@@ -125,13 +125,13 @@ pub struct RpcLimits {
 impl RpcLimits {
     fn port_limits(&self) -> PortLimits {
         PortLimits {
-            of_clients: self.request_budget.clone(),
-            of_nodes: RequestBudget::new(2 * FRAME_BYTES_MAX),
-            time: self.request_deadline,
-            bytes_max: MessageSizeLimit::Set(self.message_bytes_max),
+            client_budget: self.request_budget.clone(),
+            peer_budget: RequestBudget::new(2 * FRAME_BYTES_MAX),
+            receive_timeout: self.request_deadline,
+            bytes_max: MessageSizeLimit::Configured(self.message_bytes_max),
             calls: self.calls.clone(),
-            calls_of_nodes: CallLimit::new(CALLS_OF_NODES_MAX),
-            calls_of_workers: CallLimit::strict(self.workers_max),
+            peer_calls: CallLimit::new(PEER_CALLS_MAX),
+            worker_calls: CallLimit::strict(self.workers_max),
         }
     }
 }
@@ -175,54 +175,56 @@ impl GrpcFrontend {
     pub fn serve(
         self,
         socket: std::net::TcpListener,
-        drain: Drain,
+        drain: DrainWatch,
     ) -> BoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
-    async fn run(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let health = HealthSwitch::default();
+    async fn run(self, socket: std::net::TcpListener, drain: DrainWatch) -> io::Result<()> {
+        let health = HealthStatusHandle::default();
         let dispatch = self.dispatch(&health, &drain);
         let services = dispatch.services();
         let Self { backend, limits, peer, .. } = self;
-        let secured = backend.secured("h2", limits.handshake_max, limits.rotation_grace);
+        let tls_config = backend.tls_config("h2", limits.handshake_max, limits.rotation_grace);
         let listener = Listener {
-            kept: if peer.is_some() { PEER_CONNECTIONS } else { 0 },
-            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
+            reserved_connections: if peer.is_some() { PEER_CONNECTIONS } else { 0 },
+            ..backend.listener(socket, tls_config, limits.connections_max, &drain, limits.grace)
         };
         let limits = Arc::new(limits);
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let health = health.follow(&services, &*backend.readiness, drain);
-        let accepting = listener.run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
-            let invalid_requests = Arc::clone(&backend.invalid_requests);
-            let idle = IdleConnectionTimer::new(slot.clone(), limits.idle_max, limits.grace);
-            let client = ConnectedClient { peer, caller, invalid_requests, slot };
-            let kept = is_kept.then(ReservedForPeers::default);
-            let dispatch = dispatch.for_connection(client.clone(), kept.clone());
-            let limits = Arc::clone(&limits);
-            let logger = backend.logger.clone();
-            let metrics = Arc::clone(&metrics);
-            let stream = AcceptedGrpcConnection { stream, metrics, kept, idle };
-            async move {
-                if let Err(error) =
-                    serve_connection(stream, dispatch, &limits, drain, &client).await
-                {
-                    debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+        let accepting = listener.run(
+            |AcceptedConnection { stream, peer, caller, drain, slot, is_reserved: is_kept }| {
+                let invalid_requests = Arc::clone(&backend.invalid_requests);
+                let idle = IdleConnectionTimer::new(slot.clone(), limits.idle_max, limits.grace);
+                let client = ConnectedClient { peer, caller, invalid_requests, slot };
+                let reserved = is_kept.then(ReservedForPeers::default);
+                let dispatch = dispatch.for_connection(client.clone(), reserved.clone());
+                let limits = Arc::clone(&limits);
+                let logger = backend.logger.clone();
+                let metrics = Arc::clone(&metrics);
+                let stream = AcceptedGrpcConnection { stream, metrics, reserved, idle };
+                async move {
+                    if let Err(error) =
+                        serve_connection(stream, dispatch, &limits, drain, &client).await
+                    {
+                        debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+                    }
                 }
-            }
-        });
+            },
+        );
         let ((), served) = tokio::join!(health, accepting);
         served
     }
 
     /// Returns the client services as gRPC-Web, for the HTTP port.
-    pub(crate) fn web(self, drain: Drain) -> GrpcWeb {
+    pub(crate) fn web(self, drain: DrainWatch) -> GrpcWeb {
         GrpcWeb::new(move || self.for_clients(&drain))
     }
 
-    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> GrpcDispatcher {
+    fn dispatch(&self, health: &HealthStatusHandle, drain: &DrainWatch) -> GrpcDispatcher {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
@@ -236,13 +238,15 @@ impl GrpcFrontend {
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
     }
 
-    fn for_clients(&self, drain: &Drain) -> GrpcDispatcher {
+    fn for_clients(&self, drain: &DrainWatch) -> GrpcDispatcher {
         let backend = &self.backend;
         let limits = &self.limits;
         let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
-        let route = backend.route(limits.forward, limits.message_bytes_max);
-        let keys =
-            KeysService { keys: backend.keys(route.clone()), wait_max: limits.request_deadline };
+        let route = backend.partition_router(limits.forward, limits.message_bytes_max);
+        let keys = KeysService {
+            keys: backend.key_handler(route.clone()),
+            wait_max: limits.request_deadline,
+        };
         let clock = &backend.clock;
         let log_v1 = LogV1Service {
             route: route.clone(),
@@ -260,7 +264,7 @@ impl GrpcFrontend {
                 client: None,
                 is_forwarded: false,
                 is_audited: false,
-                pass: None,
+                permissions: None,
             },
             node: Arc::clone(&backend.node),
             cluster: self.cluster.clone(),
@@ -276,13 +280,13 @@ impl GrpcFrontend {
             .max_decoding_message_size(limits.message_bytes_max);
         let authenticator = Arc::clone(&backend.authenticator);
         let groups = self.groups.as_ref().map(|parts| GroupsService {
-            parts: parts.clone(),
+            deps: parts.clone(),
             topics: backend.topics.clone(),
             wait_max: limits.request_deadline,
             drain: drain.clone(),
         });
         let queue = self.queue.clone().map(|queue| {
-            let queue = backend.queue(queue, limits.forward, limits.request_deadline, drain);
+            let queue = backend.queue_router(queue, limits.forward, limits.request_deadline, drain);
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });
@@ -302,17 +306,17 @@ impl GrpcFrontend {
 
 /// An accepted connection, with the metrics that count its bytes.
 struct AcceptedGrpcConnection {
-    stream: Stream,
+    stream: MaybeTlsStream,
     metrics: Arc<ProtocolMetrics>,
-    kept: Option<ReservedForPeers>,
+    reserved: Option<ReservedForPeers>,
     idle: IdleConnectionTimer,
 }
 
 async fn serve_connection<S>(
-    AcceptedGrpcConnection { mut stream, metrics, kept, mut idle }: AcceptedGrpcConnection,
+    AcceptedGrpcConnection { mut stream, metrics, reserved, mut idle }: AcceptedGrpcConnection,
     service: S,
     limits: &RpcLimits,
-    drain: Drain,
+    drain: DrainWatch,
     client: &ConnectedClient,
 ) -> io::Result<()>
 where
@@ -325,16 +329,13 @@ where
 {
     keep_alive(stream.tcp())?;
     // Only a plaintext connection needs its preface checked, because a TLS handshake has already negotiated HTTP/2.
-    if let Stream::Plain(tcp) = &mut stream
+    if let MaybeTlsStream::Plain(tcp) = &mut stream
         && !wait_for_preface(tcp, limits, &drain, client).await?
     {
         return Ok(());
     }
-    let [of_stream, of_connection] = if client.is_node() {
-        WINDOWS_OF_NODES
-    } else {
-        windows_of_clients(limits.connections_max)
-    };
+    let [of_stream, of_connection] =
+        if client.is_node() { PEER_WINDOWS } else { client_windows(limits.connections_max) };
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -363,7 +364,9 @@ where
             connection.as_mut().graceful_shutdown();
         }
         let mut polled = connection.as_mut().poll(cx);
-        if !is_notified && kept.as_ref().is_some_and(|kept| kept.load(Ordering::Acquire)) {
+        if !is_notified
+            && reserved.as_ref().is_some_and(|reserved| reserved.load(Ordering::Acquire))
+        {
             // Send the response and then close, because the connection is reserved for other nodes.
             is_notified = true;
             connection.as_mut().graceful_shutdown();
@@ -397,7 +400,7 @@ fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
 async fn wait_for_preface(
     tcp: &mut TcpStream,
     limits: &RpcLimits,
-    drain: &Drain,
+    drain: &DrainWatch,
     client: &ConnectedClient,
 ) -> io::Result<bool> {
     let speaks_http2 = tokio::select! {
@@ -416,8 +419,8 @@ async fn wait_for_preface(
 ///
 /// The stream window is half the connection window, but at least 256 KiB. A smaller one would need more window updates,
 /// while one as large as the connection window lets a single unread call block all others.
-fn windows_of_clients(connections_max: usize) -> [u32; 2] {
-    let share = WINDOWS_IN_ALL / connections_max.max(1);
+fn client_windows(connections_max: usize) -> [u32; 2] {
+    let share = TOTAL_WINDOW_BYTES / connections_max.max(1);
     let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;
     [(window / 2).max(*CONNECTION_WINDOW.start() as u32), window]
 }

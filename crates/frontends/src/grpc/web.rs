@@ -19,7 +19,7 @@ const MEDIA_TYPE: &str = "application/grpc-web+proto";
 const TRAILERS: u8 = 0x80;
 
 /// The `duramen.v1` methods offered over gRPC-Web. None of them adds or removes nodes.
-const OFFERED: &[&str] = &[
+const WEB_METHODS: &[&str] = &[
     "Log/ProduceOnce",
     "Log/Fetch",
     "Log/FetchOnce",
@@ -85,7 +85,7 @@ impl GrpcWeb {
         request: Request<Incoming>,
     ) -> Response<Body> {
         let method = request.uri().path().strip_prefix("/duramen.v1.");
-        let mut reply = if method.is_some_and(|method| OFFERED.contains(&method)) {
+        let mut reply = if method.is_some_and(|method| WEB_METHODS.contains(&method)) {
             let replying = self.0.for_connection(client, None).call(request);
             let Ok(reply) = replying.await;
             reply.map(|body| Body::new(body.map_frame(trailers_to_data)))

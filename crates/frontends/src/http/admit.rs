@@ -5,7 +5,7 @@ use super::error::HttpError;
 use super::measured::PROTOCOL;
 use crate::calls::{basic_auth_header, credentials};
 use crate::grpc::ConnectedClient;
-use crate::net::authenticator::{Authenticator, Credentials, Needed};
+use crate::net::authenticator::{Authenticator, Credentials, RequiredAccess};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -22,14 +22,14 @@ pub struct AuthMiddlewareState {
 }
 
 /// Returns the permission that a request to this path requires.
-pub(super) fn required_access(path: &str) -> Needed {
+pub(super) fn required_access(path: &str) -> RequiredAccess {
     match path {
-        "/livez" | "/readyz" => Needed::Nothing,
-        METRICS => Needed::Whole(Action::Observe),
-        "/v1/faults" => Needed::Whole(Action::Admin),
-        path if path.starts_with("/observe/") => Needed::Whole(Action::Observe),
+        "/livez" | "/readyz" => RequiredAccess::Nothing,
+        METRICS => RequiredAccess::Cluster(Action::Observe),
+        "/v1/faults" => RequiredAccess::Cluster(Action::Admin),
+        path if path.starts_with("/observe/") => RequiredAccess::Cluster(Action::Observe),
         // The path is either unknown, or belongs to a topic whose handler checks the permission.
-        _ => Needed::Known,
+        _ => RequiredAccess::Authenticated,
     }
 }
 
@@ -47,7 +47,7 @@ pub async fn admit(
         return file;
     }
     let needed = required_access(path);
-    if needed == Needed::Nothing {
+    if needed == RequiredAccess::Nothing {
         return next.run(request).await;
     }
     let authenticator = if path == METRICS { authenticator.for_metrics() } else { authenticator };
@@ -57,19 +57,21 @@ pub async fn admit(
     let client = request.extensions_mut().remove();
     let ConnectedClient { peer, caller, slot, .. } =
         client.expect("each connection adds its client");
-    let asked = (&PROTOCOL, &*call);
-    let verdict = match basic_auth_header(request.headers()) {
+    let call_info = (&PROTOCOL, &*call);
+    let password_result = match basic_auth_header(request.headers()) {
         Some(header) => Some(authenticator.check_basic(header.as_bytes(), peer).await),
         None => None,
     };
-    let credentials = Credentials { password: verdict.as_ref(), ..credentials(request.headers()) };
-    let admitted = authenticator.ask(credentials, &caller, peer, asked).and_then(|auth| {
-        // Reject a node-only certificate, except that nodes may read metrics while access control is off.
-        if path != METRICS || auth.is_judged() {
-            auth.is_client()?;
-        }
-        auth.has(needed).map(|()| auth)
-    });
+    let credentials =
+        Credentials { password: password_result.as_ref(), ..credentials(request.headers()) };
+    let admitted =
+        authenticator.authenticate(credentials, &caller, peer, call_info).and_then(|auth| {
+            // Reject a node-only certificate, except that nodes may read metrics while access control is off.
+            if path != METRICS || auth.is_access_control_on() {
+                auth.check_is_client()?;
+            }
+            auth.check_required_access(needed).map(|()| auth)
+        });
     match admitted {
         Ok(auth) => {
             request.extensions_mut().insert(auth);
@@ -88,12 +90,12 @@ mod tests {
     #[test]
     fn only_probes_need_nothing() {
         for path in ["/livez", "/readyz"] {
-            assert_eq!(required_access(path), Needed::Nothing);
+            assert_eq!(required_access(path), RequiredAccess::Nothing);
         }
         for path in
             ["/", "/metrics", "/observe/tree", "/observe/", "/v1/topics/x/records", "/livez/"]
         {
-            assert_ne!(required_access(path), Needed::Nothing, "{path}");
+            assert_ne!(required_access(path), RequiredAccess::Nothing, "{path}");
         }
     }
 }

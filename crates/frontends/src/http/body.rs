@@ -43,7 +43,7 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
             retry_after: Some(RETRY_AFTER),
             ..HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message)
         },
-        Some(BodyError::Late(_)) => {
+        Some(BodyError::TimedOut(_)) => {
             HttpError::new(StatusCode::REQUEST_TIMEOUT, "deadline", message)
         }
         _ => {

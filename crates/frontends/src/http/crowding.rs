@@ -2,7 +2,7 @@
 //! cannot occupy all the other connections.
 
 use super::error::HttpError;
-use super::queue::{self, QueueFailure};
+use super::queue::{self, QueueHttpError};
 use super::serve::HttpLimits;
 use crate::net::listener::ConnectionCounters;
 use axum::response::{IntoResponse, Response};
@@ -40,14 +40,14 @@ impl HttpOverloadLimiter {
         Self { workers: Semaphore::new(limits.workers_max + shared), counters }
     }
 
-    /// Admits a request. A queue worker holds the returned permit while it waits for messages. `is_kept` means that the
+    /// Admits a request. A queue worker holds the returned permit while it waits for messages. `is_reserved` means that the
     /// connection was accepted beyond the connection limit, so it may only serve a probe.
     pub fn admit(
         &self,
         path: &str,
-        is_kept: bool,
+        is_reserved: bool,
     ) -> Result<Option<SemaphorePermit<'_>>, HttpOverloadReason> {
-        if is_kept && !PROBES.contains(&path) {
+        if is_reserved && !PROBES.contains(&path) {
             self.counters.refuse();
             return Err(HttpOverloadReason::Connections);
         }
@@ -72,7 +72,7 @@ impl HttpOverloadReason {
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
         let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
         with_connection_close(if queue::serves(path) {
-            QueueFailure::from(error).into_response()
+            QueueHttpError::from(error).into_response()
         } else {
             error.into_response()
         })

@@ -35,7 +35,7 @@ pub struct HttpError {
     /// A machine-readable code, more precise than the status.
     pub code: String,
     pub message: String,
-    pub noted: ErrorLogText,
+    pub log_text: ErrorLogText,
     pub retry_after: Option<Duration>,
 }
 
@@ -44,7 +44,7 @@ impl HttpError {
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let code = code.to_owned();
         let message = message.into();
-        Self { status, code, message, noted: ErrorLogText::Message, retry_after: None }
+        Self { status, code, message, log_text: ErrorLogText::Message, retry_after: None }
     }
 
     /// Creates the error for an invalid request.
@@ -55,7 +55,7 @@ impl HttpError {
     /// Creates the error for an invalid JSON body.
     pub fn malformed(error: &serde_json::Error) -> Self {
         let noted = ErrorLogText::Unquoted(without_quotes(error));
-        Self { noted, ..Self::invalid(error.to_string()) }
+        Self { log_text: noted, ..Self::invalid(error.to_string()) }
     }
 
     /// Creates the error for an invalid query string.
@@ -66,7 +66,7 @@ impl HttpError {
             .body_text()
             .replace("Failed to deserialize query string", "the query is invalid")
             .replace("invalid digit found in string", "expected a whole number, 0 or more");
-        Self { noted, ..Self::invalid(message) }
+        Self { log_text: noted, ..Self::invalid(message) }
     }
 
     /// Returns the value of the `Retry-After` header.
@@ -114,7 +114,7 @@ impl HttpError {
 
     /// Builds the response from `body`, with the field `error` added.
     pub fn into_response_with(self, mut body: Value) -> Response {
-        let mistake = match &self.noted {
+        let mistake = match &self.log_text {
             _ if !self.is_invalid_request() => None,
             ErrorLogText::Message => Some(InvalidRequestReason(self.message.clone())),
             ErrorLogText::Unquoted(words) => Some(InvalidRequestReason(words.clone())),
@@ -162,7 +162,7 @@ impl From<Refusal> for HttpError {
         };
         let code = refusal.reason.to_ascii_lowercase();
         let Refusal { message, retry_after, .. } = refusal;
-        Self { status, code, message, noted: ErrorLogText::Message, retry_after }
+        Self { status, code, message, log_text: ErrorLogText::Message, retry_after }
     }
 }
 
@@ -171,7 +171,7 @@ macro_rules! impl_from_errors {
     ($($error:ty: $noted:ident,)*) => {$(
         impl From<$error> for HttpError {
             fn from(error: $error) -> Self {
-                Self { noted: ErrorLogText::$noted, ..Refusal::from(error).into() }
+                Self { log_text: ErrorLogText::$noted, ..Refusal::from(error).into() }
             }
         }
     )*};

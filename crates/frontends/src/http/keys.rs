@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 /// The response headers for values. A value is arbitrary client data, so browsers must not execute it or sniff its
 /// type.
-const OF_VALUES: [(HeaderName, &str); 4] = [
+const VALUE_HEADERS: [(HeaderName, &str); 4] = [
     (header::CONTENT_TYPE, "application/octet-stream"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'"),
@@ -55,7 +55,7 @@ fn decode_key_path(uri: &Uri) -> (String, Bytes) {
 fn request_context<'a>(app: &HttpAppState, auth: &'a AuthContext) -> KeyRequestContext<'a> {
     KeyRequestContext {
         auth,
-        time: app.limits.request_deadline,
+        timeout: app.limits.request_deadline,
         is_forwarded: false,
         topic_id: None,
     }
@@ -90,9 +90,9 @@ pub async fn get(
         // Set `Content-Length` explicitly, because a HEAD request would otherwise get the length 0. If a 304 response
         // states a length, it must be the length of the corresponding 200 response.
         let length = [(header::CONTENT_LENGTH, value.len().to_string())];
-        (StatusCode::NOT_MODIFIED, OF_VALUES, length).into_response()
+        (StatusCode::NOT_MODIFIED, VALUE_HEADERS, length).into_response()
     } else {
-        (OF_VALUES, value).into_response()
+        (VALUE_HEADERS, value).into_response()
     };
     let others: Vec<_> = state.other_partitions.iter().map(u32::to_string).collect();
     for (name, value) in [
@@ -144,13 +144,13 @@ pub async fn write(
     if !written.stored {
         return Ok(conflict(&written.version));
     }
-    let answer = json!({
+    let response = json!({
         "version": Some(&written.version).filter(|it| !it.is_empty()),
         "partition": written.partition,
         "offset": written.offset,
         "durability": durability_from_wire(written.durability).map(|it| it.name()),
     });
-    Ok(with_etag(Json(answer).into_response(), &written.version))
+    Ok(with_etag(Json(response).into_response(), &written.version))
 }
 
 pub async fn method_not_allowed() -> Response {
@@ -198,7 +198,7 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
 
 /// Creates an error that is a normal outcome, and is not recorded as an invalid request.
 fn expected_error(status: StatusCode, code: &str, message: &str) -> HttpError {
-    HttpError { noted: ErrorLogText::Nothing, ..HttpError::new(status, code, message) }
+    HttpError { log_text: ErrorLogText::Nothing, ..HttpError::new(status, code, message) }
 }
 
 fn conflict(current: &str) -> Response {

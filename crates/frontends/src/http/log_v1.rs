@@ -93,13 +93,13 @@ pub async fn handle(State(app): State<Arc<HttpAppState>>, request: Request) -> R
     if let Err(denied) = auth.check(action, FIRST_TOPIC) {
         return denial_response(denied);
     }
-    let answered = if head.method == Method::POST {
+    let response_result = if head.method == Method::POST {
         let call = head.extensions.get().copied().unwrap_or_default();
         produce(&app, call, &auth, body).await
     } else {
         consume(&app, &auth, body).await
     };
-    answered.unwrap_or_else(|refused| refused)
+    response_result.unwrap_or_else(|refused| refused)
 }
 
 async fn produce(
@@ -193,8 +193,8 @@ fn base64_or_null<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<u8>, D::E
 }
 
 /// Encodes a response as proglog's server does, with a trailing newline and the content type that Go detects.
-fn json(answer: &impl Serialize) -> Response {
-    let mut body = serde_json::to_vec(answer).expect("numbers and strings can be encoded");
+fn json(response: &impl Serialize) -> Response {
+    let mut body = serde_json::to_vec(response).expect("numbers and strings can be encoded");
     body.push(b'\n');
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response()
 }

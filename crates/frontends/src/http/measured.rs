@@ -34,7 +34,7 @@ pub static PROTOCOL: Protocol = Protocol {
 
 /// Serves `/metrics`, in Prometheus' text format.
 pub async fn metrics(State(app): State<Arc<HttpAppState>>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], app.measure.snapshot().text())
+    ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], app.metrics_source.snapshot().text())
 }
 
 /// Assigns a request its id and trace context, and records its outcome.

@@ -16,7 +16,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves `/metrics` forever. `text` is called for each request, and returns the metrics in Prometheus's text format.
 pub async fn serve_metrics(socket: TcpListener, text: &dyn Fn() -> String) {
-    let answer = |request: http::Request<_>| async move {
+    let handler = |request: http::Request<_>| async move {
         let is_known = request.uri().path() == "/metrics";
         let body = if is_known { text() } else { "only /metrics is served here\n".into() };
         let mut response = Response::new(Full::new(Bytes::from(body)));
@@ -32,7 +32,7 @@ pub async fn serve_metrics(socket: TcpListener, text: &dyn Fn() -> String) {
         };
         let mut http = hyper::server::conn::http1::Builder::new();
         let serving =
-            http.keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(answer));
+            http.keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(handler));
         // A connection error affects only that client, so ignore it.
         let _ = tokio::time::timeout(CONNECTION_MAX, serving).await;
     };

@@ -24,13 +24,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The default maximum number of records in a response.
-const ANSWER_RECORDS_DEFAULT: usize = 100;
+const RESPONSE_RECORDS_DEFAULT: usize = 100;
 /// The largest number of records that a client can request.
-const ANSWER_RECORDS_MAX: usize = 10_000;
+const RESPONSE_RECORDS_MAX: usize = 10_000;
 /// The default payload limit of a response, in bytes.
-const ANSWER_BYTES_DEFAULT: usize = 1 << 20;
+const RESPONSE_BYTES_DEFAULT: usize = 1 << 20;
 /// The largest payload limit that a client can request, in bytes. A single larger record is still sent.
-const ANSWER_BYTES_MAX: usize = 2 << 20;
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
 
 /// The body of a POST request.
 #[derive(Debug, Deserialize)]
@@ -164,8 +164,9 @@ pub async fn append(
     let forward_for = forward.unwrap_or(true).then_some(auth.name());
     let Some(partition) = number else {
         let by_key = partition == PartitionParam::Key;
-        let asked = MultiPartitionAppend { topic: &topic, by_key, forward_for, auth: &auth, call };
-        return spread::append(&app, asked, records).await;
+        let multi_append =
+            MultiPartitionAppend { topic: &topic, by_key, forward_for, auth: &auth, call };
+        return spread::append(&app, multi_append, records).await;
     };
     let pending = {
         let _for_it = app.calls.enter(call);
@@ -194,16 +195,18 @@ pub async fn read(
     let auth =
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Consume, &topic)?;
-    let asked = query.as_ref().map_or(0, |Query(query)| query.partition);
+    let requested_partition = query.as_ref().map_or(0, |Query(query)| query.partition);
     let consistency = query.as_ref().ok().and_then(|Query(query)| query.consistency.as_deref());
     let limits = &app.limits;
     let partition = &match consistency {
         None | Some("committed") => {
-            catch_up_if_unknown(&app.route.topics, &topic, asked).await?;
-            app.route.readable(&topic, asked, &auth)?
+            catch_up_if_unknown(&app.route.topics, &topic, requested_partition).await?;
+            app.route.readable(&topic, requested_partition, &auth)?
         }
         Some("linearizable") => {
-            app.route.linearizable(&topic, asked, &auth, limits.request_deadline).await?
+            app.route
+                .linearizable(&topic, requested_partition, &auth, limits.request_deadline)
+                .await?
         }
         Some(_) => {
             let message = "the consistency must be committed (the default) or linearizable";
@@ -220,17 +223,18 @@ pub async fn read(
         (None, Some(time)) => partition.find_time(Timestamp(time)).await?,
         (None, None) => partition.known_start()?,
     };
-    let records = query.max_records.unwrap_or(ANSWER_RECORDS_DEFAULT).clamp(1, ANSWER_RECORDS_MAX);
-    let bytes = query.max_bytes.unwrap_or(ANSWER_BYTES_DEFAULT).clamp(1, ANSWER_BYTES_MAX);
-    let began = Instant::now();
+    let records =
+        query.max_records.unwrap_or(RESPONSE_RECORDS_DEFAULT).clamp(1, RESPONSE_RECORDS_MAX);
+    let bytes = query.max_bytes.unwrap_or(RESPONSE_BYTES_DEFAULT).clamp(1, RESPONSE_BYTES_MAX);
+    let started_at = Instant::now();
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0)).min(limits.request_deadline);
     let Page { records: found, next } = loop {
-        wait_at_end(&app, partition, from, wait.saturating_sub(began.elapsed())).await;
+        wait_at_end(&app, partition, from, wait.saturating_sub(started_at.elapsed())).await;
         // Check the permission again, because it may have been revoked during the wait.
         auth.check(Action::Consume, &topic)?;
         let page = partition.read_page(from, records, bytes).await?;
         let is_hole = page.records.is_empty() && page.next > from;
-        if !is_hole || began.elapsed() >= limits.request_deadline {
+        if !is_hole || started_at.elapsed() >= limits.request_deadline {
             break page;
         }
         from = page.next;
@@ -244,8 +248,8 @@ pub async fn read(
         next_offset: next.0,
         high_watermark: partition.stable_offset().0,
     };
-    let answer = serde_json::to_vec(&found).expect("records serialize to JSON");
-    Ok(([(CONTENT_TYPE, "application/json")], answer).into_response())
+    let response = serde_json::to_vec(&found).expect("records serialize to JSON");
+    Ok(([(CONTENT_TYPE, "application/json")], response).into_response())
 }
 
 /// Waits until the last stable offset is beyond `from`, the timeout `time` expires, or the node shuts down. Returns

@@ -11,14 +11,14 @@ use crate::backend::Backend;
 use crate::calls::CallRecorder;
 use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWeb};
 use crate::keys::KeyRequestHandler;
-use crate::net::authenticator::{Authenticator, Needed};
-use crate::net::connections::ConnectionSlot;
+use crate::net::authenticator::{Authenticator, RequiredAccess};
+use crate::net::connections::ConnectionUsageTracker;
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::Drain;
+use crate::net::drain::DrainWatch;
 use crate::net::handshake::HANDSHAKE_MAX;
-use crate::net::listener::{Admitted, Listener};
+use crate::net::listener::{AcceptedConnection, Listener};
 use crate::net::request_body::RequestBudget;
-use crate::net::stream::Stream;
+use crate::net::stream::MaybeTlsStream;
 use crate::net::unread::DrainOnDrop;
 use crate::queue::QueueRouter;
 use crate::route::PartitionRouter;
@@ -83,7 +83,7 @@ pub struct HttpFrontend {
     /// The limits for clients.
     pub limits: HttpLimits,
     /// The source of the data for `/metrics`.
-    pub measure: Arc<dyn MetricsSource>,
+    pub metrics_source: Arc<dyn MetricsSource>,
     /// The work queue, if the node has one.
     pub queue: Option<Arc<dyn QueueApi>>,
     /// The services offered as gRPC-Web, if any.
@@ -98,12 +98,12 @@ pub struct HttpAppState {
     pub route: PartitionRouter,
     pub keys: KeyRequestHandler,
     pub limits: HttpLimits,
-    pub drain: Drain,
+    pub drain: DrainWatch,
     pub calls: Arc<CallRecorder>,
-    pub measure: Arc<dyn MetricsSource>,
+    pub metrics_source: Arc<dyn MetricsSource>,
     pub queue: Option<QueueRouter>,
     /// A request counter, used to spread records without a key over the partitions round-robin.
-    pub turn: AtomicU32,
+    pub round_robin_counter: AtomicU32,
 }
 
 impl HttpFrontend {
@@ -117,77 +117,93 @@ impl HttpFrontend {
     pub fn serve(
         self,
         socket: std::net::TcpListener,
-        drain: Drain,
+        drain: DrainWatch,
     ) -> BoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
-    async fn run(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, limits, measure, queue, grpc, admin } = self;
-        let secured = backend.secured("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
+    async fn run(self, socket: std::net::TcpListener, drain: DrainWatch) -> io::Result<()> {
+        let Self { backend, limits, metrics_source: measure, queue, grpc, admin } = self;
+        let tls_config = backend.tls_config("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
         let listener = Listener {
-            kept: PROBE_CONNECTIONS,
-            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
+            reserved_connections: PROBE_CONNECTIONS,
+            ..backend.listener(socket, tls_config, limits.connections_max, &drain, limits.grace)
         };
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let logger = backend.logger.clone();
         let invalid_requests = Arc::clone(&backend.invalid_requests);
         let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
-        let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
+        let route = backend.partition_router(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
-        let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
-        let keys = backend.keys(route.clone());
-        let turn = AtomicU32::new(0);
-        let app = HttpAppState { backend, route, keys, limits, drain, calls, measure, queue, turn };
+        let queue =
+            queue.map(|queue| backend.queue_router(queue, limits.forward, wait_max, &drain));
+        let keys = backend.key_handler(route.clone());
+        let round_robin_counter = AtomicU32::new(0);
+        let app = HttpAppState {
+            backend,
+            route,
+            keys,
+            limits,
+            drain,
+            calls,
+            metrics_source: measure,
+            queue,
+            round_robin_counter,
+        };
         let port = Arc::new(HttpPortHandler {
             authenticator: Arc::clone(&app.backend.authenticator),
             host_names: app.backend.tls.is_none().then(|| app.limits.host_names.clone()),
-            crowding: HttpOverloadLimiter::new(&app.limits, Arc::clone(&app.backend.counters)),
+            overload_limiter: HttpOverloadLimiter::new(
+                &app.limits,
+                Arc::clone(&app.backend.counters),
+            ),
             web: grpc.map(|grpc| grpc.web(app.drain.clone())),
             router: router(app, admin),
         });
         listener
-            .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
-                let stream = AcceptedHttpConnection {
-                    stream,
-                    metrics: Arc::clone(&metrics),
-                    slot: slot.clone(),
-                };
-                let client = ConnectedClient {
-                    peer,
-                    caller,
-                    slot,
-                    invalid_requests: Arc::clone(&invalid_requests),
-                };
-                let port = Arc::clone(&port);
-                let router = service_fn(move |asked| {
-                    Arc::clone(&port).admit(client.clone(), is_kept, asked)
-                });
-                let logger = logger.clone();
-                let invalid_requests = Arc::clone(&invalid_requests);
-                async move {
-                    let served = serve_connection(stream, router, header_read_max, drain).await;
-                    if let Err(error) = served {
-                        if error.is_parse() {
-                            invalid_requests
-                                .note(peer, &format!("it does not speak HTTP/1.1: {error}"));
+            .run(
+                |AcceptedConnection { stream, peer, caller, drain, slot, is_reserved: is_kept }| {
+                    let stream = AcceptedHttpConnection {
+                        stream,
+                        metrics: Arc::clone(&metrics),
+                        slot: slot.clone(),
+                    };
+                    let client = ConnectedClient {
+                        peer,
+                        caller,
+                        slot,
+                        invalid_requests: Arc::clone(&invalid_requests),
+                    };
+                    let port = Arc::clone(&port);
+                    let router = service_fn(move |request| {
+                        Arc::clone(&port).admit(client.clone(), is_kept, request)
+                    });
+                    let logger = logger.clone();
+                    let invalid_requests = Arc::clone(&invalid_requests);
+                    async move {
+                        let served = serve_connection(stream, router, header_read_max, drain).await;
+                        if let Err(error) = served {
+                            if error.is_parse() {
+                                invalid_requests
+                                    .note(peer, &format!("it does not speak HTTP/1.1: {error}"));
+                            }
+                            debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                         }
-                        debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                     }
-                }
-            })
+                },
+            )
             .await
     }
 }
 
 /// An accepted connection, with the metrics that count its bytes.
 struct AcceptedHttpConnection {
-    stream: Stream,
+    stream: MaybeTlsStream,
     metrics: Arc<ProtocolMetrics>,
-    slot: ConnectionSlot,
+    slot: ConnectionUsageTracker,
 }
 
 fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
@@ -237,21 +253,21 @@ struct HttpPortHandler {
     authenticator: Arc<Authenticator>,
     /// The host names by which browsers may reach the node, or `None` with TLS, which makes the check unnecessary.
     host_names: Option<HostNames>,
-    crowding: HttpOverloadLimiter,
+    overload_limiter: HttpOverloadLimiter,
     web: Option<GrpcWeb>,
     router: Router,
 }
 
 impl HttpPortHandler {
-    /// Handles a request if the port has room for it. `is_kept` means that the connection was accepted beyond the
+    /// Handles a request if the port has room for it. `is_reserved` means that the connection was accepted beyond the
     /// connection limit, so it may only serve a probe.
     async fn admit(
         self: Arc<Self>,
         client: ConnectedClient,
-        is_kept: bool,
+        is_reserved: bool,
         request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
-        let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
+        let _waiting = match self.overload_limiter.admit(request.uri().path(), is_reserved) {
             Ok(permit) => permit,
             Err(crowded) => {
                 return Ok(crowded.error_response(request.map(DrainOnDrop::new).uri().path()));
@@ -262,7 +278,7 @@ impl HttpPortHandler {
         // header tells the browser to withhold the response from such a page.
         let policy = http::HeaderValue::from_static("same-origin");
         reply.headers_mut().insert("cross-origin-resource-policy", policy);
-        Ok(if is_kept { with_connection_close(reply) } else { reply })
+        Ok(if is_reserved { with_connection_close(reply) } else { reply })
     }
 
     /// Passes a request and its client's identity to the handler, and records invalid requests.
@@ -274,7 +290,7 @@ impl HttpPortHandler {
         // A starting node must learn the access policy before it checks the `Host` header, because that check depends
         // on whether access control is on.
         if self.authenticator.holds_clients()
-            && super::admit::required_access(request.uri().path()) != Needed::Nothing
+            && super::admit::required_access(request.uri().path()) != RequiredAccess::Nothing
         {
             self.authenticator.until_released().await;
         }
@@ -298,14 +314,14 @@ async fn serve_connection<R>(
     AcceptedHttpConnection { stream, metrics, slot }: AcceptedHttpConnection,
     router: R,
     header_read_max: Duration,
-    drain: Drain,
+    drain: DrainWatch,
 ) -> Result<(), hyper::Error>
 where
     R: Service<http::Request<Incoming>, Response = Response, Error = Infallible> + Clone,
 {
     // Wait for the socket to become readable only without TLS. With TLS, the first request may already have been
     // buffered along with the end of the handshake.
-    if let Stream::Plain(tcp) = &stream {
+    if let MaybeTlsStream::Plain(tcp) = &stream {
         tokio::select! {
             // Either a request has begun to arrive or the connection has closed. hyper finds out which.
             _ = tokio::time::timeout(header_read_max, tcp.readable()) => {}

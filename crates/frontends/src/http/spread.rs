@@ -36,7 +36,7 @@ pub struct MultiPartitionAppend<'a> {
 struct PartitionAppendResult {
     partition: u32,
     /// The positions that this partition's records have in the request.
-    places: Vec<usize>,
+    record_indexes: Vec<usize>,
     result: Result<AppendResponseBody, RouteAppendError>,
 }
 
@@ -66,7 +66,7 @@ pub async fn append(
     let partitions = partitions(&app.route.topics, topic)?;
     // Check the quota once for the whole request, so that it never rejects only some of the partitions.
     route.quotas.admit_write(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
-    let in_turn = app.turn.fetch_add(1, Ordering::Relaxed) % partitions;
+    let in_turn = app.round_robin_counter.fetch_add(1, Ordering::Relaxed) % partitions;
     let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
     for (place, record) in records.into_iter().enumerate() {
         let key = if by_key { record.key.as_deref() } else { None };
@@ -95,7 +95,7 @@ pub async fn append(
             }
             Err(error) => Err(error),
         };
-        parts.push(PartitionAppendResult { partition, places, result });
+        parts.push(PartitionAppendResult { partition, record_indexes: places, result });
     }
     Ok(build_response(&parts))
 }
@@ -148,7 +148,7 @@ impl PartitionAppendResult {
         };
         PartitionResultJson {
             partition: self.partition,
-            records: &self.places,
+            records: &self.record_indexes,
             outcome,
             appended: self.result.as_ref().ok(),
             error: self.result.as_ref().err().map(|error| HttpError::from(error.clone()).json()),

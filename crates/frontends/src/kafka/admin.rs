@@ -9,7 +9,7 @@ pub use super::errors::{
     topic_error_code,
 };
 pub use super::fields::FatalRequestError;
-pub use super::frame::Request;
+pub use super::frame::KafkaRequest;
 pub use super::groups::GroupRequestContext;
 pub use super::metadata::epoch;
 pub use super::sasl::mechanisms;
@@ -19,13 +19,16 @@ pub use super::table::{KafkaApiSpec, KafkaResponseFuture};
 pub use super::topic_partitions::PARTITIONS_MAX;
 
 /// Serves an administrative request, once all earlier requests of the connection have their responses.
-pub type AdminHandler =
-    for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>;
+pub type AdminHandler = for<'s> fn(
+    &'s mut KafkaSession,
+    KafkaRequest,
+    &'static KafkaApiSpec,
+) -> KafkaResponseFuture<'s>;
 
 /// Passes a request to the port's [`AdminHandler`].
 pub(super) fn dispatch_admin<'s>(
     session: &'s mut KafkaSession,
-    request: Request,
+    request: KafkaRequest,
     api: &'static KafkaApiSpec,
 ) -> KafkaResponseFuture<'s> {
     let handler = session.app.admin;

@@ -2,7 +2,7 @@
 
 use super::session::{KafkaPortState, KafkaSession};
 use crate::net::bound_socket::BoundSocket;
-use duramen_api::topics::NodeAt;
+use duramen_api::topics::NodeEndpoint;
 use duramen_model::NodeId;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub const RACK_LABEL: &str = "rack";
 /// librdkafka forgets a node that is not listed, and then waits forever if it still considers that node a consumer
 /// group's coordinator (librdkafka#5511). The duration therefore covers an election plus librdkafka's longest reconnect
 /// backoff. It should not be longer, because tools that query every broker wait or fail while the node is listed.
-const ABSENT_NAMED_FOR: Duration = Duration::from_secs(15);
+const LOST_BROKER_LISTED_FOR: Duration = Duration::from_secs(15);
 
 /// A node that serves Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,22 +65,22 @@ pub fn broker_id(node: NodeId) -> i32 {
 }
 
 /// The route by which a client reached this node. It determines which broker addresses the client receives.
-pub struct ClientRoute {
+pub struct BrokerAddressResolver {
     pub app: Arc<KafkaPortState>,
     /// The address that the client connected to.
     pub local: SocketAddr,
     /// The named listener that the client connected to, or `None` for the main address, `kafka.addr`.
     listener: Option<Arc<NamedListener>>,
     /// Whether the client is on this machine.
-    pub is_here: bool,
+    pub is_local_client: bool,
 }
 
-impl ClientRoute {
+impl BrokerAddressResolver {
     pub fn new(app: Arc<KafkaPortState>, peer: SocketAddr, local: SocketAddr) -> Self {
         let listener = app.listeners.iter().find(|named| named.accepts_at(local)).cloned();
         let peer = peer.ip().to_canonical();
         let is_here = peer.is_loopback() || peer == local.ip().to_canonical();
-        Self { app, local, listener, is_here }
+        Self { app, local, listener, is_local_client: is_here }
     }
 }
 
@@ -96,20 +96,21 @@ impl KafkaSession {
     }
 
     /// Returns the brokers to list in a `Metadata` response: those that are reachable, and those that became
-    /// unreachable less than `ABSENT_NAMED_FOR` ago.
+    /// unreachable less than `LOST_BROKER_LISTED_FOR` ago.
     pub fn brokers_and_recent(&self) -> Vec<Broker> {
         let topics = &self.app.topics;
         let named = topics.nodes_for_clients();
-        let is_recent = |id| topics.absent_for(id).is_some_and(|time| time < ABSENT_NAMED_FOR);
+        let is_recent =
+            |id| topics.unreachable_for(id).is_some_and(|time| time < LOST_BROKER_LISTED_FOR);
         let mut nodes = topics.nodes();
         nodes.retain(|node| named.iter().any(|it| it.id == node.id) || is_recent(node.id));
         self.route.brokers(nodes)
     }
 }
 
-impl ClientRoute {
+impl BrokerAddressResolver {
     /// Converts nodes to brokers, omitting those that have no address for this client.
-    pub fn brokers(&self, nodes: Vec<NodeAt>) -> Vec<Broker> {
+    pub fn brokers(&self, nodes: Vec<NodeEndpoint>) -> Vec<Broker> {
         let catalogue = self.app.control.catalogue();
         let me = self.app.control.node();
         let brokers = nodes.into_iter().filter_map(|node| {
@@ -136,8 +137,8 @@ impl ClientRoute {
 
     /// Returns whether the client can reach another node at `address`. A loopback address only works on that node's
     /// machine.
-    fn reaches(&self, address: &str, node: &NodeAt) -> bool {
-        !is_loopback(address) || self.is_here && is_loopback(&node.rpc_addr)
+    fn reaches(&self, address: &str, node: &NodeEndpoint) -> bool {
+        !is_loopback(address) || self.is_local_client && is_loopback(&node.rpc_addr)
     }
 }
 

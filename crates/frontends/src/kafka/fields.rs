@@ -21,14 +21,14 @@ pub enum FatalRequestError {
     Invalid(String),
     /// The node cannot respond at the moment. The request was valid, and the client will retry.
     #[error("{0}")]
-    NotNow(String),
+    Unavailable(String),
 }
 
 impl FatalRequestError {
     /// Creates the error for a request that access control has denied.
     pub fn denied(denied: &Denied) -> Self {
         match denied {
-            Denied::NotKnownYet { .. } => Self::NotNow(denied.to_string()),
+            Denied::NotKnownYet { .. } => Self::Unavailable(denied.to_string()),
             _ => Self::Invalid(denied.to_string()),
         }
     }
@@ -40,13 +40,13 @@ impl FatalRequestError {
 
 /// Reads fields. Every length is checked against the remaining input before anything is allocated.
 #[derive(Debug, Clone)]
-pub struct Reader {
+pub struct KafkaFieldReader {
     rest: Bytes,
     is_flexible: bool,
     items_left: usize,
 }
 
-impl Reader {
+impl KafkaFieldReader {
     /// Creates a reader over `rest`.
     pub fn new(rest: Bytes, is_flexible: bool) -> Self {
         Self { rest, is_flexible, items_left: ITEMS_MAX }
@@ -166,13 +166,13 @@ impl Reader {
 
 /// Writes fields. Records are kept as separate buffers rather than copied, unless they are small.
 #[derive(Debug)]
-pub struct Writer {
+pub struct KafkaFieldWriter {
     parts: Vec<Bytes>,
     last: BytesMut,
     is_flexible: bool,
 }
 
-impl Writer {
+impl KafkaFieldWriter {
     /// Creates an empty message.
     pub fn new(is_flexible: bool) -> Self {
         Self { parts: Vec::new(), last: BytesMut::with_capacity(128), is_flexible }
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn what_is_written_is_read_back_in_both_forms() {
         for is_flexible in [false, true] {
-            let mut writer = Writer::new(is_flexible);
+            let mut writer = KafkaFieldWriter::new(is_flexible);
             writer.array_len(Some(300));
             writer.text(Some("töpic"));
             writer.text(None);
@@ -288,7 +288,7 @@ mod tests {
             assert_eq!(parts.len(), 4, "only the large pieces stay as they are");
             let mut bytes = parts.concat();
             bytes.resize(bytes.len() + 300, 0);
-            let mut reader = Reader::new(bytes.into(), is_flexible);
+            let mut reader = KafkaFieldReader::new(bytes.into(), is_flexible);
             assert_eq!(reader.array_len(), Ok(300));
             assert_eq!(reader.text().unwrap().as_deref(), Some("töpic"));
             assert_eq!(reader.text(), Ok(None));
@@ -310,13 +310,13 @@ mod tests {
             }
         };
         for is_flexible in [false, true] {
-            let reader = Reader::new(huge(is_flexible).into(), is_flexible);
+            let reader = KafkaFieldReader::new(huge(is_flexible).into(), is_flexible);
             assert!(reader.clone().array_len().is_err());
             assert!(reader.clone().blob().is_err());
             assert!(reader.clone().text().is_err());
         }
         let many = [&(ITEMS_MAX as i32 + 1).to_be_bytes()[..], &vec![0; ITEMS_MAX + 1]].concat();
-        let refused = Reader::new(many.into(), false).array_len().unwrap_err();
+        let refused = KafkaFieldReader::new(many.into(), false).array_len().unwrap_err();
         assert!(refused.to_string().contains("fewer at once"), "{refused}");
     }
 }

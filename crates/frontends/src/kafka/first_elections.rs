@@ -46,7 +46,7 @@ impl KafkaSession {
         };
         let lacks_leader = |view: &TopicView| view.partitions.iter().any(|it| it.leader.is_none());
         let incomplete: Vec<_> = views.into_iter().filter(|view| lacks_leader(view)).collect();
-        if incomplete.iter().any(|view| is_electing(view)) && !topics.is_cut_off() {
+        if incomplete.iter().any(|view| is_electing(view)) && !topics.is_isolated() {
             let last_incarnation = self.app.control.catalogue().last_incarnation;
             let deadline = self.app.first_elections.deadline(last_incarnation, Instant::now());
             while Instant::now() < deadline && incomplete.iter().any(|view| is_electing(view)) {

@@ -1,6 +1,6 @@
 //! The framing of requests and responses, each of which consists of a length, a header and a message.
 
-use super::fields::{FatalRequestError, Reader, Writer};
+use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use super::memory::{MemoryReservation, RequestMemory, ReservationFuture, UNRESERVED_BYTES_MAX};
 use crate::net::request_body::{BodyError, IncomingRequestLimiter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -29,17 +29,17 @@ const READ_BYTES: usize = 4 << 10;
 /// The maximum buffer space allocated for bytes that were announced but have not arrived.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
 /// How long a client may stall in the middle of a request while other requests wait for the memory it has reserved.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// How often a request that has been stalled for `SILENCE_MAX` checks whether other requests are waiting for its
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a request that has been stalled for `STALL_TIMEOUT` checks whether other requests are waiting for its
 /// memory.
-const SILENCE_LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An error that ends reading from a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The bytes are not a valid request.
     #[error(transparent)]
-    Unanswerable(#[from] FatalRequestError),
+    Request(#[from] FatalRequestError),
     /// The request takes too long or too much memory.
     #[error(transparent)]
     Body(#[from] BodyError),
@@ -50,7 +50,7 @@ pub enum FrameError {
 
 /// A request without its length prefix.
 #[derive(Debug)]
-pub struct Frame {
+pub struct RequestFrame {
     pub bytes: Bytes,
     /// The memory reservation of a large request, which must be held until its response is ready.
     pub reservation: Option<MemoryReservation>,
@@ -63,17 +63,17 @@ pub struct RequestFrameReader<S> {
     /// Whether the client must authenticate but has not done so yet. Such a client may not reserve request memory,
     /// because other clients would have to wait for that memory. Its incomplete requests count against the budget that
     /// the other ports use instead. When that budget is exhausted, the oldest request is rejected.
-    pub is_stranger: bool,
+    pub is_unauthenticated: bool,
     /// Whether the next frame is a raw SASL token, which has no header and a much lower size limit than a request.
     pub expects_raw_token: bool,
     buffer: BytesMut,
-    arriving: IncomingRequestLimiter,
+    limiter: IncomingRequestLimiter,
     memory: RequestMemory,
-    reserving: Option<ReservationFuture>,
+    pending_reservation: Option<ReservationFuture>,
     /// The memory reserved for the request that is arriving.
     reservation: Option<MemoryReservation>,
     /// A timer that runs while a request with reserved memory is stalled.
-    silence: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<Pin<Box<Sleep>>>,
     bytes_max: usize,
 }
 
@@ -81,7 +81,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     /// Creates a reader that accepts requests of at most `bytes_max` bytes.
     pub fn new(
         stream: S,
-        arriving: IncomingRequestLimiter,
+        limiter: IncomingRequestLimiter,
         memory: RequestMemory,
         bytes_max: usize,
     ) -> Self {
@@ -90,14 +90,14 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         let reservation = None;
         Self {
             stream,
-            is_stranger: false,
+            is_unauthenticated: false,
             expects_raw_token: false,
             buffer,
-            arriving,
+            limiter,
             memory,
-            reserving,
+            pending_reservation: reserving,
             reservation,
-            silence: None,
+            stall_timer: None,
             bytes_max,
         }
     }
@@ -106,7 +106,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     ///
     /// # Errors
     /// After any [`FrameError`], the connection is unusable.
-    pub async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
+    pub async fn next(&mut self) -> Result<Option<RequestFrame>, FrameError> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
@@ -129,11 +129,14 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         }
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame>, FrameError>> {
+    fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<RequestFrame>, FrameError>> {
         loop {
             let wanted = self.next_frame_len()?;
             let is_large = wanted > UNRESERVED_BYTES_MAX;
-            if is_large && !self.is_stranger {
+            if is_large && !self.is_unauthenticated {
                 ready!(self.poll_reserve(wanted, cx));
             }
             if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
@@ -142,8 +145,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             // Charge an unauthenticated client's bytes to the request budget before each read. Charging them only when
             // a read has to wait would miss a client that sends without a pause.
             if is_large
-                && self.is_stranger
-                && let Poll::Ready(error) = self.arriving.poll(self.buffer.len(), cx)
+                && self.is_unauthenticated
+                && let Poll::Ready(error) = self.limiter.poll(self.buffer.len(), cx)
             {
                 return Poll::Ready(Err(error.into()));
             }
@@ -163,13 +166,13 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
                 }
                 Poll::Ready(read) => {
                     read?;
-                    self.silence = None;
+                    self.stall_timer = None;
                 }
                 Poll::Pending if self.buffer.is_empty() => return Poll::Pending,
                 Poll::Pending => {
                     self.check_stalled(wanted - PREFIX_BYTES, cx)?;
-                    let counted = if self.is_stranger { self.buffer.len() } else { 0 };
-                    return Poll::Ready(Err(ready!(self.arriving.poll(counted, cx)).into()));
+                    let counted = if self.is_unauthenticated { self.buffer.len() } else { 0 };
+                    return Poll::Ready(Err(ready!(self.limiter.poll(counted, cx)).into()));
                 }
             }
         }
@@ -180,11 +183,12 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         if self.reservation.is_none() {
             // Stop the timeout for receiving the request while the node waits for memory. The timeout starts again when
             // the node resumes reading.
-            self.arriving.complete();
-            let reserving =
-                self.reserving.get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
+            self.limiter.complete();
+            let reserving = self
+                .pending_reservation
+                .get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
             self.reservation = Some(ready!(reserving.as_mut().poll(cx)));
-            self.reserving = None;
+            self.pending_reservation = None;
         }
         Poll::Ready(())
     }
@@ -199,15 +203,16 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         if self.reservation.is_none() {
             return Ok(());
         }
-        let silence = self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE_MAX)));
+        let silence =
+            self.stall_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_TIMEOUT)));
         while silence.as_mut().poll(cx).is_ready() {
             if self.memory.has_waiters(bytes) {
                 return Err(FatalRequestError::Invalid(format!(
-                    "it sent nothing for {SILENCE_MAX:?} within a request of {bytes} bytes, while others waited \
+                    "it sent nothing for {STALL_TIMEOUT:?} within a request of {bytes} bytes, while others waited \
                      for that memory; send the request again"
                 )));
             }
-            silence.as_mut().reset(Instant::now() + SILENCE_LOOK_INTERVAL);
+            silence.as_mut().reset(Instant::now() + STALL_CHECK_INTERVAL);
         }
         Ok(())
     }
@@ -242,15 +247,15 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         }
     }
 
-    fn take(&mut self, wanted: usize) -> Frame {
-        self.arriving.complete();
+    fn take(&mut self, wanted: usize) -> RequestFrame {
+        self.limiter.complete();
         let mut frame = self.buffer.split_to(wanted).freeze();
         if wanted > UNRESERVED_BYTES_MAX || wanted > READ_BYTES && self.buffer.is_empty() {
             // Copy the remainder, because it would otherwise keep the large request's allocation alive.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         frame.advance(PREFIX_BYTES);
-        Frame { bytes: frame, reservation: self.reservation.take() }
+        RequestFrame { bytes: frame, reservation: self.reservation.take() }
     }
 }
 
@@ -264,7 +269,7 @@ fn truncated_frame_error(wanted: usize, has: usize) -> FrameError {
 
 /// A request whose common header fields have been parsed.
 #[derive(Debug, Clone)]
-pub struct Request {
+pub struct KafkaRequest {
     /// The API key.
     pub key: i16,
     /// The API version.
@@ -275,10 +280,10 @@ pub struct Request {
     rest: Bytes,
 }
 
-impl Request {
+impl KafkaRequest {
     /// Reads the part of the header that all versions have.
     pub fn of(frame: Bytes) -> Result<Self, FatalRequestError> {
-        let mut reader = Reader::new(frame, false);
+        let mut reader = KafkaFieldReader::new(frame, false);
         let key = reader.i16()?;
         let version = reader.i16()?;
         let correlation_id = reader.i32()?;
@@ -287,15 +292,15 @@ impl Request {
 
     /// Returns the client id.
     pub fn client_id(&self) -> Result<String, FatalRequestError> {
-        let name = Reader::new(self.rest.clone(), false).text()?;
+        let name = KafkaFieldReader::new(self.rest.clone(), false).text()?;
         Ok(name.map(|name| name.to_string()).unwrap_or_default())
     }
 
     /// Returns a reader for the message that follows the header.
-    pub fn message(&self, is_flexible: bool) -> Result<Reader, FatalRequestError> {
-        let mut id = Reader::new(self.rest.clone(), false);
+    pub fn message(&self, is_flexible: bool) -> Result<KafkaFieldReader, FatalRequestError> {
+        let mut id = KafkaFieldReader::new(self.rest.clone(), false);
         id.text()?;
-        let mut message = Reader::new(id.rest().clone(), is_flexible);
+        let mut message = KafkaFieldReader::new(id.rest().clone(), is_flexible);
         message.skip_tagged_fields()?;
         Ok(message)
     }
@@ -318,8 +323,8 @@ impl Default for ResponseFrame {
 
 impl ResponseFrame {
     /// Frames the response to `request`. `has_tags` selects the newer header format, which has tagged fields.
-    pub fn new(request: &Request, has_tags: bool, message: Vec<Bytes>) -> Self {
-        let mut head = Writer::new(has_tags);
+    pub fn new(request: &KafkaRequest, has_tags: bool, message: Vec<Bytes>) -> Self {
+        let mut head = KafkaFieldWriter::new(has_tags);
         let bytes: usize = message.iter().map(Bytes::len).sum();
         head.i32((bytes + 4 + usize::from(has_tags)) as i32);
         head.i32(request.correlation_id);
@@ -481,13 +486,13 @@ mod tests {
         let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(server, arriving, memory.clone(), 64 << 20);
         client.write_u32(64 << 20).await.unwrap();
-        let alone = tokio::time::timeout(5 * SILENCE_MAX, frames.next()).await;
+        let alone = tokio::time::timeout(5 * STALL_TIMEOUT, frames.next()).await;
         assert!(alone.is_err(), "nobody waits");
         let mut other = memory.reserve(65 << 20);
         assert!(other.as_mut().now_or_never().is_none());
         for _ in 0..5 {
             client.write_u8(0).await.unwrap();
-            let slow = tokio::time::timeout(SILENCE_MAX / 2, frames.next()).await;
+            let slow = tokio::time::timeout(STALL_TIMEOUT / 2, frames.next()).await;
             assert!(slow.is_err(), "it is slow, not silent");
         }
         let error = frames.next().await.unwrap_err().to_string();
@@ -503,23 +508,23 @@ mod tests {
         let _all = memory.reserve(64 << 20).await;
         let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(&large[..], arriving, memory, 32 << 20);
-        frames.is_stranger = true;
+        frames.is_unauthenticated = true;
         assert!(matches!(frames.next().await, Err(FrameError::Body(BodyError::OverBudget { .. }))));
     }
 
     #[test]
     fn an_answer_is_written_piece_by_piece() {
-        let request = Request::of(vec![0, 3, 0, 1, 0, 0, 0, 9].into()).unwrap();
+        let request = KafkaRequest::of(vec![0, 3, 0, 1, 0, 0, 0, 9].into()).unwrap();
         let message = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"cde")];
-        let mut answer = ResponseFrame::new(&request, true, message);
-        assert_eq!(answer.remaining(), 14);
-        answer.advance(3);
-        assert_eq!(answer.chunk()[0], 10, "what follows the length");
-        answer.advance(7);
-        assert_eq!(answer.chunk(), b"b");
+        let mut response = ResponseFrame::new(&request, true, message);
+        assert_eq!(response.remaining(), 14);
+        response.advance(3);
+        assert_eq!(response.chunk()[0], 10, "what follows the length");
+        response.advance(7);
+        assert_eq!(response.chunk(), b"b");
         let mut slices = [IoSlice::new(&[]), IoSlice::new(&[]), IoSlice::new(&[])];
-        assert_eq!(answer.chunks_vectored(&mut slices), 2);
-        answer.advance(4);
-        assert_eq!(answer.remaining(), 0);
+        assert_eq!(response.chunks_vectored(&mut slices), 2);
+        response.advance(4);
+        assert_eq!(response.remaining(), 0);
     }
 }

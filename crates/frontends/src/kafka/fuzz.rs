@@ -7,11 +7,11 @@ use super::memory::RequestMemory;
 use super::serve::KafkaConnection;
 use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
 use super::table::PROTOCOL;
-use super::topics::TopicIds;
+use super::topics::TopicIdCache;
 use crate::calls::CallRecorder;
 use crate::net::authenticator::AuthContext;
-use crate::net::connections::ConnectionSlot;
-use crate::net::drain::Drain;
+use crate::net::connections::ConnectionUsageTracker;
+use crate::net::drain::DrainWatch;
 use crate::net::quota::Quotas;
 use duramen_api::control::ControlApi;
 use duramen_api::groups::GroupsApi;
@@ -33,11 +33,11 @@ pub async fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<(), FrameError> {
     let limits = KafkaLimits { request_deadline: Duration::ZERO, creates_topics: false, ..limits };
-    let (_switch, drain) = Drain::channel();
-    let arriving = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
+    let (_switch, drain) = DrainWatch::channel();
+    let limiter = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
     let memory = RequestMemory::new(limits.request_bytes_max);
-    let frames = RequestFrameReader::new(stream, arriving, memory, limits.request_bytes_max);
-    let ids = TopicIds::default();
+    let frames = RequestFrameReader::new(stream, limiter, memory, limits.request_bytes_max);
+    let ids = TopicIdCache::default();
     let calls = CallRecorder::new(Instruments::default(), &PROTOCOL);
     let calls = Arc::new(calls);
     let drained = drain.clone();
@@ -48,14 +48,14 @@ pub async fn serve_stream(
         control,
         admin,
         groups,
-        ends: None,
+        end_offsets: None,
         shares: Default::default(),
         transactions: None,
-        late_ends: super::transactions::LateEndTxnCheck::new(
+        late_end_txn: super::transactions::LateEndTxnCheck::new(
             Arc::new(duramen_model::SystemClock::new()),
             slog::Logger::root(slog::Discard, slog::o!()),
         ),
-        ids,
+        topic_ids: ids,
         first_elections: Default::default(),
         fetches: FetchCache::new(Arc::default()),
         quotas,
@@ -68,7 +68,7 @@ pub async fn serve_stream(
     let auth = AuthContext::of(&http::Extensions::new());
     let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     let session = KafkaSession::new(app, here, here, auth);
-    let slot = ConnectionSlot::default();
+    let slot = ConnectionUsageTracker::default();
     let waiting = VecDeque::new();
-    KafkaConnection { session, frames, slot, waiting }.run(drained).await
+    KafkaConnection { session, frames, slot, pending_responses: waiting }.run(drained).await
 }

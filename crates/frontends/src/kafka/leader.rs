@@ -5,7 +5,7 @@ use super::metadata::epoch;
 use super::session::KafkaSession;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi};
-use duramen_api::topics::Found;
+use duramen_api::topics::PartitionLookup;
 use duramen_metadata::access::Action;
 use duramen_model::Offset;
 use std::cmp::Ordering;
@@ -28,7 +28,9 @@ impl KafkaSession {
 
     /// Returns this node's replica of a partition, after checking that the client may read it.
     pub(super) fn local_replica(&mut self, topic: &str, partition: i32) -> Result<Partition, Code> {
-        self.pass.check(Action::Consume, topic).map_err(|denied| denial_error_code(&denied))?;
+        self.permissions
+            .check(Action::Consume, topic)
+            .map_err(|denied| denial_error_code(&denied))?;
         let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
         match self
             .app
@@ -36,21 +38,21 @@ impl KafkaSession {
             .partition(topic, partition)
             .map_err(|error| topic_error_code(&error))?
         {
-            Found::Here(here) => Ok(here),
-            Found::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
+            PartitionLookup::Here(here) => Ok(here),
+            PartitionLookup::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
         }
     }
 }
 
 /// Checks that a replica can be read, and leads in the epoch that the client knows.
-pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
-    if here.is_follower() {
+pub fn check_leads(replica: &Partition, known_epoch: i32) -> Result<(), Code> {
+    if replica.is_follower() {
         return Err(Code::NotLeaderOrFollower);
     }
-    here.readable().map_err(|error| read_error_code(&error))?;
+    replica.readable().map_err(|error| read_error_code(&error))?;
     // Skip the epoch check if the client sent no epoch. Also skip it if the replica has no term because its actors are
     // down, since the committed records of such a replica stay readable.
-    let Some(term) = (known_epoch > NO_EPOCH).then(|| here.leads()).flatten() else {
+    let Some(term) = (known_epoch > NO_EPOCH).then(|| replica.leads()).flatten() else {
         return Ok(());
     };
     match known_epoch.cmp(&epoch(term)) {
@@ -62,18 +64,18 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
 
 /// Returns a partition's end offset once a majority has confirmed that this replica leads. Waits at most `time`.
 pub async fn confirmed_end(
-    here: &Partition,
+    replica: &Partition,
     time: Duration,
 ) -> Result<Offset, ConfirmLeadershipError> {
-    let Some(term) = here.leads() else {
+    let Some(term) = replica.leads() else {
         // The replica is not an active leader, but try to get a read index anyway. A partition's only replica provides
         // one even while it is out of service, because no other leader can exist.
-        let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
-        if here.is_follower() {
+        let end = tokio::time::timeout(time, replica.read_index()).await.ok().and_then(Result::ok);
+        if replica.is_follower() {
             return Err(ConfirmLeadershipError::NotLeader);
         }
         return end.ok_or(ConfirmLeadershipError::NotLeader);
     };
-    let end = tokio::time::timeout(time, confirm_leadership(here, term)).await;
+    let end = tokio::time::timeout(time, confirm_leadership(replica, term)).await;
     end.unwrap_or(Err(ConfirmLeadershipError::NotYet))
 }

@@ -8,7 +8,7 @@
 //! This module therefore reports some replica as the leader. A wrong leader does no harm, because that node responds
 //! with an error, which makes librdkafka drop the cache entry.
 
-use super::frame::Request;
+use super::frame::KafkaRequest;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 const SOFTWARE_NAME_SINCE: i16 = 3;
 
 /// Whether an `ApiVersions` request comes from librdkafka or one of its bindings.
-pub fn is_sender_of(request: &Request) -> bool {
+pub fn is_sender_of(request: &KafkaRequest) -> bool {
     if request.version < SOFTWARE_NAME_SINCE {
         return false;
     }

@@ -15,7 +15,7 @@ pub const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of an ordinary request, which is twice the default maximum of Kafka producers.
 const ORDINARY_BYTES_MAX: usize = 2 << 20;
 /// The size of the memory pool for ordinary requests, and the minimum size of the pool for larger requests, in bytes.
-const SHARE_BYTES_MIN: usize = 64 << 20;
+const POOL_BYTES_MIN: usize = 64 << 20;
 
 /// Reserved memory, which is free again when this is dropped.
 pub type MemoryReservation = OwnedSemaphorePermit;
@@ -56,8 +56,8 @@ impl RequestMemory {
             })
         };
         Self {
-            ordinary: share(SHARE_BYTES_MIN),
-            large: share(SHARE_BYTES_MIN.max(2 * request_bytes_max)),
+            ordinary: share(POOL_BYTES_MIN),
+            large: share(POOL_BYTES_MIN.max(2 * request_bytes_max)),
         }
     }
 

@@ -32,12 +32,12 @@ type TopicLookupResult = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
 /// them all, because the response has no way to mark a list as incomplete.
 pub async fn handle_metadata(
     session: &mut KafkaSession,
-    asked: MetadataRequest,
+    request: MetadataRequest,
 ) -> Result<MetadataResponse, FatalRequestError> {
     let informed = session.wait_for_metadata().await;
     let is_informed = informed.is_ok();
-    let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
-    let may_create = asked.allow_auto_topic_creation && is_informed;
+    let named = request.topics.filter(|topics| session.version > 0 || !topics.is_empty());
+    let may_create = request.allow_auto_topic_creation && is_informed;
     // Treat the topic list as possibly outdated while the disk is stalled, because the node then learns of no new
     // topics.
     let is_informed = is_informed && !session.is_disk_stalled();
@@ -52,7 +52,7 @@ pub async fn handle_metadata(
     session.await_first_leaders(found.iter_mut().flatten().collect()).await;
     let brokers = session.brokers_and_recent();
     if brokers.is_empty() {
-        return Err(FatalRequestError::NotNow(CATALOGUE_BEHIND.into()));
+        return Err(FatalRequestError::Unavailable(CATALOGUE_BEHIND.into()));
     }
     let mut there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
     for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {
@@ -75,15 +75,15 @@ pub async fn handle_metadata(
             .with_topic_id(id),
     });
     let mut described: Vec<_> = described.collect();
-    if asked.include_topic_authorized_operations {
+    if request.include_topic_authorized_operations {
         described.iter_mut().for_each(|topic| session.add_operations(topic));
     }
     if described.iter().any(lacks_leader) {
-        session.send_elsewhere();
+        session.close_if_isolated();
     }
     // Substitute missing leaders only for librdkafka's consumers. They are recognised by not allowing automatic topic
     // creation, which librdkafka's producers and admin clients allow by default.
-    if session.is_librdkafka && !session.has_produced && !asked.allow_auto_topic_creation {
+    if session.is_librdkafka && !session.has_produced && !request.allow_auto_topic_creation {
         librdkafka::substitute_missing_leaders(
             &mut described,
             &brokers.iter().map(|broker| broker.id).collect(),
@@ -98,7 +98,7 @@ pub async fn handle_metadata(
     });
     let cluster_id = catalogue.cluster_id.clone();
     let mut response = MetadataResponse::default();
-    if asked.include_cluster_authorized_operations {
+    if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = session.cluster_operations();
     }
     Ok(response
@@ -125,7 +125,7 @@ impl KafkaSession {
             let known = catalogue.topics.get(topic.name.as_str());
             known.is_none_or(|known| known.internal() != Some(queue::SERVICE))
         });
-        self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
+        self.auth.filter_permitted(&AuthContext::TOPIC_ACTIONS, all, |topic| topic.name.as_str())
     }
 
     /// Returns whether this node's disk has stalled and the cluster has other nodes. Those nodes may then make progress
@@ -179,7 +179,7 @@ impl KafkaSession {
         may_create: bool,
     ) -> Result<TopicView, Code> {
         let topics = &self.app.topics;
-        let sees = |name: &str| match self.auth.sees(name) {
+        let sees = |name: &str| match self.auth.may_see_topic(name) {
             Err(Denied::NotKnownYet { .. }) => Err(Code::LeaderNotAvailable),
             sees => Ok(sees == Ok(true)),
         };
@@ -237,12 +237,12 @@ fn describe_one(
 ) -> MetadataResponsePartition {
     let leader = partition.leader.map(broker_id).filter(|leader| there.contains(leader));
     let code = leader.map_or(Code::LeaderNotAvailable.code(), |_| OK);
-    let is_there = |node: NodeId| there.contains(&broker_id(node));
+    let is_reachable = |node: NodeId| there.contains(&broker_id(node));
     let replicas = |is_listed: &dyn Fn(NodeId) -> bool| {
         let nodes = partition.replicas.iter().copied().filter(|node| is_listed(*node));
         nodes.map(|node| BrokerId(broker_id(node))).collect::<Vec<_>>()
     };
-    let mut in_sync = replicas(&|node| is_there(node) && is_well(node));
+    let mut in_sync = replicas(&|node| is_reachable(node) && is_well(node));
     if in_sync.is_empty() {
         // List the leader as in sync, because in Kafka a partition with a leader always has an in-sync replica.
         in_sync.extend(leader.map(BrokerId));
@@ -254,7 +254,7 @@ fn describe_one(
         .with_leader_epoch(leader.map_or(-1, |_| epoch(partition.term)))
         .with_replica_nodes(replicas(&|_| true))
         .with_isr_nodes(in_sync)
-        .with_offline_replicas(replicas(&|node| !is_there(node)))
+        .with_offline_replicas(replicas(&|node| !is_reachable(node)))
 }
 
 /// Converts a Raft term to a Kafka leader epoch. Stored batches carry the same value.

@@ -25,7 +25,7 @@ use kafka_protocol::messages::{
 /// position in the log rather than a time.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-const NEWEST_TIME: i64 = -3;
+const MAX_TIMESTAMP: i64 = -3;
 /// The special timestamp that requests the first offset on the node's local disk.
 const EARLIEST_LOCAL: i64 = -4;
 /// The special timestamp that requests the last offset in the object store.
@@ -37,11 +37,11 @@ const NOT_AVAILABLE_SINCE: i16 = 5;
 
 pub async fn handle_list_offsets(
     session: &mut KafkaSession,
-    asked: ListOffsetsRequest,
+    request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let isolation = isolation_of(asked.isolation_level);
-    let mut topics = Vec::with_capacity(asked.topics.len());
-    for topic in asked.topics {
+    let isolation = isolation_of(request.isolation_level);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.partition_index;
@@ -59,19 +59,19 @@ pub async fn handle_list_offsets(
                 }
                 other => other,
             });
-            let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
+            let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
-                Ok(NONE) => answer,
-                Ok((timestamp, offset)) => answer
+                Ok(NONE) => response,
+                Ok((timestamp, offset)) => response
                     .with_error_code(OK)
                     .with_timestamp(timestamp)
                     .with_offset(offset)
                     .with_leader_epoch(session.epoch(&topic.name, index)),
-                Err(code) => answer.with_error_code(code.code()),
+                Err(code) => response.with_error_code(code.code()),
             });
         }
-        let answer = ListOffsetsTopicResponse::default();
-        topics.push(answer.with_name(topic.name).with_partitions(partitions));
+        let response = ListOffsetsTopicResponse::default();
+        topics.push(response.with_name(topic.name).with_partitions(partitions));
     }
     ListOffsetsResponse::default().with_topics(topics)
 }
@@ -82,10 +82,10 @@ pub async fn handle_list_offsets(
 /// consumers only see committed records, and those are never replaced.
 pub async fn handle_offset_for_leader_epoch(
     session: &mut KafkaSession,
-    asked: OffsetForLeaderEpochRequest,
+    request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let mut topics = Vec::with_capacity(asked.topics.len());
-    for topic in asked.topics {
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.partition;
@@ -98,19 +98,19 @@ pub async fn handle_offset_for_leader_epoch(
                     Isolation::Everything,
                 )
                 .await;
-            let answer = EpochEndOffset::default().with_partition(index);
+            let response = EpochEndOffset::default().with_partition(index);
             partitions.push(match end {
                 Ok((_, end)) => {
-                    answer.with_leader_epoch(partition.leader_epoch).with_end_offset(end)
+                    response.with_leader_epoch(partition.leader_epoch).with_end_offset(end)
                 }
                 Err(Code::OffsetNotAvailable) => {
-                    answer.with_error_code(Code::NotLeaderOrFollower.code())
+                    response.with_error_code(Code::NotLeaderOrFollower.code())
                 }
-                Err(code) => answer.with_error_code(code.code()),
+                Err(code) => response.with_error_code(code.code()),
             });
         }
-        let answer = OffsetForLeaderTopicResult::default();
-        topics.push(answer.with_topic(topic.topic).with_partitions(partitions));
+        let response = OffsetForLeaderTopicResult::default();
+        topics.push(response.with_topic(topic.topic).with_partitions(partitions));
     }
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
@@ -140,7 +140,7 @@ impl KafkaSession {
         let found = async {
             // Confirm leadership with a majority first. A new leader does not immediately know what its predecessor
             // acknowledged, and an old leader does not immediately know that it was replaced.
-            let end = confirmed_end(&here, time).await.map_err(|why| match why {
+            let end = confirmed_end(&here, time).await.map_err(|reason| match reason {
                 ConfirmLeadershipError::NotLeader => Code::NotLeaderOrFollower,
                 ConfirmLeadershipError::NotYet => Code::OffsetNotAvailable,
             })?;
@@ -151,16 +151,19 @@ impl KafkaSession {
                 found => found.map_err(|error| read_error_code(&error)),
             };
             match at {
-                EARLIEST => {
-                    Ok((-1, here.known_start().map_err(|no| read_error_code(&no))?.0 as i64))
-                }
+                EARLIEST => Ok((
+                    -1,
+                    here.known_start().map_err(|rejection| read_error_code(&rejection))?.0 as i64,
+                )),
                 EARLIEST_LOCAL => {
                     let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
                     Ok((-1, here.start_offset().max(local).0 as i64))
                 }
-                LATEST_TIERED => latest_tiered(&here).map_err(|no| read_error_code(&no)),
+                LATEST_TIERED => {
+                    latest_tiered(&here).map_err(|rejection| read_error_code(&rejection))
+                }
                 LATEST => Ok((-1, end.0 as i64)),
-                NEWEST_TIME => seen(find_max_timestamp(&here).await),
+                MAX_TIMESTAMP => seen(find_max_timestamp(&here).await),
                 time @ 0.. => seen(first_at_or_after(&here, Timestamp(time)).await),
                 _ => Err(Code::UnsupportedVersion),
             }

@@ -19,10 +19,10 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
 
 impl KafkaSession {
     /// Returns whether the client is barred from administrative changes even though access control is off. This applies
-    /// to an unauthenticated client on another machine, unless `anyone_may_act` is set.
+    /// to an unauthenticated client on another machine, unless `allows_anonymous_admin` is set.
     pub fn is_untrusted_remote(&self) -> bool {
-        let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;
-        is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act
+        let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_local_client;
+        is_unknown && !self.auth.is_access_control_on() && !self.app.limits.allows_anonymous_admin
     }
 
     fn check_cluster(&self, action: Action) -> Result<(), KafkaError> {
@@ -62,7 +62,7 @@ impl KafkaSession {
             (Operation::Delete, may_change(Action::Delete)),
             (Operation::Alter, may_change(Action::Alter)),
             (Operation::AlterConfigs, may_change(Action::Alter)),
-            (Operation::Describe, self.auth.sees(topic) == Ok(true)),
+            (Operation::Describe, self.auth.may_see_topic(topic) == Ok(true)),
             (Operation::DescribeConfigs, may(Action::Describe)),
         ])
     }
@@ -71,7 +71,8 @@ impl KafkaSession {
     /// members and committed offsets may additionally require permissions on the topics involved.
     pub(super) fn operations_on_group(&self, group: &str) -> i32 {
         let may = |action| self.auth.permits_named(action, Named::Group, group) == Ok(true);
-        let consumes = self.auth.may(Action::Consume, &self.auth.some_object(Action::Consume));
+        let consumes =
+            self.auth.may(Action::Consume, &self.auth.any_permitted_object(Action::Consume));
         let [reads, deletes] = [Action::Consume, Action::Delete].map(|it| consumes && may(it));
         bits([
             (Operation::Read, reads),

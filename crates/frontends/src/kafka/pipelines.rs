@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The byte offset of the producer id in a batch header. The epoch and the base sequence follow it.
-const PRODUCER_AT: usize = 43;
+const PRODUCER_ID_OFFSET: usize = 43;
 /// How long a rejected batch prevents its producer's later batches from setting a new starting sequence number. After
 /// this time, the client is assumed to have abandoned the batch or sent it to another leader.
 const REJECTED_FOR: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ type PipelineKey = (u64, i32, i64);
 
 #[derive(Debug, Default)]
 struct ProducerPipeline {
-    unanswered: usize,
+    in_flight: usize,
     /// The first rejected batch, and the time until which it prevents later batches from setting a new starting
     /// sequence number.
     rejected: Option<(EpochSequence, Instant)>,
@@ -56,7 +56,7 @@ struct EpochSequence {
 pub struct InFlightIdempotentBatch {
     pipelines: ProducerPipelines,
     key: PipelineKey,
-    number: EpochSequence,
+    sequence: EpochSequence,
     /// Whether a partition that does not know the producer may accept this batch's sequence number as the producer's
     /// new starting point.
     pub may_resume: bool,
@@ -75,8 +75,7 @@ impl ProducerPipelines {
         let mut table = self.lock();
         let PipelineTable { pipelines, has_overflowed } = &mut *table;
         if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
-            pipelines
-                .retain(|_, known| known.unanswered > 0 || known.batch_to_retry(now).is_some());
+            pipelines.retain(|_, known| known.in_flight > 0 || known.batch_to_retry(now).is_some());
             *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
         }
         if *has_overflowed {
@@ -86,10 +85,10 @@ impl ProducerPipelines {
         let pipeline = pipelines.entry(key).or_default();
         let may_resume = match pipeline.batch_to_retry(now) {
             Some(missing) if missing.epoch == number.epoch => missing == number,
-            _ => pipeline.unanswered == 0,
+            _ => pipeline.in_flight == 0,
         };
-        pipeline.unanswered += 1;
-        Some(InFlightIdempotentBatch { pipelines: self.clone(), key, number, may_resume })
+        pipeline.in_flight += 1;
+        Some(InFlightIdempotentBatch { pipelines: self.clone(), key, sequence: number, may_resume })
     }
 
     fn lock(&self) -> MutexGuard<'_, PipelineTable> {
@@ -109,22 +108,23 @@ impl InFlightIdempotentBatch {
     pub fn end(self, is_stored: bool, now: Instant) {
         let mut table = self.pipelines.lock();
         let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };
-        pipeline.unanswered -= 1;
-        let is_behind =
-            |missing: EpochSequence| missing.epoch == self.number.epoch && missing != self.number;
+        pipeline.in_flight -= 1;
+        let is_behind = |missing: EpochSequence| {
+            missing.epoch == self.sequence.epoch && missing != self.sequence
+        };
         if is_stored {
             pipeline.rejected = None;
         } else if !pipeline.batch_to_retry(now).is_some_and(is_behind) {
-            pipeline.rejected = Some((self.number, now + REJECTED_FOR));
+            pipeline.rejected = Some((self.sequence, now + REJECTED_FOR));
         }
-        if is_stored && pipeline.unanswered == 0 {
+        if is_stored && pipeline.in_flight == 0 {
             table.pipelines.remove(&self.key);
         }
     }
 }
 
 fn producer_of(batch: &[u8]) -> Option<(i64, EpochSequence)> {
-    let (id, rest) = batch.get(PRODUCER_AT..)?.split_first_chunk()?;
+    let (id, rest) = batch.get(PRODUCER_ID_OFFSET..)?.split_first_chunk()?;
     let (epoch, rest) = rest.split_first_chunk()?;
     let id = i64::from_be_bytes(*id);
     let epoch = i16::from_be_bytes(*epoch);
@@ -137,7 +137,8 @@ mod tests {
     use super::*;
 
     fn batch(producer: i64, sequence: i32) -> Vec<u8> {
-        [&[0; PRODUCER_AT][..], &producer.to_be_bytes(), &[0; 2], &sequence.to_be_bytes()].concat()
+        [&[0; PRODUCER_ID_OFFSET][..], &producer.to_be_bytes(), &[0; 2], &sequence.to_be_bytes()]
+            .concat()
     }
 
     #[test]

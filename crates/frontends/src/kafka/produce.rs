@@ -5,11 +5,11 @@
 //! a partition has too many requests in progress, its batches wait and the connection is not read. Batches for the
 //! request's other partitions are proposed without waiting for the overloaded one.
 
-use super::brokers::ClientRoute;
+use super::brokers::BrokerAddressResolver;
 use super::errors::{Code, OK, denial_error_code, topic_error_code};
-use super::faults::{InjectedFaultEffects, RequestKind};
-use super::fields::{FatalRequestError, Writer};
-use super::frame::{Request, ResponseFrame};
+use super::faults::{FaultTargetKind, InjectedFaultEffects};
+use super::fields::{FatalRequestError, KafkaFieldWriter};
+use super::frame::{KafkaRequest, ResponseFrame};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::InFlightIdempotentBatch;
 use super::redirect::{CurrentLeader, LeaderRedirects};
@@ -21,7 +21,7 @@ use super::transactions::transactional_producer;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
-use duramen_api::topics::Found;
+use duramen_api::topics::PartitionLookup;
 use duramen_api::transactions::{EnlistParticipants, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
@@ -38,7 +38,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 /// stores.
 const VERSION_MIN: i16 = 3;
 /// The first version of `Produce` whose response can include the current leader.
-const NAMES_LEADER: i16 = 10;
+const CURRENT_LEADER_SINCE: i16 = 10;
 /// The first version of `Produce` that implicitly adds its partitions to the producer's transaction.
 const ADDS_PARTITIONS: i16 = 12;
 /// The first version of `Produce` that identifies topics by id.
@@ -55,21 +55,21 @@ const ACKS_LEADER: i16 = 1;
 struct DecodedProduceRequest {
     transactional_id: Option<StrBytes>,
     acks: i16,
-    time: Duration,
+    timeout: Duration,
     topics: Vec<(RequestTopicRef, Vec<(i32, Bytes)>)>,
 }
 
 /// The state of the batches for one partition.
 struct PartitionProduceState {
     index: i32,
-    start: i64,
+    log_start_offset: i64,
     /// Whether the records are stamped with their append time.
     sets_timestamps: bool,
     /// The batches, while they are still to be proposed.
     unsent: Option<Bytes>,
     proposed: Result<PendingAck, BatchRejection>,
     /// The entry that tracks the batch while it is in flight, if the batch is idempotent.
-    numbered: Option<InFlightIdempotentBatch>,
+    idempotent_batch: Option<InFlightIdempotentBatch>,
     kind: BatchProposalKind,
 }
 
@@ -92,7 +92,7 @@ enum BatchProposalKind {
 /// Proposes all batches of a request, and returns the future of its response.
 pub fn propose<'s>(
     session: &'s mut KafkaSession,
-    request: Request,
+    request: KafkaRequest,
     api: &'static KafkaApiSpec,
 ) -> RequestStartFuture<'s> {
     session.has_produced = true;
@@ -102,15 +102,15 @@ pub fn propose<'s>(
 async fn propose_all(
     session: &mut KafkaSession,
     is_flexible: bool,
-    request: Request,
+    request: KafkaRequest,
 ) -> KafkaResponseFuture<'static> {
-    let DecodedProduceRequest { transactional_id, acks, time, topics: asked } =
+    let DecodedProduceRequest { transactional_id, acks, timeout: time, topics: topic_batches } =
         match read(session, &request, is_flexible) {
-            Ok(asked) => asked,
+            Ok(topic_batches) => topic_batches,
             Err(error) => return Box::pin(ready(Err(error))),
         };
     let injected = if session.app.faults.is_armed() {
-        Box::pin(inject(session, &request, &asked)).await
+        Box::pin(inject(session, &request, &topic_batches)).await
     } else {
         Ok(InjectedFaultEffects::default())
     };
@@ -119,11 +119,11 @@ async fn propose_all(
         Err(error) => return Box::pin(ready(Err(error))),
     };
     let until = Instant::now() + time;
-    let all = asked.iter().flat_map(|(_, partitions)| partitions);
+    let all = topic_batches.iter().flat_map(|(_, partitions)| partitions);
     let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
     let mut throttle_ms = session.throttle(Flow::Write, || bytes);
-    let mut topics = Vec::with_capacity(asked.len());
-    for (topic, partitions) in asked {
+    let mut topics = Vec::with_capacity(topic_batches.len());
+    for (topic, partitions) in topic_batches {
         let parts = partitions
             .into_iter()
             .map(|(index, batches)| session.new_partition_state(&topic, index, batches));
@@ -154,7 +154,7 @@ async fn propose_all(
     {
         tokio::time::sleep(pause).await;
     }
-    let answering: KafkaResponseFuture<'static> = match acks {
+    let response_future: KafkaResponseFuture<'static> = match acks {
         ACKS_NONE => {
             Box::pin(complete_without_response(topics, bytes > UNRESERVED_BYTES_MAX, until))
         }
@@ -163,10 +163,10 @@ async fn propose_all(
             Box::pin(build_response(route, request, is_flexible, topics, until, throttle_ms))
         }
     };
-    if injected.loses_answer {
-        Box::pin(async move { injected.deliver(answering.await?) })
+    if injected.drops_response {
+        Box::pin(async move { injected.deliver(response_future.await?) })
     } else {
-        answering
+        response_future
     }
 }
 
@@ -174,19 +174,20 @@ async fn propose_all(
 /// the node reads no further requests from it, because their responses would be lost too.
 async fn inject(
     session: &mut KafkaSession,
-    request: &Request,
-    asked: &[(RequestTopicRef, Vec<(i32, Bytes)>)],
+    request: &KafkaRequest,
+    topic_batches: &[(RequestTopicRef, Vec<(i32, Bytes)>)],
 ) -> Result<InjectedFaultEffects, FatalRequestError> {
     session.client = request.client_id()?;
-    let names = |name: &str| asked.iter().any(|(topic, _)| topic.name() == Ok(name));
-    let injected = session.inject(RequestKind::Produce, names).await;
-    session.is_ending |= !injected.as_ref().is_ok_and(|injected| !injected.loses_answer);
+    let names = |name: &str| topic_batches.iter().any(|(topic, _)| topic.name() == Ok(name));
+    let injected = session.inject(FaultTargetKind::Produce, names).await;
+    session.close_after_response |=
+        !injected.as_ref().is_ok_and(|injected| !injected.drops_response);
     injected
 }
 
 fn read(
     session: &KafkaSession,
-    request: &Request,
+    request: &KafkaRequest,
     is_flexible: bool,
 ) -> Result<DecodedProduceRequest, FatalRequestError> {
     if request.version < VERSION_MIN {
@@ -214,7 +215,7 @@ fn read(
         ACKS_ALL => Duration::from_millis(u64::try_from(time_ms).unwrap_or(0)).min(time_max),
         _ => time_max,
     };
-    Ok(DecodedProduceRequest { transactional_id, acks, time, topics })
+    Ok(DecodedProduceRequest { transactional_id, acks, timeout: time, topics })
 }
 
 /// Returns the bytes with which the request identifies a topic: its name or its id. An id is not resolved to a name,
@@ -234,17 +235,17 @@ impl KafkaSession {
         index: i32,
         batches: Bytes,
     ) -> PartitionProduceState {
-        let numbered =
+        let idempotent_batch =
             self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
         let unsent = Some(batches);
-        let proposed = Err(BatchRejection::UNTRIED);
+        let proposed = Err(BatchRejection::NOT_PROPOSED);
         PartitionProduceState {
             index,
-            start: -1,
+            log_start_offset: -1,
             sets_timestamps: false,
             unsent,
             proposed,
-            numbered,
+            idempotent_batch,
             kind: BatchProposalKind::Plain,
         }
     }
@@ -275,7 +276,9 @@ impl KafkaSession {
                         waiting.push((part, participant.is_some()));
                         participants.extend(participant);
                     }
-                    Err(code) => part.reject(BatchRejection::of_permitted(code, code.to_string())),
+                    Err(code) => {
+                        part.reject(BatchRejection::for_authorized_client(code, code.to_string()))
+                    }
                 }
             }
         }
@@ -316,7 +319,7 @@ impl KafkaSession {
                     None => self.try_propose(topic, &batches, part),
                 };
                 match (&part.proposed, topic.name()) {
-                    (Err(refusal), _) if refusal.room_after.is_some() => {
+                    (Err(refusal), _) if refusal.retry_after.is_some() => {
                         overloaded.entry(place).or_insert_with(|| refusal.clone());
                         part.unsent = Some(batches);
                     }
@@ -329,7 +332,7 @@ impl KafkaSession {
                 }
             }
         }
-        overloaded.values().filter_map(|refusal| refusal.room_after).min()
+        overloaded.values().filter_map(|refusal| refusal.retry_after).min()
     }
 
     /// Proposes the batches for one partition, and records its start offset and timestamp type in `part`.
@@ -339,10 +342,10 @@ impl KafkaSession {
         batches: &Bytes,
         part: &mut PartitionProduceState,
     ) -> Result<PendingAck, BatchRejection> {
-        let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
+        let may_resume = part.idempotent_batch.as_ref().is_some_and(|batch| batch.may_resume);
         let refusal = BatchRejection::new;
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
-        self.pass.check(Action::Produce, name).map_err(|denied| match topic {
+        self.permissions.check(Action::Produce, name).map_err(|denied| match topic {
             RequestTopicRef::Named(_) => refusal(denial_error_code(&denied), denied.to_string()),
             // Use a generic message, because the detailed one contains the topic's name. A client could otherwise
             // compute topic ids in order to discover the names.
@@ -354,15 +357,15 @@ impl KafkaSession {
         let partition = u32::try_from(part.index).map_err(unknown)?;
         let found = self.app.topics.partition(name, partition);
         match found.map_err(|error| refusal(topic_error_code(&error), error.to_string()))? {
-            Found::Here(here) => {
-                part.start = here.start_offset().0 as i64;
+            PartitionLookup::Here(here) => {
+                part.log_start_offset = here.start_offset().0 as i64;
                 part.sets_timestamps = here.sets_timestamps();
                 let raw = batches.clone();
                 let append = match part.kind {
                     BatchProposalKind::Plain if may_resume => AppendRequest::Resumed(raw),
                     BatchProposalKind::Plain => AppendRequest::Batches(raw),
                     BatchProposalKind::Transactional(number) => {
-                        AppendRequest::Transactional { raw, number, may_resume }
+                        AppendRequest::Transactional { raw, transaction_number: number, may_resume }
                     }
                 };
                 let proposed = here
@@ -370,9 +373,10 @@ impl KafkaSession {
                     .map_err(|error| BatchRejection::of_batches(error, &here, batches));
                 proposed.inspect_err(|refusal| self.report_misplaced(name, refusal))
             }
-            Found::Elsewhere(there) => {
-                Err(BatchRejection::of_permitted(Code::NotLeaderOrFollower, there.sentence()))
-            }
+            PartitionLookup::Elsewhere(there) => Err(BatchRejection::for_authorized_client(
+                Code::NotLeaderOrFollower,
+                there.sentence(),
+            )),
         }
     }
 
@@ -382,7 +386,7 @@ impl KafkaSession {
     fn report_misplaced(&self, topic: &str, refusal: &BatchRejection) {
         let kind = duramen_api::partition::FaultKind::Misplaced;
         if let Some(log) = &self.app.invalid_requests
-            && refusal.faults.iter().any(|fault| fault.kind == kind)
+            && refusal.record_errors.iter().any(|fault| fault.kind == kind)
         {
             log.note(self.peer, &format!("{}; its topic is {topic}", kind.sentence()));
         }
@@ -392,7 +396,7 @@ impl KafkaSession {
 /// Waits for the outcome of the batches for one partition. All partitions of a request share one timer.
 async fn wait_for_ack(
     proposed: Result<PendingAck, BatchRejection>,
-    numbered: Option<InFlightIdempotentBatch>,
+    idempotent_batch: Option<InFlightIdempotentBatch>,
     deadline: Pin<&mut Sleep>,
 ) -> Result<Ack, BatchRejection> {
     let stored = match proposed {
@@ -405,7 +409,7 @@ async fn wait_for_ack(
         },
         Err(refusal) => Err(refusal),
     };
-    if let Some(batch) = numbered {
+    if let Some(batch) = idempotent_batch {
         batch.end(stored.is_ok(), Instant::now());
     }
     stored
@@ -423,7 +427,7 @@ async fn complete_without_response(
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let mut deadline = pin!(sleep_until(until));
     for (_, parts) in topics {
-        for PartitionProduceState { proposed, numbered, .. } in parts {
+        for PartitionProduceState { proposed, idempotent_batch: numbered, .. } in parts {
             let refused = if is_large || numbered.is_some() {
                 wait_for_ack(proposed, numbered, deadline.as_mut()).await.err()
             } else {
@@ -439,7 +443,7 @@ async fn complete_without_response(
                         | Code::RequestTimedOut
                 );
                 return Err(if is_transient {
-                    FatalRequestError::NotNow(message)
+                    FatalRequestError::Unavailable(message)
                 } else {
                     FatalRequestError::Invalid(message)
                 });
@@ -450,22 +454,29 @@ async fn complete_without_response(
 }
 
 async fn build_response(
-    route: Arc<ClientRoute>,
-    request: Request,
+    route: Arc<BrokerAddressResolver>,
+    request: KafkaRequest,
     is_flexible: bool,
     topics: Vec<(RequestTopicRef, Vec<PartitionProduceState>)>,
     until: Instant,
     throttle_ms: i32,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
-    let mut answer = Writer::new(is_flexible);
+    let mut writer = KafkaFieldWriter::new(is_flexible);
     let mut outcome = Outcome::Ok;
     let mut deadline = pin!(sleep_until(until));
     let mut redirects = LeaderRedirects::default();
-    answer.array_len(Some(topics.len()));
+    writer.array_len(Some(topics.len()));
     for (topic, parts) in topics {
-        topic.write(&mut answer);
-        answer.array_len(Some(parts.len()));
-        for PartitionProduceState { index, start, sets_timestamps, proposed, numbered, .. } in parts
+        topic.write(&mut writer);
+        writer.array_len(Some(parts.len()));
+        for PartitionProduceState {
+            index,
+            log_start_offset: start,
+            sets_timestamps,
+            proposed,
+            idempotent_batch: numbered,
+            ..
+        } in parts
         {
             let stored = wait_for_ack(proposed, numbered, deadline.as_mut()).await;
             let (code, message, offset) = match &stored {
@@ -482,34 +493,35 @@ async fn build_response(
                     leader = Box::pin(found).await.ok().flatten();
                 }
             }
-            answer.i32(index);
-            answer.i16(code);
-            answer.i64(offset);
+            writer.i32(index);
+            writer.i16(code);
+            writer.i64(offset);
             let appended = if sets_timestamps { stored.as_ref().ok() } else { None };
-            answer.i64(appended.map_or(-1, |ack| ack.timestamp.0));
+            writer.i64(appended.map_or(-1, |ack| ack.timestamp.0));
             if request.version >= 5 {
-                answer.i64(start);
+                writer.i64(start);
             }
             if request.version >= 8 {
-                let faults = stored.as_ref().map_or_else(|no| no.faults.as_slice(), |_| &[]);
-                answer.array_len(Some(faults.len()));
+                let faults =
+                    stored.as_ref().map_or_else(|error| error.record_errors.as_slice(), |_| &[]);
+                writer.array_len(Some(faults.len()));
                 for fault in faults {
-                    answer.i32(fault.index.cast_signed());
-                    answer.text(Some(fault.kind.sentence()));
-                    answer.end_struct();
+                    writer.i32(fault.index.cast_signed());
+                    writer.text(Some(fault.kind.sentence()));
+                    writer.end_struct();
                 }
-                answer.text(message);
+                writer.text(message);
             }
-            let leader = if request.version >= NAMES_LEADER { leader } else { None };
-            CurrentLeader::end(leader, &mut answer, 0);
+            let leader = if request.version >= CURRENT_LEADER_SINCE { leader } else { None };
+            CurrentLeader::end(leader, &mut writer, 0);
         }
-        answer.end_struct();
+        writer.end_struct();
     }
-    answer.i32(throttle_ms);
-    if request.version >= NAMES_LEADER {
-        redirects.end(&mut answer)
+    writer.i32(throttle_ms);
+    if request.version >= CURRENT_LEADER_SINCE {
+        redirects.end(&mut writer)
     } else {
-        answer.end_struct()
+        writer.end_struct()
     }
-    Ok(Some(ResponseFrame::new(&request, is_flexible, answer.finish()).with_outcome(outcome)))
+    Ok(Some(ResponseFrame::new(&request, is_flexible, writer.finish()).with_outcome(outcome)))
 }

@@ -10,10 +10,10 @@ use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 /// unique in practice, and the node need not store which ones it has issued.
 pub async fn handle_init_producer_id(
     session: &mut KafkaSession,
-    asked: InitProducerIdRequest,
+    request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    if let Some(id) = &asked.transactional_id {
-        return transactions::init(session, id, &asked).await;
+    if let Some(id) = &request.transactional_id {
+        return transactions::init(session, id, &request).await;
     }
     let id = (uuid::Uuid::new_v4().as_u128() >> 65) as i64;
     InitProducerIdResponse::default().with_producer_id(id.into()).with_producer_epoch(0)

@@ -16,11 +16,11 @@ const PRODUCERS_MAX: usize = 200_000;
 
 pub async fn describe(
     session: &mut KafkaSession,
-    asked: DescribeProducersRequest,
+    request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let mut topics = Vec::with_capacity(asked.topics.len());
+    let mut topics = Vec::with_capacity(request.topics.len());
     let mut listed = 0;
-    for topic in asked.topics {
+    for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let found = if listed < PRODUCERS_MAX {
@@ -29,13 +29,13 @@ pub async fn describe(
                 // This error makes clients retry the remaining partitions.
                 Err(Code::NotLeaderOrFollower)
             };
-            let answer = PartitionResponse::default().with_partition_index(index);
+            let response = PartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
                 Ok(all) => {
                     listed += all.len();
-                    answer.with_active_producers(all.into_iter().map(to_kafka).collect())
+                    response.with_active_producers(all.into_iter().map(to_kafka).collect())
                 }
-                Err(code) => answer
+                Err(code) => response
                     .with_error_code(code.code())
                     .with_error_message(Some(code.to_string().into())),
             });

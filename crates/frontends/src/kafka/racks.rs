@@ -5,7 +5,7 @@
 use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, read_error_code};
 use super::session::KafkaSession;
-use duramen_api::conditions::Handicap;
+use duramen_api::conditions::NodeImpairment;
 use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
 use duramen_model::USERS_SINCE;
 use std::collections::HashMap;
@@ -24,7 +24,7 @@ const CONFIRM_MAX: Duration = Duration::from_secs(1);
 /// consumer comes back in that time, the leader serves it.
 const RETURN_PAUSE: Duration = Duration::from_secs(30);
 /// The maximum number of partitions tracked per connection. When it is exceeded, all are forgotten.
-const REMEMBERED_MAX: usize = 16_384;
+const TRACKED_PARTITIONS_MAX: usize = 16_384;
 
 /// A topic id, a partition, and whether this node is a follower.
 type RackCheckKey = (u32, u32, bool);
@@ -45,7 +45,7 @@ impl RackCheckSchedule {
     }
 
     fn postpone(&mut self, key: RackCheckKey, time: Duration) {
-        if self.due.len() >= REMEMBERED_MAX {
+        if self.due.len() >= TRACKED_PARTITIONS_MAX {
             self.due.clear();
         }
         self.due.insert(key, Instant::now() + time);
@@ -66,18 +66,18 @@ impl KafkaSession {
     /// Checks that a follower is not behind, so that it may serve a consumer in its rack.
     pub(super) async fn check_follower(
         &mut self,
-        here: &Partition,
+        replica: &Partition,
         topic: &str,
         partition: i32,
     ) -> Result<(), Code> {
         let number = partition as u32;
-        here.readable().map_err(|error| read_error_code(&error))?;
+        replica.readable().map_err(|error| read_error_code(&error))?;
         let key = (self.app.topics.topic_id(topic, number), number, true);
         if self.racks.is_due(key) {
             if self.racks.behind_until.is_some_and(|until| Instant::now() < until) {
                 return Err(Code::NotLeaderOrFollower);
             }
-            if !matches!(timeout(CONFIRM_MAX, here.read_index()).await, Ok(Ok(_))) {
+            if !matches!(timeout(CONFIRM_MAX, replica.read_index()).await, Ok(Ok(_))) {
                 self.racks.behind_until = Some(Instant::now() + CHECK_INTERVAL);
                 return Err(Code::NotLeaderOrFollower);
             }
@@ -106,7 +106,7 @@ impl KafkaSession {
         let able = replicas.iter().filter(|progress| {
             let condition = self.app.topics.condition_of(progress.replica.node());
             keeps_up(progress)
-                && condition.handicap() < Handicap::KafkaPort
+                && condition.handicap() < NodeImpairment::KafkaPort
                 && !condition.is_disk_full
         });
         let nearer = able.map(|progress| broker_id(progress.replica.node())).find(|id| {

@@ -3,8 +3,8 @@
 //!
 //! During a leadership transfer the successor is not known yet, so the response waits for it.
 
-use super::brokers::{Broker, ClientRoute, broker_id};
-use super::fields::Writer;
+use super::brokers::{Broker, BrokerAddressResolver, broker_id};
+use super::fields::KafkaFieldWriter;
 use super::metadata::epoch;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use tokio::time::{Instant, timeout_at};
@@ -19,17 +19,17 @@ pub struct CurrentLeader {
 impl CurrentLeader {
     pub const UNKNOWN: Self = Self { id: -1, epoch: -1 };
 
-    pub fn write(self, answer: &mut Writer) {
-        answer.i32(self.id);
-        answer.i32(self.epoch);
-        answer.end_struct();
+    pub fn write(self, writer: &mut KafkaFieldWriter) {
+        writer.i32(self.id);
+        writer.i32(self.epoch);
+        writer.end_struct();
     }
 
     /// Ends a partition's struct in a response. If `leader` is given, it is written as the tagged field `tag`.
-    pub fn end(leader: Option<Self>, answer: &mut Writer, tag: u32) {
+    pub fn end(leader: Option<Self>, writer: &mut KafkaFieldWriter, tag: u32) {
         match leader {
-            Some(leader) => answer.end_struct_with_tag(tag, |field| leader.write(field)),
-            None => answer.end_struct(),
+            Some(leader) => writer.end_struct_with_tag(tag, |field| leader.write(field)),
+            None => writer.end_struct(),
         }
     }
 }
@@ -53,7 +53,7 @@ impl LeaderRedirects {
     /// client may access the partition.
     pub async fn leader(
         &mut self,
-        route: &ClientRoute,
+        route: &BrokerAddressResolver,
         topic: &str,
         index: i32,
     ) -> Option<CurrentLeader> {
@@ -61,7 +61,7 @@ impl LeaderRedirects {
         let partition = u32::try_from(index).ok()?;
         let until = *self.until.get_or_insert_with(|| Instant::now() + ELECTION_WAIT_MAX);
         // A timeout can be ignored, because the response then simply names no leader.
-        let _ = timeout_at(until, topics.until_elected(topic, partition)).await;
+        let _ = timeout_at(until, topics.wait_for_election(topic, partition)).await;
         let leader = topics.leader(topic, partition)?;
         let id = broker_id(leader.node);
         if self.nodes.iter().all(|known| known.id != id) {
@@ -73,23 +73,23 @@ impl LeaderRedirects {
     }
 
     /// Writes the list of the leaders' addresses.
-    pub fn write(&self, answer: &mut Writer) {
-        answer.array_len(Some(self.nodes.len()));
+    pub fn write(&self, writer: &mut KafkaFieldWriter) {
+        writer.array_len(Some(self.nodes.len()));
         for Broker { id, host, port, rack } in &self.nodes {
-            answer.i32(*id);
-            answer.text(Some(host));
-            answer.i32(*port);
-            answer.text(rack.as_deref());
-            answer.end_struct();
+            writer.i32(*id);
+            writer.text(Some(host));
+            writer.i32(*port);
+            writer.text(rack.as_deref());
+            writer.end_struct();
         }
     }
 
     /// Ends a response, with the leaders' addresses as its first tagged field if there are any.
-    pub fn end(&self, answer: &mut Writer) {
+    pub fn end(&self, writer: &mut KafkaFieldWriter) {
         if self.nodes.is_empty() {
-            answer.end_struct()
+            writer.end_struct()
         } else {
-            answer.end_struct_with_tag(0, |field| self.write(field))
+            writer.end_struct_with_tag(0, |field| self.write(field))
         }
     }
 }

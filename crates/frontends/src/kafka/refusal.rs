@@ -14,25 +14,25 @@ pub struct BatchRejection {
     pub code: Code,
     pub message: String,
     /// The delay before a retry, set if the partition is only temporarily overloaded.
-    pub room_after: Option<Duration>,
+    pub retry_after: Option<Duration>,
     /// The records that caused the rejection. Clients report `code` for these records, and a different error for the
     /// rest of the batch. If the list is empty, they report `code` for all records.
-    pub faults: Vec<RecordFault>,
+    pub record_errors: Vec<RecordFault>,
     /// Whether the client may write to the partition, but this node does not lead it.
     pub is_misdirected: bool,
 }
 
 impl BatchRejection {
     /// The placeholder result of batches that have not been proposed yet.
-    pub const UNTRIED: Self = Self::new(Code::RequestTimedOut, String::new());
+    pub const NOT_PROPOSED: Self = Self::new(Code::RequestTimedOut, String::new());
 
     pub const fn new(code: Code, message: String) -> Self {
-        Self { code, message, room_after: None, faults: Vec::new(), is_misdirected: false }
+        Self { code, message, retry_after: None, record_errors: Vec::new(), is_misdirected: false }
     }
 
     /// Creates a rejection for a client that is known to have write permission, and may therefore be redirected to the
     /// partition's leader.
-    pub fn of_permitted(code: Code, message: String) -> Self {
+    pub fn for_authorized_client(code: Code, message: String) -> Self {
         Self { is_misdirected: code == Code::NotLeaderOrFollower, ..Self::new(code, message) }
     }
 
@@ -59,7 +59,7 @@ impl BatchRejection {
         if faults.iter().any(|fault| fault.kind == FaultKind::Timestamp) {
             self.code = Code::InvalidTimestamp;
         }
-        Self { faults, ..self }
+        Self { record_errors: faults, ..self }
     }
 
     /// Returns the outcome to record in metrics.
@@ -78,12 +78,15 @@ impl From<AppendError> for BatchRejection {
             AppendError::Other(ProduceError::Overloaded { retry_after, .. }) => Some(retry_after),
             _ => None,
         };
-        Self { room_after, ..Self::of_permitted(append_error_code(&error), error.to_string()) }
+        Self {
+            retry_after: room_after,
+            ..Self::for_authorized_client(append_error_code(&error), error.to_string())
+        }
     }
 }
 
 fn has_wrong_checksum(raw: &Bytes) -> bool {
     let mut checked =
-        batch::batches(raw).map_while(Result::ok).map(|(_, one)| batch::verify_crc(&one));
+        batch::batches(raw).map_while(Result::ok).map(|(_, bytes)| batch::verify_crc(&bytes));
     checked.any(|checked| matches!(checked, Err(BatchError::ChecksumMismatch { .. })))
 }

@@ -108,8 +108,9 @@ impl Mechanism {
                 [_, _, token, ..] if is_token(token) => Ok(PresentedCredentials::Token(token)),
                 [identity, name, password, ..] if !password.is_empty() => {
                     let is_own = identity.is_empty() || identity == name;
-                    let shown = is_own.then_some(PresentedCredentials::Password { name, password });
-                    shown.ok_or_else(|| ScramError::OtherIdentity.to_string())
+                    let credentials =
+                        is_own.then_some(PresentedCredentials::Password { name, password });
+                    credentials.ok_or_else(|| ScramError::OtherIdentity.to_string())
                 }
                 _ => Err("the message holds no password".into()),
             },
@@ -138,18 +139,18 @@ pub fn mechanisms() -> Vec<&'static str> {
 /// Handles `SaslHandshake`, in which the client selects a SASL mechanism.
 pub async fn handshake(
     session: &mut KafkaSession,
-    asked: SaslHandshakeRequest,
+    request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
     let all = mechanisms().into_iter().map(StrBytes::from_static_str);
     let response = SaslHandshakeResponse::default().with_mechanisms(all.collect());
-    let mechanism = Mechanism::ALL.into_iter().find(|known| known.name() == &*asked.mechanism);
+    let mechanism = Mechanism::ALL.into_iter().find(|known| known.name() == &*request.mechanism);
     let is_raw = session.version == RAW_HANDSHAKE;
     let has_signed_in = session.auth.caller().proof == Proof::Token;
     // As in Kafka, raw SASL tokens do not support re-authentication: they can neither follow nor be followed by another
     // authentication.
     let is_repeated = session.sasl.framing == SaslFraming::RawCompleted || is_raw && has_signed_in;
     if is_repeated {
-        session.is_ending = true;
+        session.close_after_response = true;
         return response.with_error_code(Code::IllegalSaslState.code());
     }
     session.sasl.mechanism = mechanism;
@@ -157,7 +158,7 @@ pub async fn handshake(
     if mechanism.is_none() {
         // Close the connection of a client that uses raw SASL tokens. It may already have sent a token, which must not
         // be read as a request.
-        session.is_ending = is_raw;
+        session.close_after_response = is_raw;
         return response.with_error_code(Code::UnsupportedSaslMechanism.code());
     }
     if is_raw {
@@ -172,9 +173,9 @@ pub async fn handshake(
 /// Fails if the node has not loaded the cluster's users yet.
 pub async fn authenticate(
     session: &mut KafkaSession,
-    asked: SaslAuthenticateRequest,
+    request: SaslAuthenticateRequest,
 ) -> Result<SaslAuthenticateResponse, FatalRequestError> {
-    match session.sign_in(&asked.auth_bytes).await {
+    match session.sign_in(&request.auth_bytes).await {
         Ok(SaslServerMessage { message, lifetime }) => Ok(SaslAuthenticateResponse::default()
             .with_auth_bytes(message.into())
             .with_session_lifetime_ms(lifetime.map_or(0, |left| left.as_millis() as i64))),
@@ -209,7 +210,7 @@ pub async fn authenticate_raw(
 pub async fn until_invalid(auth: &AuthContext) -> Denied {
     while let Some(left) = auth.token_lifetime() {
         // An expired token only closes the connection while access control is on.
-        if left.is_zero() && auth.is_judged() {
+        if left.is_zero() && auth.is_access_control_on() {
             return Denied::Unauthenticated(TokenError::Expired.to_string());
         }
         let pause = if left.is_zero() { EXPIRY_CHECK_INTERVAL } else { left };
@@ -232,9 +233,10 @@ impl KafkaSession {
             let reason = "SaslHandshake must be sent first".into();
             return Err(SignInError::Rejected(Code::IllegalSaslState, reason));
         };
-        let shown = mechanism.read(str::from_utf8(message).unwrap_or_default()).map_err(failed)?;
+        let credentials =
+            mechanism.read(str::from_utf8(message).unwrap_or_default()).map_err(failed)?;
         let (auth, message) =
-            self.verify_credentials(&shown).await.map_err(|denied| match denied {
+            self.verify_credentials(&credentials).await.map_err(|denied| match denied {
                 Denied::NotKnownYet { .. } => SignInError::NotKnownYet(denied),
                 _ => failed(denied.to_string()),
             })?;
@@ -249,7 +251,7 @@ impl KafkaSession {
                  open another connection for {}",
                 auth.caller()
             );
-            self.auth.was_denied("authenticate".into(), reason.clone());
+            self.auth.audit_denied_command("authenticate".into(), reason.clone());
             return Err(failed(reason));
         }
         // Have the connection closed when these credentials become invalid. This applies to users, and to clients that
@@ -263,7 +265,7 @@ impl KafkaSession {
         }
         let is_renewable = mechanism == Mechanism::OauthBearer;
         let lifetime = if is_renewable { auth.token_lifetime() } else { None };
-        self.pass = auth.pass(false);
+        self.permissions = auth.cached_permissions(false);
         self.auth = auth;
         Ok(SaslServerMessage { message, lifetime })
     }
@@ -275,17 +277,17 @@ impl KafkaSession {
     /// at once, because clients treat a rejection as final.
     async fn verify_credentials(
         &mut self,
-        shown: &PresentedCredentials<'_>,
+        credentials: &PresentedCredentials<'_>,
     ) -> Result<(Option<AuthContext>, String), Denied> {
         let until = Instant::now() + self.app.limits.request_deadline;
         let connection = &self.connection;
         let pending = self.sasl.scram.take();
-        if !matches!(shown, PresentedCredentials::Token(_)) {
+        if !matches!(credentials, PresentedCredentials::Token(_)) {
             wait_until(|| connection.knows_users()).await;
         }
         let silently = |auth| (auth, String::new());
         loop {
-            let verified = match (shown, &pending) {
+            let verified = match (credentials, &pending) {
                 (PresentedCredentials::Token(token), _) => {
                     connection.with_token(token).map(silently)
                 }
@@ -296,16 +298,16 @@ impl KafkaSession {
                     connection.finish_scram(pending, last)
                 }
                 (PresentedCredentials::Scram(mechanism, first), None) => {
-                    let (pending, answer) = connection.begin_scram(*mechanism, first)?;
+                    let (pending, response) = connection.begin_scram(*mechanism, first)?;
                     self.sasl.scram = Some(pending);
-                    return Ok((None, answer));
+                    return Ok((None, response));
                 }
             };
             match verified {
                 Err(Denied::TooOften { retry_after }) if Instant::now() + retry_after < until => {
                     tokio::time::sleep(retry_after).await;
                 }
-                verified => return verified.map(|(auth, answer)| (Some(auth), answer)),
+                verified => return verified.map(|(auth, response)| (Some(auth), response)),
             }
         }
     }

@@ -4,21 +4,21 @@ use super::admin::AdminHandler;
 use super::brokers::NamedListener;
 use super::fetch::FetchCache;
 use super::fields::FatalRequestError;
-use super::frame::{Frame, FrameError, Request, RequestFrameReader, ResponseFrame};
+use super::frame::{FrameError, KafkaRequest, RequestFrame, RequestFrameReader, ResponseFrame};
 use super::memory::{MemoryReservation, RequestMemory};
 use super::sasl;
 use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
 use super::table::{KafkaApiSpec, KafkaResponseFuture, PROTOCOL, RequestStartFuture, ServeMode};
-use super::topics::TopicIds;
+use super::topics::TopicIdCache;
 use super::transactions::LateEndTxnCheck;
 use crate::backend::Backend;
-use crate::calls::{CallLabels, CallRecorder, OpenCall};
-use crate::net::authenticator::{AuthContext, Authenticator, Credentials, Needed};
-use crate::net::connections::{ConnectionCall, ConnectionSlot};
+use crate::calls::{CallLabels, CallRecorder, InFlightCallGuard};
+use crate::net::authenticator::{AuthContext, Authenticator, Credentials, RequiredAccess};
+use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
 use crate::net::counted::with_byte_counts;
-use crate::net::drain::Drain;
+use crate::net::drain::DrainWatch;
 use crate::net::handshake::HANDSHAKE_MAX;
-use crate::net::listener::Admitted;
+use crate::net::listener::AcceptedConnection;
 use duramen_api::control::ControlApi;
 use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
@@ -39,10 +39,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// How long a request in progress may continue once its connection has to close.
-const FAREWELL: Duration = Duration::from_millis(500);
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The error message for an unauthenticated client while access control is on.
-const UNPROVEN: &str = "access control is on, and the client is not authenticated: it needs a \
+const NOT_AUTHENTICATED: &str = "access control is on, and the client is not authenticated: it needs a \
      certificate, or SASL with a user's password or an access token";
 
 /// The Kafka front end of a node.
@@ -57,7 +57,7 @@ pub struct KafkaFrontend {
     /// The coordinator of consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions. If `None`, the lag of share groups is unknown.
-    pub ends: Option<Arc<dyn EndOffsetsApi>>,
+    pub end_offsets: Option<Arc<dyn EndOffsetsApi>>,
     /// The transaction coordinator, if the node has one.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The limits for clients.
@@ -76,18 +76,27 @@ impl KafkaFrontend {
     pub fn serve(
         self,
         socket: std::net::TcpListener,
-        drain: Drain,
+        drain: DrainWatch,
     ) -> BoxFuture<'static, io::Result<()>> {
         // Box the future so that it is compiled in this crate. An unboxed future would be compiled in the crate that
         // polls it, together with everything that it calls.
         Box::pin(self.run(socket, drain))
     }
 
-    async fn run(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, admin, control, groups, ends, transactions, limits, listeners } = self;
-        let secured = backend.secured("", HANDSHAKE_MAX, limits.rotation_grace);
+    async fn run(self, socket: std::net::TcpListener, drain: DrainWatch) -> io::Result<()> {
+        let Self {
+            backend,
+            admin,
+            control,
+            groups,
+            end_offsets: ends,
+            transactions,
+            limits,
+            listeners,
+        } = self;
+        let tls_config = backend.tls_config("", HANDSHAKE_MAX, limits.rotation_grace);
         let mut listener =
-            backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
+            backend.listener(socket, tls_config, limits.connections_max, &drain, limits.grace);
         for named in &listeners {
             listener.sockets.push(named.socket.try_clone()?);
         }
@@ -105,7 +114,7 @@ impl KafkaFrontend {
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let fetches = FetchCache::new(Arc::clone(&instruments.metrics));
         let calls = Arc::new(CallRecorder::new(instruments, &PROTOCOL));
-        let ids = TopicIds::default();
+        let ids = TopicIdCache::default();
         let memory = RequestMemory::new(limits.request_bytes_max);
         let app = Arc::new(KafkaPortState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
@@ -113,11 +122,11 @@ impl KafkaFrontend {
             control,
             admin,
             groups,
-            ends,
+            end_offsets: ends,
             shares: Default::default(),
             transactions,
-            late_ends: LateEndTxnCheck::new(clock, logger.clone()),
-            ids,
+            late_end_txn: LateEndTxnCheck::new(clock, logger.clone()),
+            topic_ids: ids,
             first_elections: Default::default(),
             fetches,
             quotas,
@@ -140,7 +149,7 @@ impl KafkaFrontend {
                     let ended =
                         serve_connection(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
-                    if let FrameError::Unanswerable(FatalRequestError::Invalid(reason)) = &error {
+                    if let FrameError::Request(FatalRequestError::Invalid(reason)) = &error {
                         invalid_requests.note(peer, reason);
                     }
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
@@ -152,7 +161,7 @@ impl KafkaFrontend {
 
 async fn serve_connection(
     app: Arc<KafkaPortState>,
-    Admitted { stream, peer, caller, drain, slot, .. }: Admitted,
+    AcceptedConnection { stream, peer, caller, drain, slot, .. }: AcceptedConnection,
     authenticator: &Arc<Authenticator>,
     metrics: Arc<ProtocolMetrics>,
     memory: RequestMemory,
@@ -160,42 +169,43 @@ async fn serve_connection(
     let local = stream.tcp().local_addr()?;
     let stream = with_byte_counts(stream, metrics, slot.clone());
     authenticator.until_released().await;
-    let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "Kafka"));
+    let auth =
+        authenticator.authenticate(Credentials::default(), &caller, peer, (&PROTOCOL, "Kafka"));
     let auth = auth.map_err(|denied| FatalRequestError::denied(&denied))?;
     let limits = &app.limits;
-    let arriving = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
-    let frames = RequestFrameReader::new(stream, arriving, memory, limits.request_bytes_max);
+    let limiter = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
+    let frames = RequestFrameReader::new(stream, limiter, memory, limits.request_bytes_max);
     let session = KafkaSession::new(app, peer, local, auth);
-    KafkaConnection { session, frames, slot, waiting: VecDeque::new() }.run(drain).await
+    KafkaConnection { session, frames, slot, pending_responses: VecDeque::new() }.run(drain).await
 }
 
 /// A connection, with its incoming requests and pending responses.
 pub(super) struct KafkaConnection<S> {
     pub session: KafkaSession,
     pub frames: RequestFrameReader<S>,
-    pub slot: ConnectionSlot,
+    pub slot: ConnectionUsageTracker,
     /// The pending responses, in request order.
-    pub waiting: VecDeque<PendingKafkaResponse>,
+    pub pending_responses: VecDeque<PendingKafkaResponse>,
 }
 
 /// A pending response.
 pub(super) struct PendingKafkaResponse {
-    answer: KafkaResponseFuture<'static>,
-    call: OpenCall,
-    _held: (ConnectionCall, Option<MemoryReservation>),
+    response: KafkaResponseFuture<'static>,
+    call: InFlightCallGuard,
+    _guards: (ConnectionCallGuard, Option<MemoryReservation>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     /// Serves requests until the client disconnects or graceful shutdown begins. Requests that precede an unreadable
     /// one still get their responses.
-    pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
+    pub async fn run(mut self, drain: DrainWatch) -> Result<(), FrameError> {
         let ended = self.run_to_end(drain).await;
         drop(self.frames);
         self.session.end_share_sessions().await;
         ended
     }
 
-    async fn run_to_end(&mut self, drain: Drain) -> Result<(), FrameError> {
+    async fn run_to_end(&mut self, drain: DrainWatch) -> Result<(), FrameError> {
         let (signed_in, user) = oneshot::channel();
         self.session.sasl.signed_in = Some(signed_in);
         let ended = tokio::select! {
@@ -203,24 +213,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             ended = self.serve_until(drain) => ended,
             reason = wait_for_auth_expiry(user) => return Err(reason.into()),
         };
-        if matches!(ended, Ok(()) | Err(FrameError::Unanswerable(_))) {
+        if matches!(ended, Ok(()) | Err(FrameError::Request(_))) {
             self.write_pending_responses().await?;
         }
         ended
     }
 
-    async fn serve_until(&mut self, drain: Drain) -> Result<(), FrameError> {
+    async fn serve_until(&mut self, drain: DrainWatch) -> Result<(), FrameError> {
         let mut drained = std::pin::pin!(drain.begun());
         let outstanding_max = self.session.app.limits.outstanding_max;
         loop {
-            let is_due = !self.waiting.is_empty();
-            let has_room = self.waiting.len() < outstanding_max;
+            let is_due = !self.pending_responses.is_empty();
+            let has_room = self.pending_responses.len() < outstanding_max;
             let auth = &self.session.auth;
-            self.frames.is_stranger = auth.caller().subject.is_none() && auth.is_judged();
+            self.frames.is_unauthenticated =
+                auth.caller().subject.is_none() && auth.is_access_control_on();
             self.frames.expects_raw_token = self.session.sasl.expects_raw_token();
             let frame = tokio::select! {
                 biased;
-                answer = wait_for_oldest_response(&mut self.waiting), if is_due => {
+                answer = wait_for_oldest_response(&mut self.pending_responses), if is_due => {
                     self.write_ready_responses(answer?).await?;
                     continue;
                 }
@@ -232,7 +243,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
                 Some(frame) => self.serve(frame).await?,
                 None => return Ok(()),
             }
-            if self.session.is_ending {
+            if self.session.close_after_response {
                 return Ok(());
             }
         }
@@ -240,7 +251,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
 
     /// Verifies a raw SASL token. The token is counted as a `SaslAuthenticate` request and, like such a request, does
     /// not protect the connection from eviction.
-    async fn serve_raw_token(&mut self, token: Frame) -> Result<(), FrameError> {
+    async fn serve_raw_token(&mut self, token: RequestFrame) -> Result<(), FrameError> {
         let found = KafkaApiSpec::find(ApiKey::SaslAuthenticate as i16);
         let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
         let call = self.session.app.calls.open(CallLabels { method, trace: None });
@@ -248,13 +259,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         let stops = wait_for_shutdown(self.session.app.drain.clone());
         let reply = tokio::select! {
             reply = sasl::authenticate_raw(&mut self.session, &token.bytes) => reply.map(Some),
-            () = stops => Err(FatalRequestError::NotNow("the node is stopping".into())),
+            () = stops => Err(FatalRequestError::Unavailable("the node is stopping".into())),
         };
         Ok(self.write(finish(call, reply)?).await?)
     }
 
-    async fn serve(&mut self, Frame { bytes, reservation }: Frame) -> Result<(), FrameError> {
-        let request = Request::of(bytes)?;
+    async fn serve(
+        &mut self,
+        RequestFrame { bytes, reservation }: RequestFrame,
+    ) -> Result<(), FrameError> {
+        let request = KafkaRequest::of(bytes)?;
         let found = KafkaApiSpec::find(request.key);
         let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
         let call = self.session.app.calls.open(CallLabels { method, trace: None });
@@ -264,11 +278,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         };
         match &api.serve {
             ServeMode::Pipelined(begin) => {
-                let answer = self.begin(*begin, request, api, &call).await?;
-                let _held = (on_connection, reservation);
-                self.waiting.push_back(PendingKafkaResponse { answer, call, _held });
+                let response = self.begin(*begin, request, api, &call).await?;
+                let _guards = (on_connection, reservation);
+                self.pending_responses.push_back(PendingKafkaResponse { response, call, _guards });
             }
-            ServeMode::Sequential(answer) => {
+            ServeMode::Sequential(response) => {
                 self.write_pending_responses().await?;
                 let stops = wait_for_shutdown(self.session.app.drain.clone());
                 let is_gone = (request.key == ApiKey::ShareFetch as i16)
@@ -280,14 +294,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
                     }
                     std::future::pending().await
                 };
-                let answer = tokio::select! {
-                    answer = answer(&mut self.session, request, api) => answer,
+                let response = tokio::select! {
+                    response = response(&mut self.session, request, api) => response,
                     never = watches => never,
-                    () = stops => Err(FatalRequestError::NotNow("the node is stopping".into())),
+                    () = stops => Err(FatalRequestError::Unavailable("the node is stopping".into())),
                 };
                 drop(reservation);
-                self.session.greeting.confirm_unless(|| self.frames.has_input());
-                self.write(finish(call, answer)?).await?;
+                self.session.api_versions_time.confirm_unless(|| self.frames.has_input());
+                self.write(finish(call, response)?).await?;
             }
         }
         Ok(())
@@ -299,16 +313,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         &mut self,
         begin: for<'s> fn(
             &'s mut KafkaSession,
-            Request,
+            KafkaRequest,
             &'static KafkaApiSpec,
         ) -> RequestStartFuture<'s>,
-        request: Request,
+        request: KafkaRequest,
         api: &'static KafkaApiSpec,
-        call: &OpenCall,
+        call: &InFlightCallGuard,
     ) -> Result<KafkaResponseFuture<'static>, FrameError> {
         let app = &self.session.app;
         let calls = Arc::clone(&app.calls);
-        let write_max = app.limits.write_max;
+        let write_max = app.limits.write_timeout;
         let mut beginning = begin(&mut self.session, request, api);
         loop {
             let begun = poll_fn(|cx| {
@@ -318,7 +332,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             let due = tokio::select! {
                 biased;
                 answer = begun => return Ok(answer),
-                due = wait_for_oldest_response(&mut self.waiting) => due?,
+                due = wait_for_oldest_response(&mut self.pending_responses) => due?,
             };
             write(&mut self.frames.stream, due, write_max).await?;
         }
@@ -327,10 +341,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     /// Checks that a request is supported, and that its caller may make it.
     fn admit(
         &self,
-        request: &Request,
+        request: &KafkaRequest,
         api: Option<&'static KafkaApiSpec>,
-    ) -> Result<(&'static KafkaApiSpec, ConnectionCall), FatalRequestError> {
-        let Request { key, version, .. } = *request;
+    ) -> Result<(&'static KafkaApiSpec, ConnectionCallGuard), FatalRequestError> {
+        let KafkaRequest { key, version, .. } = *request;
         let is_hello = key == ApiKey::ApiVersions as i16;
         let Some(api) = api.filter(|api| api.supports_version(version) || is_hello) else {
             let name =
@@ -340,14 +354,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             )));
         };
         let call = self.slot.call();
-        if api.needed == Needed::Nothing {
+        if api.needed == RequiredAccess::Nothing {
             return Ok((api, call));
         }
         let auth = &self.session.auth;
-        let allowed = auth.is_client().and_then(|()| auth.has(api.needed));
+        let allowed = auth.check_is_client().and_then(|()| auth.check_required_access(api.needed));
         allowed.map_err(|denied| match denied {
             Denied::Unauthenticated(_) if auth.caller().subject.is_none() => {
-                FatalRequestError::Invalid(UNPROVEN.into())
+                FatalRequestError::Invalid(NOT_AUTHENTICATED.into())
             }
             denied => FatalRequestError::denied(&denied),
         })?;
@@ -355,39 +369,42 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     }
 
     async fn write_pending_responses(&mut self) -> Result<(), FrameError> {
-        while !self.waiting.is_empty() {
-            let answer = wait_for_oldest_response(&mut self.waiting).await?;
-            self.write_ready_responses(answer).await?;
+        while !self.pending_responses.is_empty() {
+            let response = wait_for_oldest_response(&mut self.pending_responses).await?;
+            self.write_ready_responses(response).await?;
         }
         Ok(())
     }
 
     /// Writes a response, together with any following responses that are also ready.
-    async fn write_ready_responses(&mut self, mut answer: ResponseFrame) -> Result<(), FrameError> {
+    async fn write_ready_responses(
+        &mut self,
+        mut response: ResponseFrame,
+    ) -> Result<(), FrameError> {
         let mut ended = Ok(());
         while ended.is_ok()
-            && !self.waiting.is_empty()
-            && let Some(next) = wait_for_oldest_response(&mut self.waiting).now_or_never()
+            && !self.pending_responses.is_empty()
+            && let Some(next) = wait_for_oldest_response(&mut self.pending_responses).now_or_never()
         {
-            ended = next.map(|next| answer.push(next));
+            ended = next.map(|next| response.push(next));
         }
-        self.write(answer).await?;
+        self.write(response).await?;
         Ok(ended?)
     }
 
-    async fn write(&mut self, answer: ResponseFrame) -> io::Result<()> {
-        write(&mut self.frames.stream, answer, self.session.app.limits.write_max).await
+    async fn write(&mut self, response: ResponseFrame) -> io::Result<()> {
+        write(&mut self.frames.stream, response, self.session.app.limits.write_timeout).await
     }
 }
 
 /// Writes a response. Fails if the client does not read it within `time`.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
-    mut answer: ResponseFrame,
+    mut response: ResponseFrame,
     time: Duration,
 ) -> io::Result<()> {
     let written = async {
-        stream.write_all_buf(&mut answer).await?;
+        stream.write_all_buf(&mut response).await?;
         // Flush, because the TLS layer may still buffer the last bytes.
         stream.flush().await
     };
@@ -399,7 +416,7 @@ async fn write(
 async fn next<S: AsyncRead + Unpin>(
     frames: &mut RequestFrameReader<S>,
     paused_until: &mut Option<Instant>,
-) -> Result<Option<Frame>, FrameError> {
+) -> Result<Option<RequestFrame>, FrameError> {
     if let Some(until) = *paused_until {
         tokio::time::sleep_until(until).await;
         *paused_until = None;
@@ -409,9 +426,9 @@ async fn next<S: AsyncRead + Unpin>(
 
 /// Resolves when a request in progress must be aborted because the node is shutting down. Shutdown cannot wait for all
 /// requests, because some of them, such as `JoinGroup`, can take minutes.
-async fn wait_for_shutdown(drain: Drain) {
+async fn wait_for_shutdown(drain: DrainWatch) {
     drain.begun().await;
-    tokio::time::sleep(FAREWELL).await;
+    tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
 }
 
 /// Resolves when the connection must close because its authentication is no longer valid. Further requests are denied
@@ -419,7 +436,7 @@ async fn wait_for_shutdown(drain: Drain) {
 async fn wait_for_auth_expiry(user: oneshot::Receiver<AuthContext>) -> FatalRequestError {
     let Ok(user) = user.await else { return std::future::pending().await };
     let reason = sasl::until_invalid(&user).await;
-    tokio::time::sleep(FAREWELL).await;
+    tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
     FatalRequestError::Invalid(reason.to_string())
 }
 
@@ -428,26 +445,26 @@ async fn wait_for_oldest_response(
     waiting: &mut VecDeque<PendingKafkaResponse>,
 ) -> Result<ResponseFrame, FatalRequestError> {
     let Some(next) = waiting.front_mut() else { return std::future::pending().await };
-    let answer = next.answer.as_mut().await;
-    let Some(answered) = waiting.pop_front() else { return Ok(ResponseFrame::default()) };
-    if answer.is_err() {
+    let response = next.response.as_mut().await;
+    let Some(completed) = waiting.pop_front() else { return Ok(ResponseFrame::default()) };
+    if response.is_err() {
         // This request gets no response, so drop the later responses too. The client would match them to the wrong
         // requests.
         waiting.clear();
     }
-    finish(answered.call, answer)
+    finish(completed.call, response)
 }
 
 /// Records the outcome of a completed request in the metrics, and returns its response.
 fn finish(
-    call: OpenCall,
-    answer: Result<Option<ResponseFrame>, FatalRequestError>,
+    call: InFlightCallGuard,
+    response: Result<Option<ResponseFrame>, FatalRequestError>,
 ) -> Result<ResponseFrame, FatalRequestError> {
-    match answer {
-        Ok(answer) => {
-            let answer = answer.unwrap_or_default();
-            call.finish(answer.outcome, || "see the response's error codes".into());
-            Ok(answer)
+    match response {
+        Ok(response) => {
+            let response = response.unwrap_or_default();
+            call.finish(response.outcome, || "see the response's error codes".into());
+            Ok(response)
         }
         Err(error) => {
             call.finish(Outcome::Invalid, || error.to_string());

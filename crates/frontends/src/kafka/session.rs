@@ -1,7 +1,7 @@
 //! The per-connection state of the Kafka port, and the state that all connections share.
 
 use super::admin::AdminHandler;
-use super::brokers::{ClientRoute, NamedListener, broker_id};
+use super::brokers::{BrokerAddressResolver, NamedListener, broker_id};
 use super::errors::Code;
 use super::faults::KafkaFaults;
 use super::fetch::{ConnectionFetchCache, FetchCache};
@@ -13,13 +13,13 @@ use super::racks::RackCheckSchedule;
 use super::sasl::SaslState;
 use super::share::{ConnectionShareSessions, ShareSessions};
 use super::topic_defaults::TopicDefaults;
-use super::topics::TopicIds;
+use super::topics::TopicIdCache;
 use super::transactions::{ApiVersionsTimestamp, KnownProducers, LateEndTxnCheck};
 use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::groups::caller_permissions;
-use crate::net::authenticator::{AuthContext, StreamPass};
-use crate::net::drain::Drain;
+use crate::net::authenticator::{AuthContext, CachedPermissions};
+use crate::net::drain::DrainWatch;
 use crate::net::quota::Quotas;
 use crate::net::request_body::RequestBudget;
 use arc_swap::ArcSwapOption;
@@ -51,7 +51,7 @@ pub struct KafkaLimits {
     /// The timeout for receiving a request. Processing the request has a separate timeout of the same length.
     pub request_deadline: Duration,
     /// How long a client may take to read a response.
-    pub write_max: Duration,
+    pub write_timeout: Duration,
     /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
     /// How long open requests may take to finish after graceful shutdown has begun.
@@ -67,11 +67,11 @@ pub struct KafkaLimits {
     pub replication_factor: u32,
     /// Whether an older client's `EndTxn` is rejected unless it arrives on a connection that was used during the
     /// transaction.
-    pub rejects_late_ends: bool,
+    pub rejects_late_end_txn: bool,
     /// The default values of settings that a topic does not set.
     pub defaults: TopicDefaults,
     /// Whether clients on other machines may change topics without authentication (the setting `insecure_listen`).
-    pub anyone_may_act: bool,
+    pub allows_anonymous_admin: bool,
     /// The node's data directory, as reported to administrative tools.
     pub data_dir: String,
     /// The bytes per second that each client may append and read, as reported to administrative tools.
@@ -95,11 +95,11 @@ pub struct KafkaPortState {
     /// The coordinator of consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions, for the lag of share groups.
-    pub ends: Option<Arc<dyn EndOffsetsApi>>,
+    pub end_offsets: Option<Arc<dyn EndOffsetsApi>>,
     pub shares: ShareSessions,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
-    pub late_ends: LateEndTxnCheck,
-    pub ids: TopicIds,
+    pub late_end_txn: LateEndTxnCheck,
+    pub topic_ids: TopicIdCache,
     pub first_elections: FirstLeaderWait,
     /// Limits the state that connections cache between fetches.
     pub fetches: FetchCache,
@@ -112,7 +112,7 @@ pub struct KafkaPortState {
     pub invalid_requests: Option<Arc<duramen_observe::InvalidRequestLog>>,
     /// Counts and traces requests.
     pub calls: Arc<CallRecorder>,
-    pub drain: Drain,
+    pub drain: DrainWatch,
 }
 
 /// The state of one client connection.
@@ -120,7 +120,7 @@ pub struct KafkaSession {
     pub app: Arc<KafkaPortState>,
     /// The client's address.
     pub peer: SocketAddr,
-    pub route: Arc<ClientRoute>,
+    pub route: Arc<BrokerAddressResolver>,
     /// The client's identity before SASL authentication, for example from its TLS certificate.
     pub connection: AuthContext,
     /// The state of SASL authentication.
@@ -128,7 +128,7 @@ pub struct KafkaSession {
     /// The client's identity as established by its connection, token or password.
     pub auth: AuthContext,
     /// The cached permissions of `auth`, for frequent checks.
-    pub pass: StreamPass,
+    pub permissions: CachedPermissions,
     /// The version of the current request.
     pub version: i16,
     /// The client id in the current request.
@@ -136,13 +136,13 @@ pub struct KafkaSession {
     /// The time until which no request is read, because the client is over its quota.
     pub paused_until: Option<Instant>,
     /// Whether to close the connection after the current response.
-    pub is_ending: bool,
+    pub close_after_response: bool,
     /// The connection's idempotent batches that are in flight or were rejected.
     pub pipelines: ProducerPipelines,
     /// The connection's transactional producers.
     pub producers: KnownProducers,
     /// The time of the response to the connection's `ApiVersions` request, used to detect delayed `EndTxn` requests.
-    pub greeting: ApiVersionsTimestamp,
+    pub api_versions_time: ApiVersionsTimestamp,
     /// Whether the client identified itself as librdkafka in `ApiVersions`.
     pub is_librdkafka: bool,
     /// Whether the client has sent a `Produce` request.
@@ -163,21 +163,21 @@ impl KafkaSession {
         auth: AuthContext,
     ) -> Self {
         Self {
-            route: Arc::new(ClientRoute::new(Arc::clone(&app), peer, local)),
+            route: Arc::new(BrokerAddressResolver::new(Arc::clone(&app), peer, local)),
             shares: ConnectionShareSessions::new(app.shares.clone()),
             app,
             peer,
             connection: auth.clone(),
             sasl: SaslState::default(),
-            pass: auth.pass(false),
+            permissions: auth.cached_permissions(false),
             auth,
             version: 0,
             client: String::new(),
             paused_until: None,
-            is_ending: false,
+            close_after_response: false,
             pipelines: ProducerPipelines::default(),
             producers: KnownProducers::default(),
-            greeting: ApiVersionsTimestamp::default(),
+            api_versions_time: ApiVersionsTimestamp::default(),
             is_librdkafka: false,
             has_produced: false,
             racks: RackCheckSchedule::default(),
@@ -219,14 +219,14 @@ impl KafkaSession {
         if topics.is_current() {
             Ok(())
         } else {
-            Err(FatalRequestError::NotNow(CATALOGUE_BEHIND.into()))
+            Err(FatalRequestError::Unavailable(CATALOGUE_BEHIND.into()))
         }
     }
 
     /// Returns the error code for a consumer group request that this node cannot authorize yet. If the node is cut off
     /// from the cluster, the code makes clients look up the coordinator again. Otherwise it makes them retry here.
     pub(super) fn not_ready_code(&self) -> Code {
-        if self.app.topics.is_cut_off() {
+        if self.app.topics.is_isolated() {
             Code::NotCoordinator
         } else {
             Code::CoordinatorLoadInProgress
@@ -263,11 +263,11 @@ impl GroupRequestContext for KafkaSession {
         Some((broker.id, broker.host, broker.port))
     }
 
-    fn send_elsewhere(&mut self) {
-        self.is_ending = self.app.topics.is_cut_off() || self.is_disk_stalled();
+    fn close_if_isolated(&mut self) {
+        self.close_after_response = self.app.topics.is_isolated() || self.is_disk_stalled();
     }
 
-    fn asker(&self) -> CallerPermissions {
+    fn caller_permissions(&self) -> CallerPermissions {
         caller_permissions(&self.auth)
     }
 
@@ -277,7 +277,8 @@ impl GroupRequestContext for KafkaSession {
 
     fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code> {
         let permits = |object: &str| self.auth.permits(&[Action::Consume], object);
-        let may = topic.map_or_else(|| permits(&self.auth.some_object(Action::Consume)), permits);
+        let may = topic
+            .map_or_else(|| permits(&self.auth.any_permitted_object(Action::Consume)), permits);
         may.map_err(|denied| self.consume_denial_code(&denied))
     }
 

@@ -2,14 +2,14 @@
 //! `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in `duramen-admin`.
 
 use super::fields::FatalRequestError;
-use super::frame::{Request, ResponseFrame};
+use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
 use super::shape::{self, RequestLayout};
 use super::{
     admin, faults, fetch, groups, metadata, offsets, produce, producer_id, sasl, share,
     topic_partitions, transactions, versions,
 };
-use crate::net::authenticator::Needed;
+use crate::net::authenticator::RequiredAccess;
 use bytes::BytesMut;
 use duramen_metadata::access::Action;
 use duramen_observe::metrics::Protocol;
@@ -18,7 +18,7 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::ready;
 use std::pin::Pin;
 
-use Needed::{Known, Nothing, Topic};
+use RequiredAccess::{Authenticated, Nothing, Topic};
 use ServeMode::{Pipelined, Sequential};
 
 /// The future of a response. It yields `None` if the client expects no response.
@@ -37,7 +37,7 @@ pub struct KafkaApiSpec {
     /// The first flexible version; see `fields.rs`.
     pub flexible_from: i16,
     /// The permission that the caller needs, checked before anything else is done.
-    pub needed: Needed,
+    pub needed: RequiredAccess,
     pub serve: ServeMode,
 }
 
@@ -45,11 +45,19 @@ pub struct KafkaApiSpec {
 pub enum ServeMode {
     /// The request starts immediately, without waiting for the responses to earlier requests.
     Pipelined(
-        for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>,
+        for<'s> fn(
+            &'s mut KafkaSession,
+            KafkaRequest,
+            &'static KafkaApiSpec,
+        ) -> RequestStartFuture<'s>,
     ),
     /// The request starts once all earlier requests have their responses.
     Sequential(
-        for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>,
+        for<'s> fn(
+            &'s mut KafkaSession,
+            KafkaRequest,
+            &'static KafkaApiSpec,
+        ) -> KafkaResponseFuture<'s>,
     ),
 }
 
@@ -125,45 +133,45 @@ apis! {
     ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume) => typed!(offsets::handle_list_offsets);
     OffsetForLeaderEpoch "offset_for_leader_epoch" (2, 4), 4, Topic(Action::Consume)
         => typed!(offsets::handle_offset_for_leader_epoch);
-    Metadata "metadata" (0, 13), 9, Known => typed!(try, metadata::handle_metadata);
+    Metadata "metadata" (0, 13), 9, Authenticated => typed!(try, metadata::handle_metadata);
     ApiVersions "api_versions" (0, 4), 3, Nothing
         => Sequential(|session, request, _| Box::pin(ready(versions::handle_api_versions(session, &request))));
     // `SaslHandshake` has no flexible version, so its first flexible version is set beyond its newest one.
     SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!(sasl::handshake);
     SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try, sasl::authenticate);
-    DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Known
+    DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    AlterUserScramCredentials "alter_user_scram_credentials" (0, 0), 0, Known
+    AlterUserScramCredentials "alter_user_scram_credentials" (0, 0), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::handle_init_producer_id);
-    FindCoordinator "find_coordinator" (0, 4), 3, Known => typed!(transactions::find_coordinator);
+    InitProducerId "init_producer_id" (0, 5), 2, Authenticated => typed!(producer_id::handle_init_producer_id);
+    FindCoordinator "find_coordinator" (0, 4), 3, Authenticated => typed!(transactions::find_coordinator);
     // Versions of `AddPartitionsToTxn` above 3 are only sent by brokers.
-    AddPartitionsToTxn "add_partitions_to_txn" (0, 3), 3, Known
+    AddPartitionsToTxn "add_partitions_to_txn" (0, 3), 3, Authenticated
         => typed!(transactions::add_partitions);
-    AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Known => typed!(transactions::add_group);
-    TxnOffsetCommit "txn_offset_commit" (0, 5), 3, Known
+    AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Authenticated => typed!(transactions::add_group);
+    TxnOffsetCommit "txn_offset_commit" (0, 5), 3, Authenticated
         => typed!(faults, transactions::commit_offsets);
-    EndTxn "end_txn" (0, 5), 3, Known => typed!(faults, transactions::end);
-    ListTransactions "list_transactions" (0, 1), 0, Known
+    EndTxn "end_txn" (0, 5), 3, Authenticated => typed!(faults, transactions::end);
+    ListTransactions "list_transactions" (0, 1), 0, Authenticated
         => typed!(transactions::list_transactions);
-    DescribeTransactions "describe_transactions" (0, 0), 0, Known
+    DescribeTransactions "describe_transactions" (0, 0), 0, Authenticated
         => typed!(transactions::describe_transactions);
-    WriteTxnMarkers "write_txn_markers" (1, 1), 1, Known
+    WriteTxnMarkers "write_txn_markers" (1, 1), 1, Authenticated
         => typed!(informed, transactions::write_markers);
-    JoinGroup "join_group" (0, 9), 6, Known => typed!(groups::join);
-    SyncGroup "sync_group" (0, 5), 4, Known => typed!(groups::sync);
-    Heartbeat "heartbeat" (0, 4), 4, Known => typed!(faults, groups::heartbeat);
-    LeaveGroup "leave_group" (0, 5), 4, Known => typed!(groups::leave);
-    ConsumerGroupHeartbeat "consumer_group_heartbeat" (0, 1), 0, Known
+    JoinGroup "join_group" (0, 9), 6, Authenticated => typed!(groups::join);
+    SyncGroup "sync_group" (0, 5), 4, Authenticated => typed!(groups::sync);
+    Heartbeat "heartbeat" (0, 4), 4, Authenticated => typed!(faults, groups::heartbeat);
+    LeaveGroup "leave_group" (0, 5), 4, Authenticated => typed!(groups::leave);
+    ConsumerGroupHeartbeat "consumer_group_heartbeat" (0, 1), 0, Authenticated
         => typed!(faults, groups::consumer_heartbeat);
-    ConsumerGroupDescribe "consumer_group_describe" (0, 1), 0, Known
+    ConsumerGroupDescribe "consumer_group_describe" (0, 1), 0, Authenticated
         => typed!(groups::consumer_describe);
-    OffsetCommit "offset_commit" (2, 9), 8, Known => typed!(faults, groups::commit);
-    OffsetFetch "offset_fetch" (1, 9), 6, Known => typed!(groups::fetch);
-    ListGroups "list_groups" (0, 5), 3, Known => typed!(groups::list_groups);
-    DescribeGroups "describe_groups" (0, 5), 5, Known => typed!(groups::describe_groups);
-    DeleteGroups "delete_groups" (0, 2), 2, Known => typed!(groups::delete_groups);
-    OffsetDelete "offset_delete" (0, 0), 1, Known => typed!(groups::delete_committed_offsets);
+    OffsetCommit "offset_commit" (2, 9), 8, Authenticated => typed!(faults, groups::commit);
+    OffsetFetch "offset_fetch" (1, 9), 6, Authenticated => typed!(groups::fetch);
+    ListGroups "list_groups" (0, 5), 3, Authenticated => typed!(groups::list_groups);
+    DescribeGroups "describe_groups" (0, 5), 5, Authenticated => typed!(groups::describe_groups);
+    DeleteGroups "delete_groups" (0, 2), 2, Authenticated => typed!(groups::delete_groups);
+    OffsetDelete "offset_delete" (0, 0), 1, Authenticated => typed!(groups::delete_committed_offsets);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
         => Sequential(admin::dispatch_admin);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
@@ -172,7 +180,7 @@ apis! {
         => Sequential(admin::dispatch_admin);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
         => Sequential(admin::dispatch_admin);
-    DescribeConfigs "describe_configs" (1, 4), 4, Known
+    DescribeConfigs "describe_configs" (1, 4), 4, Authenticated
         => Sequential(admin::dispatch_admin);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
         => Sequential(admin::dispatch_admin);
@@ -180,42 +188,42 @@ apis! {
         => Sequential(admin::dispatch_admin);
     DescribeProducers "describe_producers" (0, 0), 0, Topic(Action::Consume)
         => typed!(super::producers::describe);
-    DescribeCluster "describe_cluster" (0, 2), 0, Known
+    DescribeCluster "describe_cluster" (0, 2), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Known
+    DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Authenticated
         => typed!(try, topic_partitions::describe_topic_partitions);
     // These handlers check `describe` or `admin` on the cluster themselves, so that a denial is reported with an error
     // code.
-    DescribeAcls "describe_acls" (1, 3), 2, Known => Sequential(admin::dispatch_admin);
-    CreateAcls "create_acls" (1, 3), 2, Known => Sequential(admin::dispatch_admin);
-    DeleteAcls "delete_acls" (1, 3), 2, Known => Sequential(admin::dispatch_admin);
-    DescribeLogDirs "describe_log_dirs" (1, 4), 2, Known
+    DescribeAcls "describe_acls" (1, 3), 2, Authenticated => Sequential(admin::dispatch_admin);
+    CreateAcls "create_acls" (1, 3), 2, Authenticated => Sequential(admin::dispatch_admin);
+    DeleteAcls "delete_acls" (1, 3), 2, Authenticated => Sequential(admin::dispatch_admin);
+    DescribeLogDirs "describe_log_dirs" (1, 4), 2, Authenticated
         => Sequential(admin::dispatch_admin);
-    ElectLeaders "elect_leaders" (0, 2), 2, Known => Sequential(admin::dispatch_admin);
-    ListPartitionReassignments "list_partition_reassignments" (0, 0), 0, Known
+    ElectLeaders "elect_leaders" (0, 2), 2, Authenticated => Sequential(admin::dispatch_admin);
+    ListPartitionReassignments "list_partition_reassignments" (0, 0), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    AlterPartitionReassignments "alter_partition_reassignments" (0, 1), 0, Known
+    AlterPartitionReassignments "alter_partition_reassignments" (0, 1), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    DescribeQuorum "describe_quorum" (0, 2), 0, Known
+    DescribeQuorum "describe_quorum" (0, 2), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    UpdateFeatures "update_features" (0, 2), 0, Known => Sequential(admin::dispatch_admin);
-    DescribeClientQuotas "describe_client_quotas" (0, 1), 1, Known
+    UpdateFeatures "update_features" (0, 2), 0, Authenticated => Sequential(admin::dispatch_admin);
+    DescribeClientQuotas "describe_client_quotas" (0, 1), 1, Authenticated
         => Sequential(admin::dispatch_admin);
-    AlterClientQuotas "alter_client_quotas" (0, 1), 1, Known
+    AlterClientQuotas "alter_client_quotas" (0, 1), 1, Authenticated
         => Sequential(admin::dispatch_admin);
-    ListConfigResources "list_config_resources" (0, 1), 0, Known
+    ListConfigResources "list_config_resources" (0, 1), 0, Authenticated
         => Sequential(admin::dispatch_admin);
-    ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known => typed!(share::heartbeat);
-    ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!(share::describe);
-    ShareFetch "share_fetch" (1, 2), 0, Known
+    ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Authenticated => typed!(share::heartbeat);
+    ShareGroupDescribe "share_group_describe" (1, 1), 0, Authenticated => typed!(share::describe);
+    ShareFetch "share_fetch" (1, 2), 0, Authenticated
         => Sequential(|session, request, _| Box::pin(share::handle_share_request(session, request)));
-    ShareAcknowledge "share_acknowledge" (1, 2), 0, Known
+    ShareAcknowledge "share_acknowledge" (1, 2), 0, Authenticated
         => Sequential(|session, request, _| Box::pin(share::handle_share_request(session, request)));
-    DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Known
+    DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Authenticated
         => Sequential(|session, request, _| Box::pin(share::describe_offsets(session, request)));
-    AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Known
+    AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Authenticated
         => typed!(share::alter_offsets);
-    DeleteShareGroupOffsets "delete_share_group_offsets" (0, 0), 0, Known
+    DeleteShareGroupOffsets "delete_share_group_offsets" (0, 0), 0, Authenticated
         => typed!(share::delete_offsets);
 }
 
@@ -238,7 +246,7 @@ impl KafkaApiSpec {
     /// Checks the lengths in a request, and decodes it.
     pub fn decode<Q: Decodable + RequestLayout>(
         &self,
-        request: &Request,
+        request: &KafkaRequest,
     ) -> Result<Q, FatalRequestError> {
         let message = request.message(self.is_flexible(request.version))?;
         shape::check(Q::FIELDS, request.version, &mut message.clone())?;
@@ -251,11 +259,11 @@ impl KafkaApiSpec {
     /// Encodes the response to a request.
     pub fn encode<A: Encodable>(
         &self,
-        request: &Request,
-        answer: &A,
+        request: &KafkaRequest,
+        response: &A,
     ) -> Result<Option<ResponseFrame>, FatalRequestError> {
         let mut message = BytesMut::new();
-        let encoded = answer.encode(&mut message, request.version);
+        let encoded = response.encode(&mut message, request.version);
         encoded.map_err(|error| {
             FatalRequestError::Invalid(format!(
                 "cannot encode the response to {:?}: {error}",

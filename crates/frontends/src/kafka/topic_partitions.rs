@@ -24,9 +24,9 @@ pub const PARTITIONS_MAX: usize = 2_000;
 /// Returns the errors of [`metadata::handle_metadata`].
 pub async fn describe_topic_partitions(
     session: &mut KafkaSession,
-    asked: DescribeTopicPartitionsRequest,
+    args: DescribeTopicPartitionsRequest,
 ) -> Result<DescribeTopicPartitionsResponse, FatalRequestError> {
-    let names: BTreeSet<_> = asked.topics.into_iter().map(|topic| topic.name).collect();
+    let names: BTreeSet<_> = args.topics.into_iter().map(|topic| topic.name).collect();
     let named = (!names.is_empty()).then(|| {
         let named = names.into_iter();
         named.map(|name| MetadataRequestTopic::default().with_name(Some(name))).collect()
@@ -36,8 +36,8 @@ pub async fn describe_topic_partitions(
         .with_include_topic_authorized_operations(true);
     let found =
         metadata::handle_metadata(session, request.with_allow_auto_topic_creation(false)).await?;
-    let from = asked.cursor.unwrap_or_default();
-    let mut room = (asked.response_partition_limit.max(1) as usize).min(PARTITIONS_MAX);
+    let from = args.cursor.unwrap_or_default();
+    let mut room = (args.response_partition_limit.max(1) as usize).min(PARTITIONS_MAX);
     let mut response = DescribeTopicPartitionsResponse::default().with_next_cursor(None);
     for topic in found.topics {
         let name = topic.name.unwrap_or_default();

@@ -1,14 +1,14 @@
 //! Resolves topics by name or id, and auto-creates topics on first use.
 
 use super::errors::{Code, control_error_code, denial_error_code};
-use super::fields::{FatalRequestError, Reader, Writer};
+use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
 use crate::cluster::{self, wait_until};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicView};
+use duramen_api::topics::{PartitionLookup, TopicView};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{Catalogue, Command, RejectionKind, TopicSettings};
 use duramen_model::TopicName;
@@ -32,7 +32,7 @@ pub enum RequestTopicRef {
 impl RequestTopicRef {
     /// Reads a topic's name or id from a request.
     pub fn read(
-        request: &mut Reader,
+        request: &mut KafkaFieldReader,
         has_id: bool,
         session: &KafkaSession,
     ) -> Result<Self, FatalRequestError> {
@@ -44,10 +44,10 @@ impl RequestTopicRef {
     }
 
     /// Writes the topic to the response in the same form as in the request.
-    pub fn write(&self, answer: &mut Writer) {
+    pub fn write(&self, writer: &mut KafkaFieldWriter) {
         match self {
-            Self::Named(name) => answer.text(Some(name)),
-            Self::Identified(id, _) => answer.bytes(id),
+            Self::Named(name) => writer.text(Some(name)),
+            Self::Identified(id, _) => writer.bytes(id),
         }
     }
 
@@ -64,13 +64,13 @@ impl RequestTopicRef {
 }
 
 /// A cache of topic names and numeric ids by UUID. It is only rebuilt when a lookup misses.
-pub type TopicIds = ArcSwap<TopicIdTable>;
+pub type TopicIdCache = ArcSwap<TopicIdTable>;
 
 #[derive(Debug, Default)]
 pub struct TopicIdTable {
     topics: BTreeMap<TopicUuid, (Arc<str>, u32)>,
     /// The catalogue from which this table was built. The table has an entry for every topic in that catalogue.
-    listed_from: Weak<Catalogue>,
+    source_catalogue: Weak<Catalogue>,
 }
 
 impl KafkaPortState {
@@ -87,29 +87,29 @@ impl KafkaPortState {
 
     /// Returns the name of the topic with this UUID.
     pub fn name(&self, id: TopicUuid) -> Option<Arc<str>> {
-        self.name_and_number(id).map(|(name, _)| name)
+        self.name_and_id(id).map(|(name, _)| name)
     }
 
     /// Returns the name and the numeric id of the topic with this UUID.
-    pub fn name_and_number(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
+    pub fn name_and_id(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
         let catalogue = self.control.catalogue();
-        let table = self.ids.load();
+        let table = self.topic_ids.load();
         // A cached entry must be validated, because another topic may have taken the name since.
         let is_still = |(name, number): &(Arc<str>, u32)| {
             let listed = catalogue.topics.get(&**name).map(|topic| topic.id.0);
             listed.unwrap_or_else(|| self.topics.topic_id(name, 0)) == *number
         };
         let known = table.topics.get(&id).cloned();
-        let is_current = table.listed_from.as_ptr() == Arc::as_ptr(&catalogue);
+        let is_current = table.source_catalogue.as_ptr() == Arc::as_ptr(&catalogue);
         if is_current || known.as_ref().is_some_and(is_still) {
             return known;
         }
         let topics = self.topics.cluster().topics.into_iter();
         let topics = topics.map(|topic| (self.id_of(topic.id), (topic.name.into(), topic.id)));
         let table =
-            TopicIdTable { topics: topics.collect(), listed_from: Arc::downgrade(&catalogue) };
+            TopicIdTable { topics: topics.collect(), source_catalogue: Arc::downgrade(&catalogue) };
         let found = table.topics.get(&id).cloned();
-        self.ids.store(Arc::new(table));
+        self.topic_ids.store(Arc::new(table));
         found
     }
 }
@@ -128,11 +128,13 @@ impl KafkaSession {
         // a command that is bound to fail out of the controller's log.
         let catalogue = self.app.control.catalogue_with_restoring();
         catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
-        catalogue.check_room(partitions).map_err(|no| control_error_code(&no.into()))?;
+        catalogue
+            .check_room(partitions)
+            .map_err(|rejection| control_error_code(&rejection.into()))?;
         let settings = TopicSettings::default();
         let create = Command::CreateTopic { name: topic, partitions, replication_factor, settings };
         self.change(create).await.or_else(|error| match error {
-            ControlError::Rejected(no) if no.kind == RejectionKind::Exists => Ok(()),
+            ControlError::Rejected(rejection) if rejection.kind == RejectionKind::Exists => Ok(()),
             error => Err(control_error_code(&error)),
         })?;
         self.until_usable(name).await;
@@ -144,10 +146,10 @@ impl KafkaSession {
     pub async fn until_usable(&self, name: &str) -> bool {
         let topics = &self.app.topics;
         let has_leader = |partition: u32| match topics.partition(name, partition) {
-            Ok(Found::Here(here)) => {
+            Ok(PartitionLookup::Here(here)) => {
                 topics.leader(name, partition).is_some() && here.readable().is_ok()
             }
-            Ok(Found::Elsewhere(there)) => there.leader.is_some(),
+            Ok(PartitionLookup::Elsewhere(there)) => there.leader.is_some(),
             Err(_) => false,
         };
         let partitions = topics.topic(name).map_or(0, |topic| topic.partitions.len() as u32);

@@ -2,7 +2,7 @@
 
 use super::errors::{Code, OK};
 use super::fields::FatalRequestError;
-use super::frame::{Request, ResponseFrame};
+use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use super::{features, librdkafka, share};
@@ -19,7 +19,7 @@ const FEATURES_SINCE: i16 = 3;
 /// gets an error response in version 0, after which the client retries with a supported version.
 pub fn handle_api_versions(
     session: &mut KafkaSession,
-    request: &Request,
+    request: &KafkaRequest,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
@@ -47,7 +47,7 @@ pub fn handle_api_versions(
         .encode(&mut message, version)
         .map_err(|error| FatalRequestError::Invalid(error.to_string()))?;
     session.is_librdkafka = librdkafka::is_sender_of(request);
-    session.greeting.record_response(session.app.late_ends.clock.monotonic());
+    session.api_versions_time.record_response(session.app.late_end_txn.clock.monotonic());
     // Every version uses the old header format, because the client does not know yet what the node supports.
     Ok(Some(ResponseFrame::new(request, false, vec![message.freeze()])))
 }

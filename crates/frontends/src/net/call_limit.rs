@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The number of calls that a connection may always open. Each connection can therefore exceed the limit by this many.
-const FEW: usize = 8;
+const GUARANTEED_CALLS: usize = 8;
 /// The retry delay for a client that has hit the limit.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -32,8 +32,8 @@ pub struct CallLimit(Arc<CallLimitState>);
 struct CallLimitState {
     calls_max: usize,
     /// The number of calls that a connection may always open, even at the limit.
-    few: usize,
-    taken: AtomicUsize,
+    guaranteed_calls: usize,
+    open_calls: AtomicUsize,
     refused: Counter,
 }
 
@@ -44,7 +44,7 @@ pub struct ConnectionCalls(Arc<ConnectionCallCount>);
 #[derive(Debug)]
 struct ConnectionCallCount {
     port: CallLimit,
-    taken: AtomicUsize,
+    open_calls: AtomicUsize,
 }
 
 /// Counts a call as open until it is dropped.
@@ -54,7 +54,7 @@ pub struct CallPermit(ConnectionCalls);
 impl CallLimit {
     /// Creates a limit of `calls_max` open calls.
     pub fn new(calls_max: usize) -> Self {
-        Self::with(calls_max, FEW)
+        Self::with(calls_max, GUARANTEED_CALLS)
     }
 
     /// Creates a limit of `calls_max` open calls that no connection may exceed, not even for its first few calls.
@@ -65,18 +65,23 @@ impl CallLimit {
     fn with(calls_max: usize, few: usize) -> Self {
         let taken = AtomicUsize::new(0);
         let refused = Counter::default();
-        Self(Arc::new(CallLimitState { calls_max, few, taken, refused }))
+        Self(Arc::new(CallLimitState {
+            calls_max,
+            guaranteed_calls: few,
+            open_calls: taken,
+            refused,
+        }))
     }
 
     /// Creates the call counter for a new connection.
-    pub fn of_connection(&self) -> ConnectionCalls {
+    pub fn for_connection(&self) -> ConnectionCalls {
         let taken = AtomicUsize::new(0);
-        ConnectionCalls(Arc::new(ConnectionCallCount { port: self.clone(), taken }))
+        ConnectionCalls(Arc::new(ConnectionCallCount { port: self.clone(), open_calls: taken }))
     }
 
     /// Adds the limit's metrics to a snapshot.
     pub fn collect_metrics(&self, snapshot: &mut Snapshot) {
-        snapshot.number(&metric::CALLS_OPEN, &[], self.0.taken.load(Ordering::Relaxed) as f64);
+        snapshot.number(&metric::CALLS_OPEN, &[], self.0.open_calls.load(Ordering::Relaxed) as f64);
         snapshot.counter(&metric::CALLS_REFUSED, &[], &self.0.refused);
     }
 }
@@ -87,8 +92,9 @@ impl ConnectionCalls {
     /// # Errors
     /// Returns [`TooManyCalls`] if the port is at its limit and this connection has used its guaranteed calls.
     pub fn try_acquire(&self) -> Result<CallPermit, TooManyCalls> {
-        let ConnectionCallCount { port, taken } = &*self.0;
-        let CallLimitState { calls_max, few, taken: all, refused } = &*port.0;
+        let ConnectionCallCount { port, open_calls: taken } = &*self.0;
+        let CallLimitState { calls_max, guaranteed_calls: few, open_calls: all, refused } =
+            &*port.0;
         let own = taken.load(Ordering::Relaxed);
         if own >= *few && all.load(Ordering::Relaxed) >= *calls_max {
             refused.one();
@@ -102,9 +108,9 @@ impl ConnectionCalls {
 
 impl Drop for CallPermit {
     fn drop(&mut self) {
-        let ConnectionCallCount { port, taken } = &*self.0.0;
+        let ConnectionCallCount { port, open_calls: taken } = &*self.0.0;
         taken.fetch_sub(1, Ordering::Relaxed);
-        port.0.taken.fetch_sub(1, Ordering::Relaxed);
+        port.0.open_calls.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -119,8 +125,8 @@ mod tests {
     #[test]
     fn at_the_limit_a_connection_with_few_calls_is_served_and_one_with_many_is_refused() {
         let places = CallLimit::new(100);
-        let greedy = places.of_connection();
-        let other = places.of_connection();
+        let greedy = places.for_connection();
+        let other = places.for_connection();
         let all = held(&greedy, 1_000);
         assert_eq!(all.len(), 100);
         let message = greedy.try_acquire().unwrap_err().to_string();
@@ -129,19 +135,19 @@ mod tests {
             "{message}"
         );
         let few = held(&other, 1_000);
-        assert_eq!(few.len(), FEW);
+        assert_eq!(few.len(), GUARANTEED_CALLS);
         drop(all);
-        assert_eq!(held(&greedy, 1_000).len(), 100 - FEW);
+        assert_eq!(held(&greedy, 1_000).len(), 100 - GUARANTEED_CALLS);
     }
 
     #[test]
     fn a_permit_is_free_again_when_its_call_ends() {
         let places = CallLimit::new(10);
-        let connections: Vec<_> = (0..20).map(|_| places.of_connection()).collect();
+        let connections: Vec<_> = (0..20).map(|_| places.for_connection()).collect();
         let all: Vec<_> = connections.iter().flat_map(|own| held(own, 20)).collect();
-        assert_eq!(all.len(), 10 + 19 * FEW, "the first took all, and each has a few");
+        assert_eq!(all.len(), 10 + 19 * GUARANTEED_CALLS, "the first took all, and each has a few");
         drop(all);
-        assert_eq!(places.0.taken.load(Ordering::Relaxed), 0);
+        assert_eq!(places.0.open_calls.load(Ordering::Relaxed), 0);
         assert_eq!(held(&connections[0], 1_000).len(), 10);
         assert_eq!(places.0.refused.get(), 21);
     }

@@ -2,8 +2,8 @@
 //! have changed. When the node's own certificate or its CAs change, clients are asked to reconnect within a grace
 //! period.
 
-use super::drain::{Drain, DrainSwitch};
-use super::handshake::Secured;
+use super::drain::{DrainSwitch, DrainWatch};
+use super::handshake::PortTlsConfig;
 use duramen_guards::tls::Generation;
 use duramen_model::{Caller, Timestamp};
 use rustls::pki_types::CertificateDer;
@@ -25,12 +25,12 @@ pub(super) struct ClientCertificateChain {
 
 /// Watches one TLS connection for certificates that expire or are replaced.
 pub(super) struct CertificateWatch {
-    pub secured: Arc<Secured>,
-    pub shown: ClientCertificateChain,
+    pub tls_config: Arc<PortTlsConfig>,
+    pub client_chain: ClientCertificateChain,
     pub peer: SocketAddr,
     pub caller: Caller,
     /// The switch that shuts this connection down gracefully, so that the client reconnects.
-    pub farewell: DrainSwitch,
+    pub reconnect_switch: DrainSwitch,
     pub logger: Logger,
 }
 
@@ -41,7 +41,7 @@ impl CertificateWatch {
         mut self,
         connection: AbortHandle,
         ended: oneshot::Receiver<()>,
-        drain: Drain,
+        drain: DrainWatch,
     ) {
         let closed = tokio::select! {
             _ = ended => return,
@@ -50,8 +50,10 @@ impl CertificateWatch {
         connection.abort();
         let Self { peer, caller, logger, .. } = self;
         match closed {
-            TlsCloseReason::Unwanted(reason) => warn!(logger, "a client was disconnected";
-                "peer" => %peer, "caller" => %caller, "reason" => reason),
+            TlsCloseReason::CertificateRejected(reason) => {
+                warn!(logger, "a client was disconnected";
+                "peer" => %peer, "caller" => %caller, "reason" => reason)
+            }
             TlsCloseReason::Replaced => {
                 info!(logger, "a connection made with earlier certificates is closed";
                 "peer" => %peer, "caller" => %caller)
@@ -59,25 +61,27 @@ impl CertificateWatch {
         }
     }
 
-    async fn wait_for_close_reason(&mut self, drain: Drain) -> TlsCloseReason {
-        let wall = self.secured.clock.wall();
-        let left = u64::try_from(self.shown.not_after.0.saturating_sub(wall.0)).unwrap_or(0);
+    async fn wait_for_close_reason(&mut self, drain: DrainWatch) -> TlsCloseReason {
+        let wall = self.tls_config.clock.wall();
+        let left = u64::try_from(self.client_chain.not_after.0.saturating_sub(wall.0)).unwrap_or(0);
         let mut expired = pin!(sleep(Duration::from_millis(left)));
         let mut drained = pin!(drain.begun());
         let mut is_drained = false;
-        let mut changes = self.secured.tls.watch();
+        let mut changes = self.tls_config.tls.watch();
         let mut deadline: Option<Instant> = None;
         loop {
             let now = Arc::clone(&changes.borrow_and_update());
-            if !Arc::ptr_eq(&now, &self.shown.generation) {
-                if let Err(why) = now.lets_in(&self.shown.chain, self.secured.clock.wall()) {
-                    return TlsCloseReason::Unwanted(why);
+            if !Arc::ptr_eq(&now, &self.client_chain.generation) {
+                if let Err(reason) =
+                    now.lets_in(&self.client_chain.chain, self.tls_config.clock.wall())
+                {
+                    return TlsCloseReason::CertificateRejected(reason);
                 }
-                if deadline.is_none() && !now.serves_as(&self.shown.generation) {
-                    self.farewell.begin();
-                    deadline = Some(Instant::now() + self.secured.rotation_grace);
+                if deadline.is_none() && !now.serves_as(&self.client_chain.generation) {
+                    self.reconnect_switch.begin();
+                    deadline = Some(Instant::now() + self.tls_config.rotation_grace);
                 }
-                self.shown.generation = now;
+                self.client_chain.generation = now;
             }
             let replaced = async {
                 match deadline {
@@ -90,12 +94,12 @@ impl CertificateWatch {
                     return TlsCloseReason::Replaced;
                 },
                 () = &mut expired => {
-                    return TlsCloseReason::Unwanted("its certificate has expired".into());
+                    return TlsCloseReason::CertificateRejected("its certificate has expired".into());
                 }
                 () = replaced => return TlsCloseReason::Replaced,
                 () = &mut drained, if !is_drained => {
                     is_drained = true;
-                    self.farewell.begin();
+                    self.reconnect_switch.begin();
                 }
             }
         }
@@ -103,6 +107,6 @@ impl CertificateWatch {
 }
 
 enum TlsCloseReason {
-    Unwanted(String),
+    CertificateRejected(String),
     Replaced,
 }

@@ -18,7 +18,7 @@ const IDLE_MIN: Duration = Duration::from_secs(30);
 
 /// Tracks the activity of one connection, which determines whether it can be evicted. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct ConnectionSlot(Arc<ConnectionUsage>);
+pub struct ConnectionUsageTracker(Arc<ConnectionUsage>);
 
 #[derive(Debug)]
 struct ConnectionUsage {
@@ -26,33 +26,40 @@ struct ConnectionUsage {
     /// The number of open calls.
     open: AtomicUsize,
     /// The total number of calls begun.
-    begun: AtomicU64,
+    calls_started: AtomicU64,
     /// The number of open authorized calls.
     authorized: AtomicUsize,
     /// The monotonic time in milliseconds at which an authorized call last began, ended or sent data. 0 before the
     /// first one.
-    used_ms: AtomicU64,
+    last_used_ms: AtomicU64,
     is_closed: AtomicBool,
 }
 
-impl ConnectionSlot {
+impl ConnectionUsageTracker {
     /// Creates the slot of a new connection.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (open, authorized) = Default::default();
         let (begun, used_ms, is_closed) = Default::default();
-        Self(Arc::new(ConnectionUsage { clock, open, begun, authorized, used_ms, is_closed }))
+        Self(Arc::new(ConnectionUsage {
+            clock,
+            open,
+            calls_started: begun,
+            authorized,
+            last_used_ms: used_ms,
+            is_closed,
+        }))
     }
 
     /// Records the start of a call, which stays open until the returned guard is dropped.
-    pub fn call(&self) -> ConnectionCall {
+    pub fn call(&self) -> ConnectionCallGuard {
         self.0.open.fetch_add(1, Ordering::Relaxed);
-        self.0.begun.fetch_add(1, Ordering::Relaxed);
-        ConnectionCall { slot: self.clone(), is_authorized: false }
+        self.0.calls_started.fetch_add(1, Ordering::Relaxed);
+        ConnectionCallGuard { slot: self.clone(), is_authorized: false }
     }
 
     /// Returns the total number of calls begun on the connection.
-    pub fn begun(&self) -> u64 {
-        self.0.begun.load(Ordering::Relaxed)
+    pub fn calls_started(&self) -> u64 {
+        self.0.calls_started.load(Ordering::Relaxed)
     }
 
     /// Whether calls are open.
@@ -62,9 +69,9 @@ impl ConnectionSlot {
 
     /// Records that response bytes were written. This resets the connection's idle time, but only if the connection has
     /// made an authorized call before.
-    pub fn writes(&self) {
-        if self.0.used_ms.load(Ordering::Relaxed) > 0 {
-            self.0.used_ms.store(self.now_ms(), Ordering::Relaxed);
+    pub fn record_write(&self) {
+        if self.0.last_used_ms.load(Ordering::Relaxed) > 0 {
+            self.0.last_used_ms.store(self.now_ms(), Ordering::Relaxed);
         }
     }
 
@@ -77,7 +84,7 @@ impl ConnectionSlot {
     }
 }
 
-impl Default for ConnectionSlot {
+impl Default for ConnectionUsageTracker {
     /// Returns a slot for a request that has no connection.
     fn default() -> Self {
         Self::new(Arc::new(SystemClock::new()))
@@ -86,25 +93,25 @@ impl Default for ConnectionSlot {
 
 /// A guard that keeps a call counted as open on its connection.
 #[derive(Debug)]
-pub struct ConnectionCall {
-    slot: ConnectionSlot,
+pub struct ConnectionCallGuard {
+    slot: ConnectionUsageTracker,
     is_authorized: bool,
 }
 
-impl ConnectionCall {
+impl ConnectionCallGuard {
     /// Marks the call as authorized, which protects its connection from eviction while the call is open.
     #[must_use]
     pub fn authorized(mut self) -> Self {
         self.is_authorized = true;
         self.slot.0.authorized.fetch_add(1, Ordering::Relaxed);
-        self.slot.0.used_ms.store(self.slot.now_ms(), Ordering::Relaxed);
+        self.slot.0.last_used_ms.store(self.slot.now_ms(), Ordering::Relaxed);
         self
     }
 }
 
-impl Drop for ConnectionCall {
+impl Drop for ConnectionCallGuard {
     fn drop(&mut self) {
-        let ConnectionUsage { open, authorized, used_ms, .. } = &*self.slot.0;
+        let ConnectionUsage { open, authorized, last_used_ms: used_ms, .. } = &*self.slot.0;
         open.fetch_sub(1, Ordering::Relaxed);
         if self.is_authorized {
             authorized.fetch_sub(1, Ordering::Relaxed);
@@ -116,7 +123,7 @@ impl Drop for ConnectionCall {
 /// A guard that counts a connection as open until the guard is dropped.
 #[derive(Debug)]
 pub(super) struct OpenConnection {
-    slot: ConnectionSlot,
+    slot: ConnectionUsageTracker,
     counters: Arc<ConnectionCounters>,
 }
 
@@ -151,7 +158,7 @@ pub(super) struct ConnectionTable {
 }
 
 struct ConnectionTableEntry {
-    slot: ConnectionSlot,
+    slot: ConnectionUsageTracker,
     connection: AbortHandle,
     class: ConnectionClass,
     /// The runtime of the shard thread that serves the connection, or `None` if the connection runs on the acceptor's
@@ -214,7 +221,7 @@ impl ConnectionTable {
     fn close_idlest(&mut self, class: ConnectionClass) -> bool {
         let idle_since = self.clock.monotonic().saturating_sub(IDLE_MIN).as_millis() as u64;
         let candidates = self.open.iter().enumerate().filter_map(|(at, entry)| {
-            let used_ms = entry.slot.0.used_ms.load(Ordering::Relaxed);
+            let used_ms = entry.slot.0.last_used_ms.load(Ordering::Relaxed);
             let is_idle = entry.slot.0.authorized.load(Ordering::Relaxed) == 0
                 && (used_ms == 0 || class == ConnectionClass::Ordinary && used_ms <= idle_since);
             (entry.class == class && is_idle).then_some((used_ms, at))
@@ -224,7 +231,7 @@ impl ConnectionTable {
         connection.abort();
         self.evicted = lease.filter(|lease| !lease.is_unresponsive()).map(|_| connection);
         drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
-        let crowded = &self.counters.crowded;
+        let crowded = &self.counters.evicted;
         crowded.one();
         if crowded.get().is_power_of_two() {
             warn!(self.logger, "too many connections are open: an idle one was closed for a new one";
@@ -251,7 +258,7 @@ impl ConnectionTable {
     }
 
     /// Counts a new connection as open until the returned value is dropped.
-    pub fn track_open(&self, slot: &ConnectionSlot) -> OpenConnection {
+    pub fn track_open(&self, slot: &ConnectionUsageTracker) -> OpenConnection {
         self.counters.record_opened();
         OpenConnection { slot: slot.clone(), counters: Arc::clone(&self.counters) }
     }
@@ -259,7 +266,7 @@ impl ConnectionTable {
     /// Adds a new connection, with the handle that closes it.
     pub fn insert(
         &mut self,
-        slot: ConnectionSlot,
+        slot: ConnectionUsageTracker,
         class: ConnectionClass,
         connection: AbortHandle,
         lease: Option<Arc<ShardRuntimeLease>>,
@@ -297,9 +304,9 @@ mod tests {
         }
 
         #[allow(clippy::disallowed_methods, reason = "a task of a test")]
-        fn connect(&mut self) -> Option<(ConnectionClass, ConnectionSlot, Connection)> {
+        fn connect(&mut self) -> Option<(ConnectionClass, ConnectionUsageTracker, Connection)> {
             let (class, _) = self.table.make_room()?;
-            let slot = ConnectionSlot::new(self.clock.clone());
+            let slot = ConnectionUsageTracker::new(self.clock.clone());
             let open = self.table.track_open(&slot);
             let connection = tokio::spawn(async move {
                 let _open = open;
@@ -309,7 +316,7 @@ mod tests {
             Some((class, slot, connection))
         }
 
-        fn ordinary(&mut self) -> (ConnectionSlot, Connection) {
+        fn ordinary(&mut self) -> (ConnectionUsageTracker, Connection) {
             let (class, slot, connection) = self.connect().unwrap();
             assert_eq!(class, ConnectionClass::Ordinary);
             (slot, connection)
@@ -337,7 +344,7 @@ mod tests {
         port.ordinary();
         assert!(is_closed(third).await);
         assert!(!used.is_finished());
-        assert_eq!((port.counters.open(), port.counters.crowded.get()), (3, 3));
+        assert_eq!((port.counters.open(), port.counters.evicted.get()), (3, 3));
     }
 
     #[tokio::test]
@@ -383,14 +390,14 @@ mod tests {
         connection.abort();
         assert!(is_closed(connection).await);
         assert_eq!(port.connect().unwrap().0, ConnectionClass::Reserved);
-        assert_eq!(port.counters.crowded.get(), 0);
+        assert_eq!(port.counters.evicted.get(), 0);
     }
 
     #[tokio::test]
     async fn where_files_run_short_a_new_connection_closes_an_unused_one_and_takes_no_file_of_a_log()
      {
         let few = Arc::new(OpenFiles::new(|| Some(FileUsage { open: 79, limit: 100 })));
-        let mut port = TestPort::new(100, ConnectionCounters::sharing(&few, false));
+        let mut port = TestPort::new(100, ConnectionCounters::with_file_budget(&few, false));
         let _open: Vec<_> = (0..5).map(|_| port.ordinary()).collect();
         assert_eq!(port.counters.short_of_files.get(), 0);
         for _ in 0..5 {

@@ -8,7 +8,7 @@ const REASONS: [&str; 6] =
     ["unauthenticated", "forbidden", "only_node", "not_node", "too_often", "not_known_yet"];
 
 #[derive(Debug, Default)]
-pub struct Denials {
+pub struct AuthDenialCounters {
     rejected: LabeledCounters,
     /// Counts how often the node has loaded an access policy or token keys that it could not use.
     pub unusable_files: Counter,
@@ -25,9 +25,9 @@ fn reason(denied: &Denied) -> &'static str {
     }]
 }
 
-impl Denials {
+impl AuthDenialCounters {
     /// Counts a rejected request.
-    pub fn denied(&self, protocol: &Protocol, denied: &Denied) {
+    pub fn record_denial(&self, protocol: &Protocol, denied: &Denied) {
         self.rejected.increment(&metric::DENIED, protocol, reason(denied));
         if let Denied::Forbidden { action, .. } = denied {
             self.rejected.increment(&metric::FORBIDDEN, protocol, action.name());
@@ -35,12 +35,12 @@ impl Denials {
     }
 
     /// Counts an invalid token or a wrong password.
-    pub fn failed_token(&self, protocol: &Protocol) {
+    pub fn record_failed_authentication(&self, protocol: &Protocol) {
         self.rejected.increment(&metric::FAILED_TOKENS, protocol, "");
     }
 
     /// Adds these counters to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+    pub fn collect_metrics(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
         self.rejected.read(snapshot, &metric::DENIED, protocols, &REASONS);
         self.rejected.read(snapshot, &metric::FORBIDDEN, protocols, &Action::ALL.map(Action::name));
         self.rejected.read(snapshot, &metric::FAILED_TOKENS, protocols, &[""]);

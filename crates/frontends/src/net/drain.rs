@@ -31,13 +31,13 @@ impl Drop for DrainSwitch {
 
 /// A signal that tells connections and streams whether the drain, their graceful shutdown, has begun.
 #[derive(Debug, Clone)]
-pub struct Drain {
+pub struct DrainWatch {
     /// A copy of the signal for the hot path. Reading it is a single load, whereas the channel would take a lock.
     begun: Arc<AtomicBool>,
     signal: watch::Receiver<bool>,
 }
 
-impl Drain {
+impl DrainWatch {
     /// Creates a connected pair: the switch that starts graceful shutdown, and the signal through which tasks see it.
     #[must_use]
     pub fn channel() -> (DrainSwitch, Self) {
@@ -68,7 +68,7 @@ impl Drain {
 /// Polls for the drain from a hand-written future. It is used on the hottest path, so it registers a task's waker only
 /// once, and later polls cost one comparison.
 pub struct DrainPoller {
-    signal: Drain,
+    signal: DrainWatch,
     /// The future that waits for the drain, or `None` once the drain has begun.
     begun: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The waker that is registered with the `begun` future.
@@ -106,7 +106,7 @@ mod tests {
     #[tokio::test(flavor = "current_thread")]
     #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn a_waiting_task_is_woken_by_the_drain_and_a_later_one_sees_it_at_once() {
-        let (switch, drain) = Drain::channel();
+        let (switch, drain) = DrainWatch::channel();
         let mut poller = drain.clone().poller();
         let waiting = tokio::spawn(poll_fn(move |cx| {
             if poller.poll_begun(cx) { Poll::Ready(()) } else { Poll::Pending }
@@ -121,7 +121,7 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn a_dropped_switch_counts_as_a_drain() {
-        let (switch, drain) = Drain::channel();
+        let (switch, drain) = DrainWatch::channel();
         drop(switch);
         assert!(drain.has_begun());
         drain.begun().await;

@@ -18,11 +18,11 @@ const CLIENTS_MAX: usize = 1024;
 
 /// The partitions of a node that are flooded, meaning that they receive far more data than usual.
 #[derive(Debug, Default)]
-pub struct Floods(ArcSwap<Vec<Arc<Flood>>>);
+pub struct FloodedPartitions(ArcSwap<Vec<Arc<FloodedPartition>>>);
 
 /// Tracks how much each client sends to one flooded partition, and which client is throttled.
 #[derive(Debug)]
-pub struct Flood {
+pub struct FloodedPartition {
     partition: PartitionName,
     clock: Arc<dyn Clock>,
     since: Duration,
@@ -36,20 +36,24 @@ struct FloodClientUsage {
     throttled: Option<(QuotaClient, TokenBucket)>,
 }
 
-impl Floods {
+impl FloodedPartitions {
     /// Returns the per-client counters of a partition, or `None` if the partition is not flooded.
-    pub fn find(&self, topic: &str, partition: u32) -> Option<Arc<Flood>> {
+    pub fn find(&self, topic: &str, partition: u32) -> Option<Arc<FloodedPartition>> {
         let is_it = |(name, number): &PartitionName| *number == partition && name.as_str() == topic;
         self.0.load().iter().find(|flood| is_it(&flood.partition)).cloned()
     }
 
-    /// Like [`Floods::find`], but creates the counters if the partition has none. New counters only take effect once
+    /// Like [`FloodedPartitions::find`], but creates the counters if the partition has none. New counters only take effect once
     /// they are passed to [`set`](Floods::set).
-    pub fn of(&self, partition: &PartitionName, clock: &Arc<dyn Clock>) -> Arc<Flood> {
+    pub fn find_or_create(
+        &self,
+        partition: &PartitionName,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<FloodedPartition> {
         self.find(partition.0.as_str(), partition.1).unwrap_or_else(|| {
             let partition = partition.clone();
             let since = clock.monotonic();
-            Arc::new(Flood {
+            Arc::new(FloodedPartition {
                 partition,
                 clock: Arc::clone(clock),
                 since,
@@ -59,12 +63,12 @@ impl Floods {
     }
 
     /// Replaces the set of flooded partitions.
-    pub fn set(&self, floods: Vec<Arc<Flood>>) {
+    pub fn set(&self, floods: Vec<Arc<FloodedPartition>>) {
         self.0.store(Arc::new(floods));
     }
 }
 
-impl Flood {
+impl FloodedPartition {
     /// Adds a request's bytes to its client's usage. Returns how long the client must then pause, which is zero unless
     /// the client is being throttled.
     pub fn count(&self, client: &AuthContext, bytes: usize) -> Duration {

@@ -8,8 +8,8 @@
 use super::acceptor::Acceptor;
 use super::certificate_watch::ClientCertificateChain;
 use super::listener::{ConnectionCounters, handle_accept_result};
-use super::stream::Stream;
-use duramen_client::wire::read_ahead::ReadAhead;
+use super::stream::MaybeTlsStream;
+use duramen_client::wire::read_ahead::ReadAheadStream;
 use duramen_guards::tls::{Generation, Identity, Tls, describe, failed_handshake};
 use duramen_guards::{TokenBucket, TokenBucketOptions};
 use duramen_model::{Caller, Clock, Timestamp};
@@ -39,7 +39,8 @@ const HANDSHAKES_SHORT_MAX: usize = 16;
 /// The maximum number of clients that have completed the handshake and wait to be served. Beyond it, accepting pauses.
 const PENDING_CLIENTS_MAX: usize = 64;
 /// The rate limit for log entries about failed handshakes.
-const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 30, refill_per_second: 1 };
+const LOG_RATE_LIMIT: TokenBucketOptions =
+    TokenBucketOptions { capacity: 30, refill_per_second: 1 };
 /// The first byte of a TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 22;
 /// The number of unsent bytes that TLS buffers for a client before a write waits.
@@ -47,9 +48,9 @@ const WRITE_BUFFER: usize = 64 << 10;
 
 /// The maximum number of bytes to read and discard from a rejected client. Closing a socket with unread bytes resets
 /// the connection, and the client would then lose the reason for the rejection.
-const REST_MAX: usize = 64 << 10;
+const LINGER_BYTES_MAX: usize = 64 << 10;
 /// The maximum time spent reading from a rejected client.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The response to a client that speaks HTTP/1 without TLS.
 const NEEDS_TLS_HTTP1: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
@@ -61,7 +62,7 @@ const NEEDS_TLS_HTTP2: &[u8] = b"\0\0\0\x04\0\0\0\0\0\
     \0\0\x2d\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis port speaks TLS only (--tls-dir)";
 
 /// The TLS settings of a port.
-pub struct Secured {
+pub struct PortTlsConfig {
     /// The node's certificates, and the CAs that it trusts.
     pub tls: Arc<Tls>,
     /// The protocol's name in the handshake (ALPN); empty if its clients send none.
@@ -74,18 +75,18 @@ pub struct Secured {
     pub clock: Arc<dyn Clock>,
 }
 
-impl fmt::Debug for Secured {
+impl fmt::Debug for PortTlsConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Secured({:?})", self.alpn)
+        write!(f, "PortTlsConfig({:?})", self.alpn)
     }
 }
 
 /// A client that passed the handshake.
 pub(super) struct TlsClient {
-    pub stream: Stream,
+    pub stream: MaybeTlsStream,
     pub peer: SocketAddr,
     pub caller: Caller,
-    pub shown: ClientCertificateChain,
+    pub client_chain: ClientCertificateChain,
 }
 
 /// A client that passed the handshake, on its way to the serving thread. Its socket is not registered with any runtime.
@@ -94,26 +95,31 @@ pub(super) struct DetachedTlsClient {
     tls: ServerConnection,
     pub peer: SocketAddr,
     caller: Caller,
-    shown: ClientCertificateChain,
+    client_chain: ClientCertificateChain,
 }
 
 impl DetachedTlsClient {
-    fn new(let_in: FinishedHandshake) -> io::Result<Self> {
-        let FinishedHandshake { stream, peer, caller, shown } = let_in;
+    fn new(finished: FinishedHandshake) -> io::Result<Self> {
+        let FinishedHandshake { stream, peer, caller, client_chain: shown } = finished;
         let (tcp, tls) = stream.into_inner();
-        Ok(Self { tcp: tcp.into_std()?, tls, peer, caller, shown })
+        Ok(Self { tcp: tcp.into_std()?, tls, peer, caller, client_chain: shown })
     }
 
     /// Registers the connection's socket with the current thread's runtime.
     pub fn attach_to_runtime(self) -> io::Result<TlsClient> {
-        let Self { tcp, tls, peer, caller, shown } = self;
-        let tcp = ReadAhead::new(TcpStream::from_std(tcp)?);
+        let Self { tcp, tls, peer, caller, client_chain: shown } = self;
+        let tcp = ReadAheadStream::new(TcpStream::from_std(tcp)?);
         // Start a new accept, and swap in the established TLS state. tokio-rustls has no other way to wrap a connection
         // whose handshake is already complete.
         let acceptor = TlsAcceptor::from(shown.generation.server(""));
         let done = acceptor.accept_with(tcp, |fresh| *fresh = tls).now_or_never();
         let stream = done.unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))?;
-        Ok(TlsClient { stream: Stream::Tls(Box::new(stream)), peer, caller, shown })
+        Ok(TlsClient {
+            stream: MaybeTlsStream::Tls(Box::new(stream)),
+            peer,
+            caller,
+            client_chain: shown,
+        })
     }
 }
 
@@ -122,14 +128,14 @@ struct FinishedHandshake {
     stream: TlsStream<TcpStream>,
     peer: SocketAddr,
     caller: Caller,
-    shown: ClientCertificateChain,
+    client_chain: ClientCertificateChain,
 }
 
 /// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
 pub(super) struct TlsListener {
-    let_in: mpsc::Receiver<Box<DetachedTlsClient>>,
+    clients: mpsc::Receiver<Box<DetachedTlsClient>>,
     /// Resolves when the thread has closed its socket.
-    gone: oneshot::Receiver<()>,
+    socket_closed: oneshot::Receiver<()>,
 }
 
 impl TlsListener {
@@ -139,28 +145,28 @@ impl TlsListener {
     /// Fails if the thread or its runtime cannot be started.
     pub fn open(
         sockets: Vec<std::net::TcpListener>,
-        secured: Arc<Secured>,
+        tls_config: Arc<PortTlsConfig>,
         counters: Arc<ConnectionCounters>,
         logger: Logger,
     ) -> io::Result<Self> {
-        let (sender, let_in) = mpsc::channel(PENDING_CLIENTS_MAX);
-        let (held, gone) = oneshot::channel();
+        let (sender, clients) = mpsc::channel(PENDING_CLIENTS_MAX);
+        let (closed_guard, gone) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let handshakes = HandshakeRunner::new(secured, counters, logger);
+        let handshakes = HandshakeRunner::new(tls_config, counters, logger);
         let thread = std::thread::Builder::new().name("duramen-shake".into());
         thread.spawn(move || {
             runtime.block_on(handshakes.run(sockets, sender));
-            drop((runtime, held));
+            drop((runtime, closed_guard));
         })?;
-        Ok(Self { let_in, gone })
+        Ok(Self { clients, socket_closed: gone })
     }
 
     /// Stops accepting, and waits until the thread has closed its socket.
     pub async fn close(self) {
-        drop(self.let_in);
+        drop(self.clients);
         // The handshake thread never sends on this channel but drops the sender when it is done, so an error is the
         // expected result.
-        let _ = self.gone.await;
+        let _ = self.socket_closed.await;
     }
 
     /// Returns the next client that completes the handshake.
@@ -168,41 +174,45 @@ impl TlsListener {
     /// # Errors
     /// Fails if the handshake thread has exited.
     pub async fn next(&mut self) -> io::Result<Box<DetachedTlsClient>> {
-        let passed = self.let_in.recv().await;
+        let passed = self.clients.recv().await;
         passed.ok_or_else(|| io::Error::other("the TLS handshake thread has exited"))
     }
 }
 
 /// Accepts the connections of a TLS port, and runs their handshakes on the handshake thread.
 struct HandshakeRunner {
-    secured: Arc<Secured>,
+    tls_config: Arc<PortTlsConfig>,
     log: Arc<HandshakeLog>,
     counters: Arc<ConnectionCounters>,
-    under_way: JoinSet<Option<Box<DetachedTlsClient>>>,
+    in_progress: JoinSet<Option<Box<DetachedTlsClient>>>,
     by_age: VecDeque<AbortHandle>,
 }
 
 struct HandshakeLog {
     logger: Logger,
     clock: Arc<dyn Clock>,
-    lines: Mutex<(TokenBucket, u64)>,
+    rate_limit: Mutex<(TokenBucket, u64)>,
 }
 
 impl HandshakeRunner {
-    fn new(secured: Arc<Secured>, counters: Arc<ConnectionCounters>, logger: Logger) -> Self {
-        let clock = Arc::clone(&secured.clock);
-        let lines = Mutex::new((TokenBucket::new(LINES, clock.monotonic()), 0));
-        let log = Arc::new(HandshakeLog { logger, clock, lines });
+    fn new(
+        tls_config: Arc<PortTlsConfig>,
+        counters: Arc<ConnectionCounters>,
+        logger: Logger,
+    ) -> Self {
+        let clock = Arc::clone(&tls_config.clock);
+        let lines = Mutex::new((TokenBucket::new(LOG_RATE_LIMIT, clock.monotonic()), 0));
+        let log = Arc::new(HandshakeLog { logger, clock, rate_limit: lines });
         let under_way = JoinSet::new();
         let by_age = VecDeque::new();
-        Self { secured, log, counters, under_way, by_age }
+        Self { tls_config, log, counters, in_progress: under_way, by_age }
     }
 
-    /// Accepts connections until the receiver of `let_in` is dropped.
+    /// Accepts connections until the receiver of `clients` is dropped.
     async fn run(
         mut self,
         sockets: Vec<std::net::TcpListener>,
-        let_in: mpsc::Sender<Box<DetachedTlsClient>>,
+        clients: mpsc::Sender<Box<DetachedTlsClient>>,
     ) {
         let mut listener = match Acceptor::new(sockets) {
             Ok(listener) => listener,
@@ -214,8 +224,8 @@ impl HandshakeRunner {
         loop {
             tokio::select! {
                 biased;
-                () = let_in.closed() => return,
-                passed = self.next() => if let_in.send(passed).await.is_err() {
+                () = clients.closed() => return,
+                passed = self.next() => if clients.send(passed).await.is_err() {
                     return;
                 },
                 found = listener.accept() => {
@@ -229,25 +239,25 @@ impl HandshakeRunner {
 
     /// Starts a handshake. At the limit the oldest one is aborted.
     fn begin(&mut self, stream: TcpStream, peer: SocketAddr) {
-        let is_short = self.under_way.len() >= HANDSHAKES_SHORT_MAX
+        let is_short = self.in_progress.len() >= HANDSHAKES_SHORT_MAX
             && !self.counters.has_files(false, self.log.clock.monotonic());
-        if is_short || self.under_way.len() >= HANDSHAKES_MAX {
+        if is_short || self.in_progress.len() >= HANDSHAKES_MAX {
             let oldest = std::iter::from_fn(|| self.by_age.pop_front());
             if let Some(oldest) = oldest.into_iter().find(|oldest| !oldest.is_finished()) {
                 oldest.abort();
             }
         }
         if self.by_age.len() >= 2 * HANDSHAKES_MAX {
-            self.by_age.retain(|one| !one.is_finished());
+            self.by_age.retain(|entry| !entry.is_finished());
         }
-        let secured = Arc::clone(&self.secured);
+        let tls_config = Arc::clone(&self.tls_config);
         let log = Arc::clone(&self.log);
         let counters = Arc::clone(&self.counters);
-        let handle = self.under_way.spawn(async move {
-            let shaking = perform_handshake(&secured, stream, peer);
+        let handle = self.in_progress.spawn(async move {
+            let handshake = perform_handshake(&tls_config, stream, peer);
             let mut left = None;
-            let failed = match tokio::time::timeout(secured.handshake_max, shaking).await {
-                Ok(Ok(let_in)) => match DetachedTlsClient::new(let_in) {
+            let failed = match tokio::time::timeout(tls_config.handshake_max, handshake).await {
+                Ok(Ok(clients)) => match DetachedTlsClient::new(clients) {
                     Ok(passed) => {
                         counters.handshakes_ok.one();
                         return Some(Box::new(passed));
@@ -262,28 +272,28 @@ impl HandshakeRunner {
                     left = stream;
                     reason
                 }
-                Err(_) => format!("it did not finish within {:?}", secured.handshake_max),
+                Err(_) => format!("it did not finish within {:?}", tls_config.handshake_max),
             };
             counters.handshakes_failed.one();
             log.log_failure(peer, &failed);
             if let Some(stream) = left {
                 // Ignore an error or a timeout. By then the client has either received the reason for its
                 // rejection, or is not reading.
-                let _ = tokio::time::timeout(FAREWELL_MAX, close_gracefully(stream)).await;
+                let _ = tokio::time::timeout(LINGER_TIMEOUT, close_gracefully(stream)).await;
             }
             None
         });
         self.by_age.push_back(handle);
-        self.counters.set_handshakes_open(self.under_way.len());
+        self.counters.set_handshakes_open(self.in_progress.len());
     }
 
     /// Returns the next client that completes the handshake. Never resolves while no handshake is in progress.
     async fn next(&mut self) -> Box<DetachedTlsClient> {
         loop {
-            let Some(ended) = self.under_way.join_next().await else {
+            let Some(ended) = self.in_progress.join_next().await else {
                 return std::future::pending().await;
             };
-            self.counters.set_handshakes_open(self.under_way.len());
+            self.counters.set_handshakes_open(self.in_progress.len());
             match ended {
                 Ok(Some(passed)) => return passed,
                 Ok(None) => {}
@@ -296,7 +306,7 @@ impl HandshakeRunner {
         if error.is_panic() {
             return self.log.log_line("a handshake task panicked; this is a bug in duramen", None);
         }
-        self.counters.handshakes_crowded.one();
+        self.counters.handshakes_evicted.one();
         self.log.log_line("a handshake was dropped for newer ones: too many are in progress", None);
     }
 }
@@ -308,7 +318,7 @@ impl HandshakeLog {
 
     fn log_line(&self, reason: &str, peer: Option<SocketAddr>) {
         let unlogged = {
-            let mut lines = self.lines.lock();
+            let mut lines = self.rate_limit.lock();
             let (bucket, unlogged) = &mut *lines;
             if !bucket.allow(self.clock.monotonic()) {
                 *unlogged += 1;
@@ -330,7 +340,7 @@ enum HandshakeFailure {
 }
 
 async fn perform_handshake(
-    secured: &Secured,
+    tls_config: &PortTlsConfig,
     mut stream: TcpStream,
     peer: SocketAddr,
 ) -> Result<FinishedHandshake, HandshakeFailure> {
@@ -346,8 +356,8 @@ async fn perform_handshake(
             return Err(HandshakeFailure::Reported(reason.into(), Some(stream)));
         }
     }
-    let generation = secured.tls.now();
-    let accepting = TlsAcceptor::from(generation.server(secured.alpn))
+    let generation = tls_config.tls.now();
+    let accepting = TlsAcceptor::from(generation.server(tls_config.alpn))
         .accept_with(stream, |connection| connection.set_buffer_limit(Some(WRITE_BUFFER)));
     // Box the handshake future, because it is much larger than an established connection and would enlarge every
     // future that contains it.
@@ -356,9 +366,9 @@ async fn perform_handshake(
         HandshakeFailure::Reported(failed_handshake(&error), Some(stream))
     })?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let (caller, shown) =
-        identify(chain, generation).map_err(|why| HandshakeFailure::Reported(why, None))?;
-    Ok(FinishedHandshake { stream, peer, caller, shown })
+    let (caller, client_chain) =
+        identify(chain, generation).map_err(|message| HandshakeFailure::Reported(message, None))?;
+    Ok(FinishedHandshake { stream, peer, caller, client_chain })
 }
 
 fn identify(
@@ -375,7 +385,7 @@ fn identify(
     };
     let caller = Identity::of(own).map_err(|error| error.to_string())?.caller();
     let not_after = describe(own)?.not_after;
-    let chain = chain.iter().map(|one| one.clone().into_owned()).collect();
+    let chain = chain.iter().map(|entry| entry.clone().into_owned()).collect();
     Ok((caller, ClientCertificateChain { chain, not_after, generation }))
 }
 
@@ -394,7 +404,7 @@ async fn close_gracefully(mut stream: TcpStream) -> std::io::Result<()> {
     stream.shutdown().await?;
     // Closing with unread bytes would reset the connection, and the client would lose the response.
     let mut rest = [0; 1 << 10];
-    let mut left = REST_MAX;
+    let mut left = LINGER_BYTES_MAX;
     while left > 0 {
         match stream.read(&mut rest).await? {
             0 => break,

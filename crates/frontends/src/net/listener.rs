@@ -3,11 +3,11 @@
 
 use super::acceptor::Acceptor;
 use super::certificate_watch::CertificateWatch;
-use super::connections::{ConnectionClass, ConnectionSlot, ConnectionTable};
-use super::drain::Drain;
-use super::handshake::{DetachedTlsClient, Secured, TlsClient, TlsListener};
+use super::connections::{ConnectionClass, ConnectionTable, ConnectionUsageTracker};
+use super::drain::DrainWatch;
+use super::handshake::{DetachedTlsClient, PortTlsConfig, TlsClient, TlsListener};
 use super::shards::{ShardAssignment, ShardPool};
-use super::stream::Stream;
+use super::stream::MaybeTlsStream;
 use duramen_guards::{FileClaim, OpenFiles};
 use duramen_model::{Caller, Clock};
 use duramen_observe::metrics::Counter;
@@ -71,7 +71,7 @@ fn is_served(mut addr: SocketAddr) -> bool {
 const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum number of accepted connections that are waiting to be assigned to a shard thread. Further connections
 /// stay in the listen backlog.
-const PLACING_MAX: usize = 16;
+const UNASSIGNED_MAX: usize = 16;
 /// How long the acceptor waits for other shard threads to release connections that it has closed. The wait is limited
 /// because those threads may hang.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
@@ -88,13 +88,13 @@ pub struct ConnectionCounters {
     /// Handshakes that failed.
     pub handshakes_failed: Counter,
     /// Handshakes that were aborted to make room for newer ones.
-    pub handshakes_crowded: Counter,
+    pub handshakes_evicted: Counter,
     /// Connections that were closed to make room for newer ones.
-    pub crowded: Counter,
+    pub evicted: Counter,
     /// Counts the connections that arrived while the process was short of file descriptors.
     pub short_of_files: Counter,
     /// How often accepting a connection failed.
-    pub not_accepted: Counter,
+    pub accept_errors: Counter,
     files: Arc<OpenFiles>,
     is_for_probes: bool,
     extra: OnceLock<ExtraConnectionsFn>,
@@ -114,7 +114,7 @@ impl ConnectionCounters {
     /// Creates the counters for a port that shares the process's file descriptors, tracked by `files`, with other
     /// ports. The port stops accepting before the descriptors run out. If it serves health probes, it may get closer to
     /// the limit than other ports.
-    pub fn sharing(files: &Arc<OpenFiles>, is_for_probes: bool) -> Self {
+    pub fn with_file_budget(files: &Arc<OpenFiles>, is_for_probes: bool) -> Self {
         Self { files: Arc::clone(files), is_for_probes, ..Self::default() }
     }
 
@@ -126,7 +126,7 @@ impl ConnectionCounters {
 
     /// Distributes the port's connections over these shard threads. Without this call, all connections run on the
     /// acceptor's runtime.
-    pub fn deal_to(&self, shards: &Arc<ShardPool>) {
+    pub fn set_shard_pool(&self, shards: &Arc<ShardPool>) {
         self.shards.get_or_init(|| Arc::clone(shards));
     }
 
@@ -135,10 +135,10 @@ impl ConnectionCounters {
         self.extra.get().map_or(0, |ExtraConnectionsFn(extra)| extra())
     }
 
-    /// Returns whether enough file descriptors are left for one more connection. `is_kept` says whether it is one of
+    /// Returns whether enough file descriptors are left for one more connection. `is_reserved` says whether it is one of
     /// the connections reserved for other nodes and health probes.
-    pub(super) fn has_files(&self, is_kept: bool, now: Duration) -> bool {
-        let claim = match (self.is_for_probes, is_kept) {
+    pub(super) fn has_files(&self, is_reserved: bool, now: Duration) -> bool {
+        let claim = match (self.is_for_probes, is_reserved) {
             (true, true) => FileClaim::Probe,
             (true, false) | (false, true) => FileClaim::Node,
             (false, false) => FileClaim::Client,
@@ -189,19 +189,19 @@ impl ConnectionCounters {
 
 /// An accepted connection that should be served.
 #[derive(Debug)]
-pub struct Admitted {
+pub struct AcceptedConnection {
     /// The connection's byte stream.
-    pub stream: Stream,
+    pub stream: MaybeTlsStream,
     /// The client's address.
     pub peer: SocketAddr,
     /// The client, as its certificate identifies it.
     pub caller: Caller,
     /// The signal that the connection should close gracefully.
-    pub drain: Drain,
+    pub drain: DrainWatch,
     /// Records the calls on the connection.
-    pub slot: ConnectionSlot,
+    pub slot: ConnectionUsageTracker,
     /// Whether the connection was accepted beyond the limit, so that only other nodes and health probes may use it.
-    pub is_kept: bool,
+    pub is_reserved: bool,
 }
 
 /// Accepts connections until graceful shutdown begins.
@@ -213,7 +213,7 @@ pub struct Listener {
     pub connections_max: usize,
     /// The number of connections beyond `connections_max` that are reserved for other nodes and health probes. A
     /// connection's first call shows whether its client is a node or a probe.
-    pub kept: usize,
+    pub reserved_connections: usize,
     /// How long open connections may take to finish after graceful shutdown has begun.
     pub grace: Duration,
     /// Counts the connections.
@@ -223,9 +223,9 @@ pub struct Listener {
     /// Logs refused and closed connections.
     pub logger: Logger,
     /// The signal that the listener should stop.
-    pub drain: Drain,
+    pub drain: DrainWatch,
     /// The TLS configuration. If `None`, any client may connect, and nothing is encrypted.
-    pub secured: Option<Arc<Secured>>,
+    pub tls_config: Option<Arc<PortTlsConfig>>,
 }
 
 impl Listener {
@@ -237,19 +237,19 @@ impl Listener {
     /// Fails if a socket cannot be registered with the runtime, or the handshake thread exits.
     pub async fn run<S, F>(mut self, serve: S) -> io::Result<()>
     where
-        S: Fn(Admitted) -> F,
+        S: Fn(AcceptedConnection) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
         let sockets = std::mem::take(&mut self.sockets);
         sockets.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
-        let mut entry = match &self.secured {
+        let mut entry = match &self.tls_config {
             None => ConnectionSource::Open(Acceptor::new(sockets)?),
-            Some(secured) => {
+            Some(tls_config) => {
                 let counters = Arc::clone(&self.counters);
                 let logger = self.logger.clone();
                 ConnectionSource::Tls(TlsListener::open(
                     sockets,
-                    Arc::clone(secured),
+                    Arc::clone(tls_config),
                     counters,
                     logger,
                 )?)
@@ -259,15 +259,15 @@ impl Listener {
             connections: JoinSet::new(),
             table: ConnectionTable::new(
                 self.connections_max,
-                self.kept,
+                self.reserved_connections,
                 Arc::clone(&self.counters),
                 Arc::clone(&self.clock),
                 self.logger.clone(),
             ),
-            has_closed: false,
+            has_evicted: false,
         };
         let shards = self.counters.shards.get().cloned().unwrap_or_default();
-        let mut placing = FuturesUnordered::new();
+        let mut assignments = FuturesUnordered::new();
         let mut ended = shards.watch_lease_ends();
         let serve = move |admitted| Box::pin(serve(admitted)) as ConnectionFuture;
         let mut drained = std::pin::pin!(self.drain.clone().begun());
@@ -276,8 +276,8 @@ impl Listener {
                 () = &mut drained => break,
                 Some(_) = open.connections.join_next() => {}
                 Ok(()) = ended.changed() => open.table.close_stranded(),
-                Some((client, placed)) = placing.next() => self.admit(&mut open, &serve, client, placed),
-                came = entry.next(), if placing.len() < PLACING_MAX => {
+                Some((client, placed)) = assignments.next() => self.admit(&mut open, &serve, client, placed),
+                came = entry.next(), if assignments.len() < UNASSIGNED_MAX => {
                     let client = match came? {
                         IncomingConnection::Accepted(found) => {
                             let found = handle_accept_result(found, &self.counters, &self.logger).await;
@@ -288,13 +288,13 @@ impl Listener {
                     };
                     match shards.assign_if_single_shard() {
                         Some(placed) => self.admit(&mut open, &serve, client, placed),
-                        None => placing.push(assign_shard(client, &shards)),
+                        None => assignments.push(assign_shard(client, &shards)),
                     }
                 }
             }
             open.release_evicted().await;
         }
-        drop(placing);
+        drop(assignments);
         entry.close().await;
         self.drain_connections(open.connections).await;
         Ok(())
@@ -321,7 +321,7 @@ impl Listener {
             }
         }
         let (class, has_closed) = found?;
-        open.has_closed |= has_closed;
+        open.has_evicted |= has_closed;
         Some(class)
     }
 
@@ -330,11 +330,11 @@ impl Listener {
         open: &mut ActiveConnections,
         serve: ServeConnectionFn<'_>,
         client: UnassignedConnection,
-        placed: ShardAssignment,
+        assignment: ShardAssignment,
     ) {
         // Enter the shard thread's runtime, because sockets, timers and tasks belong to the runtime that is current
         // when they are created.
-        let runtime = placed.runtime();
+        let runtime = assignment.runtime();
         let _entered = runtime.as_ref().map(Handle::enter);
         let (peer, admitted) = match client {
             UnassignedConnection::Plain(stream, peer) => {
@@ -342,7 +342,7 @@ impl Listener {
                     Some(_) => stream.into_std().and_then(TcpStream::from_std),
                     None => Ok(stream),
                 };
-                (peer, stream.map(|stream| self.admit_plain(open, serve, stream, peer, placed)))
+                (peer, stream.map(|stream| self.admit_plain(open, serve, stream, peer, assignment)))
             }
             UnassignedConnection::Tls(client) => {
                 let peer = client.peer;
@@ -350,7 +350,7 @@ impl Listener {
                     peer,
                     client
                         .attach_to_runtime()
-                        .map(|client| self.admit_secured(open, serve, client, placed)),
+                        .map(|client| self.admit_tls(open, serve, client, assignment)),
                 )
             }
         };
@@ -365,48 +365,56 @@ impl Listener {
         serve: ServeConnectionFn<'_>,
         stream: TcpStream,
         peer: SocketAddr,
-        placed: ShardAssignment,
+        assignment: ShardAssignment,
     ) {
         let Some(class) = self.make_room(open, &stream, peer) else { return };
-        let stream = Stream::Plain(stream);
+        let stream = MaybeTlsStream::Plain(stream);
         let drain = self.drain.clone();
         let slot = self.slot();
-        let is_kept = class == ConnectionClass::Reserved;
+        let is_reserved = class == ConnectionClass::Reserved;
         let caller = Caller::nobody();
-        let admitted = Admitted { stream, peer, caller, drain, slot: slot.clone(), is_kept };
-        open.begin(slot, class, placed, None, serve(admitted));
+        let admitted =
+            AcceptedConnection { stream, peer, caller, drain, slot: slot.clone(), is_reserved };
+        open.begin(slot, class, assignment, None, serve(admitted));
     }
 
     #[allow(clippy::disallowed_methods, reason = "ends with its connection")]
-    fn admit_secured(
+    fn admit_tls(
         &self,
         open: &mut ActiveConnections,
         serve: ServeConnectionFn<'_>,
         client: TlsClient,
-        placed: ShardAssignment,
+        assignment: ShardAssignment,
     ) {
-        let TlsClient { stream, peer, caller, shown } = client;
-        let Some(secured) = self.secured.clone() else { return };
+        let TlsClient { stream, peer, caller, client_chain: shown } = client;
+        let Some(tls_config) = self.tls_config.clone() else { return };
         let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
-        let (farewell, drain) = Drain::channel();
-        let is_kept = class == ConnectionClass::Reserved;
+        let (farewell, drain) = DrainWatch::channel();
+        let is_reserved = class == ConnectionClass::Reserved;
         let slot = self.slot();
-        let (lives, ended) = oneshot::channel::<()>();
+        let (alive_guard, ended) = oneshot::channel::<()>();
         let connection = {
             let caller = caller.clone();
             let slot = slot.clone();
-            serve(Admitted { stream, peer, caller, drain, slot, is_kept })
+            serve(AcceptedConnection { stream, peer, caller, drain, slot, is_reserved })
         };
-        let handle = open.begin(slot, class, placed, Some(lives), connection);
+        let handle = open.begin(slot, class, assignment, Some(alive_guard), connection);
         let logger = self.logger.clone();
-        let watch = CertificateWatch { secured, shown, peer, caller, farewell, logger };
+        let watch = CertificateWatch {
+            tls_config,
+            client_chain: shown,
+            peer,
+            caller,
+            reconnect_switch: farewell,
+            logger,
+        };
         // The task that watches the certificate's validity runs on the connection's thread, and exits when the
         // connection closes.
         tokio::spawn(watch.run(handle, ended, self.drain.clone()));
     }
 
-    fn slot(&self) -> ConnectionSlot {
-        ConnectionSlot::new(Arc::clone(&self.clock))
+    fn slot(&self) -> ConnectionUsageTracker {
+        ConnectionUsageTracker::new(Arc::clone(&self.clock))
     }
 
     async fn drain_connections(&self, mut connections: JoinSet<()>) {
@@ -424,28 +432,28 @@ struct ActiveConnections {
     connections: JoinSet<()>,
     table: ConnectionTable,
     /// Whether a connection was closed to make room for a new one.
-    has_closed: bool,
+    has_evicted: bool,
 }
 
 /// The future that serves a connection. It is boxed because the table's abort handle would otherwise keep a closed
 /// connection's memory alive.
 type ConnectionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
-type ServeConnectionFn<'a> = &'a dyn Fn(Admitted) -> ConnectionFuture;
+type ServeConnectionFn<'a> = &'a dyn Fn(AcceptedConnection) -> ConnectionFuture;
 
 impl ActiveConnections {
-    /// Spawns the task that serves a connection on the current runtime. `lives` is dropped when the connection closes.
+    /// Spawns the task that serves a connection on the current runtime. `alive_guard` is dropped when the connection closes.
     fn begin(
         &mut self,
-        slot: ConnectionSlot,
+        slot: ConnectionUsageTracker,
         class: ConnectionClass,
-        placed: ShardAssignment,
-        lives: Option<oneshot::Sender<()>>,
+        assignment: ShardAssignment,
+        alive_guard: Option<oneshot::Sender<()>>,
         connection: ConnectionFuture,
     ) -> AbortHandle {
         let open = self.table.track_open(&slot);
-        let lease = placed.lease();
+        let lease = assignment.lease();
         let handle = self.connections.spawn(async move {
-            let _held = (placed, open, lives);
+            let _guards = (assignment, open, alive_guard);
             connection.await;
         });
         self.table.insert(slot, class, handle.clone(), lease);
@@ -454,7 +462,7 @@ impl ActiveConnections {
 
     /// Waits for an evicted connection to release its socket before the next connection is accepted.
     async fn release_evicted(&mut self) {
-        if !std::mem::take(&mut self.has_closed) {
+        if !std::mem::take(&mut self.has_evicted) {
             return;
         }
         let Some(evicted) = self.table.take_evicted() else {
@@ -514,8 +522,8 @@ pub(super) async fn handle_accept_result(
     logger: &Logger,
 ) -> Option<(TcpStream, SocketAddr)> {
     if let Err(error) = &found {
-        counters.not_accepted.one();
-        let failed = counters.not_accepted.get();
+        counters.accept_errors.one();
+        let failed = counters.accept_errors.get();
         // Log only at powers of two, because the error may persist for hours.
         if failed.is_power_of_two() {
             warn!(logger, "cannot accept a connection"; "error" => %error, "failed" => failed);

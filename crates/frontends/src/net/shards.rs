@@ -13,17 +13,17 @@ use tokio::time::{Instant, timeout};
 
 /// How long the acceptor waits for a shard thread to respond or to start, before it tries another thread for a new
 /// connection.
-const ANSWER_MAX: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The shard threads of a node, over which all its ports distribute their connections.
 pub struct ShardPool {
-    home: Arc<ShardRuntimeLease>,
+    acceptor_shard: Arc<ShardRuntimeLease>,
     /// The shard threads other than shard 0, which runs the acceptors.
     others: Vec<PooledShard>,
     start: Box<dyn Fn(usize) + Send + Sync>,
     /// Notifies the listeners when a shard thread's runtime is removed from the pool.
-    ended: watch::Sender<()>,
-    draws: AtomicU64,
+    lease_ended: watch::Sender<()>,
+    seed_counter: AtomicU64,
 }
 
 struct PooledShard {
@@ -40,14 +40,14 @@ pub(super) struct ShardRuntimeLease {
     runtime: Option<Handle>,
     connections: AtomicUsize,
     /// The time at which the shard thread stopped responding. It is set only once the thread has been unresponsive for
-    /// longer than [`ANSWER_MAX`].
-    silent_since: parking_lot::Mutex<Option<Instant>>,
+    /// longer than [`RESPONSE_TIMEOUT`].
+    unresponsive_since: parking_lot::Mutex<Option<Instant>>,
     has_ended: AtomicBool,
 }
 
 /// Keeps a shard thread's runtime registered with the pool. Dropping the guard closes the connections on that runtime.
 #[derive(Debug)]
-pub struct Lent {
+pub struct ShardRegistrationGuard {
     pool: Arc<ShardPool>,
     number: usize,
     lease: Arc<ShardRuntimeLease>,
@@ -68,20 +68,26 @@ pub struct ShardConnections {
 
 impl ShardPool {
     /// Creates a pool of `count` shard threads. When a thread is first needed, the pool calls `start` with its number.
-    /// The started thread must then register its runtime with [`ShardPool::lend`].
+    /// The started thread must then register its runtime with [`ShardPool::register_runtime`].
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
         let shard =
             |_| PooledShard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
         let others = (1..count).map(shard).collect();
         let ended = watch::Sender::new(());
-        Self { home: Arc::default(), others, start, ended, draws: AtomicU64::new(0) }
+        Self {
+            acceptor_shard: Arc::default(),
+            others,
+            start,
+            lease_ended: ended,
+            seed_counter: AtomicU64::new(0),
+        }
     }
 
     /// Registers the current runtime as that of shard `number`, replacing any earlier one.
     ///
     /// # Panics
     /// Panics if `number` is 0 or out of range.
-    pub fn lend(self: &Arc<Self>, number: usize) -> Lent {
+    pub fn register_runtime(self: &Arc<Self>, number: usize) -> ShardRegistrationGuard {
         let lease = Arc::new(ShardRuntimeLease {
             runtime: Some(Handle::current()),
             ..ShardRuntimeLease::default()
@@ -92,14 +98,14 @@ impl ShardPool {
             self.end(&earlier);
         }
         shard.is_unused.store(false, Ordering::Release);
-        Lent { pool: Arc::clone(self), number, lease }
+        ShardRegistrationGuard { pool: Arc::clone(self), number, lease }
     }
 
     /// Returns the connections of each shard, indexed by shard number.
     pub fn connections(&self) -> Vec<ShardConnections> {
         let read = |lease: Arc<ShardRuntimeLease>| ShardConnections {
             open: lease.open(),
-            silent_for: lease.silent_since.lock().map(|since| since.elapsed()),
+            silent_for: lease.unresponsive_since.lock().map(|since| since.elapsed()),
         };
         let of = |number| self.lease(number).map(read).unwrap_or_default();
         (0..=self.others.len()).map(of).collect()
@@ -107,7 +113,7 @@ impl ShardPool {
 
     /// Assigns a new connection to the only shard thread, without waiting. Returns `None` if there are several threads.
     pub(super) fn assign_if_single_shard(&self) -> Option<ShardAssignment> {
-        self.others.is_empty().then(|| ShardAssignment::on(Arc::clone(&self.home)))
+        self.others.is_empty().then(|| ShardAssignment::on(Arc::clone(&self.acceptor_shard)))
     }
 
     /// Assigns a new connection to the responsive shard thread that has the fewest connections.
@@ -132,12 +138,12 @@ impl ShardPool {
 
     /// Returns a receiver that is notified whenever a shard thread's runtime is removed from the pool.
     pub(super) fn watch_lease_ends(&self) -> watch::Receiver<()> {
-        self.ended.subscribe()
+        self.lease_ended.subscribe()
     }
 
     fn lease(&self, number: usize) -> Option<Arc<ShardRuntimeLease>> {
         match number.checked_sub(1) {
-            None => Some(Arc::clone(&self.home)),
+            None => Some(Arc::clone(&self.acceptor_shard)),
             Some(at) => self.others[at].lease.borrow().clone(),
         }
     }
@@ -148,7 +154,7 @@ impl ShardPool {
     /// Round-robin would balance badly: if each client opens one idle and one busy connection, all the busy connections
     /// would end up on the same threads.
     fn least_loaded(&self, passed_over: &[usize]) -> usize {
-        let mut chance = Chance::new(self.draws.fetch_add(1, Ordering::Relaxed));
+        let mut rng = Chance::new(self.seed_counter.fetch_add(1, Ordering::Relaxed));
         let numbers = (0..=self.others.len()).filter(|number| !passed_over.contains(number));
         let ranked = numbers.filter_map(|number| {
             let rank = match self.lease(number) {
@@ -160,7 +166,7 @@ impl ShardPool {
             // Choose among unstarted threads by number instead of at random, so that connections that arrive together
             // pick the same thread rather than each starting another.
             rank.map(|(open, is_new)| {
-                (open, is_new, if is_new { 0 } else { chance.next_u64() }, number)
+                (open, is_new, if is_new { 0 } else { rng.next_u64() }, number)
             })
         });
         ranked.min().map_or(0, |(.., number)| number)
@@ -170,14 +176,14 @@ impl ShardPool {
         let shard = &self.others[number - 1];
         (self.start)(number);
         let mut lease = shard.lease.subscribe();
-        let has_started = timeout(ANSWER_MAX, lease.wait_for(Option::is_some)).await.is_ok();
+        let has_started = timeout(RESPONSE_TIMEOUT, lease.wait_for(Option::is_some)).await.is_ok();
         shard.is_unused.store(false, Ordering::Release);
         has_started
     }
 
     fn end(&self, lease: &ShardRuntimeLease) {
         lease.has_ended.store(true, Ordering::Release);
-        self.ended.send_replace(());
+        self.lease_ended.send_replace(());
     }
 }
 
@@ -200,7 +206,7 @@ impl ShardRuntimeLease {
     }
 
     pub fn is_unresponsive(&self) -> bool {
-        self.silent_since.lock().is_some()
+        self.unresponsive_since.lock().is_some()
     }
 
     fn open(&self) -> usize {
@@ -208,21 +214,21 @@ impl ShardRuntimeLease {
     }
 
     /// Checks that the shard thread is responsive by running an empty task on it. If the task does not run within
-    /// `ANSWER_MAX`, returns `false`, and the thread counts as unresponsive until it runs tasks again.
+    /// `RESPONSE_TIMEOUT`, returns `false`, and the thread counts as unresponsive until it runs tasks again.
     async fn probe(self: &Arc<Self>) -> bool {
         let Some(runtime) = &self.runtime else { return true };
-        let asked = Instant::now();
-        if let Ok(ran) = timeout(ANSWER_MAX, runtime.spawn(async {})).await {
+        let started_at = Instant::now();
+        if let Ok(ran) = timeout(RESPONSE_TIMEOUT, runtime.spawn(async {})).await {
             return ran.is_ok() && !self.has_ended();
         }
-        self.silent_since.lock().get_or_insert(asked);
+        self.unresponsive_since.lock().get_or_insert(started_at);
         let lease = Arc::clone(self);
-        runtime.spawn(async move { *lease.silent_since.lock() = None });
+        runtime.spawn(async move { *lease.unresponsive_since.lock() = None });
         false
     }
 }
 
-impl Drop for Lent {
+impl Drop for ShardRegistrationGuard {
     fn drop(&mut self) {
         let is_this = |lease: &mut Arc<ShardRuntimeLease>| Arc::ptr_eq(lease, &self.lease);
         let current = &self.pool.others[self.number - 1].lease;

@@ -24,8 +24,8 @@ const NETWORK: u128 = !0 << 64;
 pub struct AuthFailureLimiter {
     failures: HashMap<IpAddr, SourceFailureBuckets>,
     /// The hasher for names and tokens, which are only stored as hashes.
-    names: RandomState,
-    forgotten: u64,
+    name_hasher: RandomState,
+    evicted: u64,
 }
 
 /// The token buckets that limit the failed authentication attempts of one source address.
@@ -78,13 +78,13 @@ impl AuthFailureLimiter {
     /// Returns how long this address must wait before its next attempt with this name or token, which may be zero.
     pub fn retry_delay(&mut self, address: IpAddr, name: Option<&str>, now: Duration) -> Duration {
         let Some(known) = self.failures.get_mut(&source(address)) else { return Duration::ZERO };
-        known.bucket_for(name.map(|name| self.names.hash_one(name))).wait(now)
+        known.bucket_for(name.map(|name| self.name_hasher.hash_one(name))).wait(now)
     }
 
     /// Records a failed attempt.
     pub fn record_failure(&mut self, address: IpAddr, name: Option<&str>, now: Duration) {
         let source = source(address);
-        let name = name.map(|name| self.names.hash_one(name));
+        let name = name.map(|name| self.name_hasher.hash_one(name));
         if self.failures.len() >= SOURCES_MAX && !self.failures.contains_key(&source) {
             self.make_room(now);
         }
@@ -101,9 +101,9 @@ impl AuthFailureLimiter {
             return;
         }
         let failed = self.failures.iter_mut().map(|(source, it)| (it.used(now), *source));
-        if let Some((_, least)) = failed.min_by(|one, other| one.0.total_cmp(&other.0)) {
+        if let Some((_, least)) = failed.min_by(|first, other| first.0.total_cmp(&other.0)) {
             self.failures.remove(&least);
-            self.forgotten += 1;
+            self.evicted += 1;
         }
     }
 
@@ -114,7 +114,7 @@ impl AuthFailureLimiter {
 
     /// Returns the number of sources that were forgotten early because the table was full.
     pub fn evicted_count(&self) -> u64 {
-        self.forgotten
+        self.evicted
     }
 }
 

@@ -1,6 +1,6 @@
 //! An accepted connection, with or without TLS.
 
-use duramen_client::wire::read_ahead::ReadAhead;
+use duramen_client::wire::read_ahead::ReadAheadStream;
 use std::io::{IoSlice, Result};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,14 +9,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 #[derive(Debug)]
-pub enum Stream {
+pub enum MaybeTlsStream {
     /// An unencrypted connection. Anyone on the network path can read and change the data.
     Plain(TcpStream),
     /// A connection encrypted with TLS.
-    Tls(Box<TlsStream<ReadAhead>>),
+    Tls(Box<TlsStream<ReadAheadStream>>),
 }
 
-impl Stream {
+impl MaybeTlsStream {
     /// Returns the underlying TCP connection.
     pub fn tcp(&self) -> &TcpStream {
         match self {
@@ -26,7 +26,7 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for MaybeTlsStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -39,7 +39,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for MaybeTlsStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),

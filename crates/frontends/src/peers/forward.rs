@@ -2,7 +2,7 @@
 //! forwarded again. Each thread has one stream to each leader, which carries the requests of that thread's clients in
 //! order.
 
-use super::links::{CONNECT_MAX, NodeLinks};
+use super::links::{CONNECT_MAX, PeerConnectionPool};
 use crate::net::per_thread::PerThread;
 use crate::refusal::produce_error;
 use duramen_api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
@@ -30,22 +30,22 @@ const OUTSTANDING_MAX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How long a leader may leave all forwarded requests without a response before its connection is closed, even if it
 /// still responds to pings. Closing the connection frees in-flight capacity for requests to other leaders.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The retry delay after a forwarding error.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The maximum size of a response. Responses only hold a few numbers and an error message.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Forwards appends to leaders, over a dedicated connection per leader and thread. Clones share the connections.
 #[derive(Debug, Clone)]
-pub struct Forwarder(Arc<Inner>);
+pub struct ProduceForwarder(Arc<ForwarderState>);
 
 #[derive(Debug)]
-struct Inner {
+struct ForwarderState {
     streams: PerThread<Mutex<BTreeMap<NodeId, LeaderStream>>>,
     in_flight: Arc<Semaphore>,
     request_bytes_max: usize,
-    links: NodeLinks,
+    links: PeerConnectionPool,
 }
 
 /// The stream of requests to a node.
@@ -59,16 +59,21 @@ struct LeaderStream {
 #[derive(Debug)]
 struct QueuedForwardRequest {
     request: pb::ProduceRequest,
-    answer: AckSender,
+    ack_sender: AckSender,
     partition: String,
     permit: OwnedSemaphorePermit,
 }
 
-impl Forwarder {
+impl ProduceForwarder {
     /// Creates a forwarder for requests of at most `request_bytes_max` bytes.
-    pub fn new(request_bytes_max: usize, links: NodeLinks) -> Self {
+    pub fn new(request_bytes_max: usize, links: PeerConnectionPool) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX));
-        Self(Arc::new(Inner { streams: PerThread::default(), in_flight, request_bytes_max, links }))
+        Self(Arc::new(ForwarderState {
+            streams: PerThread::default(),
+            in_flight,
+            request_bytes_max,
+            links,
+        }))
     }
 
     /// Forwards a request to a leader. `name` and `partition` identify the leader and the partition in error messages.
@@ -99,9 +104,9 @@ impl Forwarder {
             );
             return Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER });
         };
-        let (answer, pending) = PendingAck::channel();
+        let (ack_sender, pending) = PendingAck::channel();
         let mut job =
-            QueuedForwardRequest { request, answer, partition: partition.to_owned(), permit };
+            QueuedForwardRequest { request, ack_sender, partition: partition.to_owned(), permit };
         let streams = self.0.streams.get();
         let mut streams = streams.lock();
         if let Some(stream) =
@@ -130,7 +135,7 @@ async fn run_stream(
     name: String,
     address: String,
     mut jobs: mpsc::UnboundedReceiver<QueuedForwardRequest>,
-    inner: Arc<Inner>,
+    inner: Arc<ForwarderState>,
 ) {
     let mut ended = "the connection is closed".to_owned();
     let opened = tokio::time::timeout(CONNECT_MAX, open(&address, &inner)).await;
@@ -138,26 +143,26 @@ async fn run_stream(
         Err(reason) => ended = reason,
         Ok((outgoing, mut responses)) => {
             // Dropping this queue completes the remaining requests with an unknown outcome.
-            let mut unanswered: VecDeque<(AckSender, OwnedSemaphorePermit)> = VecDeque::new();
+            let mut outstanding: VecDeque<(AckSender, OwnedSemaphorePermit)> = VecDeque::new();
             let mut limit = pin!(sleep(IDLE_MAX));
             loop {
                 tokio::select! {
-                    job = jobs.recv(), if unanswered.len() < OUTSTANDING_MAX => {
-                        let Some(QueuedForwardRequest { request, answer, permit, .. }) = job else { break };
+                    job = jobs.recv(), if outstanding.len() < OUTSTANDING_MAX => {
+                        let Some(QueuedForwardRequest { request, ack_sender: answer, permit, .. }) = job else { break };
                         // The channel is never full, because it has room for all outstanding requests.
                         if outgoing.try_send(request).is_err() {
                             break;
                         }
-                        if unanswered.is_empty() {
-                            limit.as_mut().reset(Instant::now() + ANSWER_MAX);
+                        if outstanding.is_empty() {
+                            limit.as_mut().reset(Instant::now() + RESPONSE_TIMEOUT);
                         }
-                        unanswered.push_back((answer, permit));
+                        outstanding.push_back((answer, permit));
                     }
                     response = responses.message() => match response {
                         Ok(Some(response)) => {
-                            let Some((answer, _permit)) = unanswered.pop_front() else { break };
+                            let Some((answer, _permit)) = outstanding.pop_front() else { break };
                             answer.send(outcome(response));
-                            let time = if unanswered.is_empty() { IDLE_MAX } else { ANSWER_MAX };
+                            let time = if outstanding.is_empty() { IDLE_MAX } else { RESPONSE_TIMEOUT };
                             limit.as_mut().reset(Instant::now() + time);
                         }
                         Ok(None) => break,
@@ -173,7 +178,7 @@ async fn run_stream(
     }
     // Close the queue, so that the next request opens a new connection, and fail the requests that were never sent.
     jobs.close();
-    while let Some(QueuedForwardRequest { answer, partition, .. }) = jobs.recv().await {
+    while let Some(QueuedForwardRequest { ack_sender: answer, partition, .. }) = jobs.recv().await {
         let message = format!(
             "{name}, which leads {partition}, cannot be reached ({ended}); nothing was stored"
         );
@@ -183,11 +188,11 @@ async fn run_stream(
 
 type OpenProduceStream = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
 
-async fn open(address: &str, inner: &Inner) -> Result<OpenProduceStream, String> {
+async fn open(address: &str, inner: &ForwarderState) -> Result<OpenProduceStream, String> {
     let channel = inner.links.connect(address).await?;
     let mut client = LogClient::new(channel)
         .max_encoding_message_size(inner.request_bytes_max)
-        .max_decoding_message_size(ANSWER_BYTES_MAX);
+        .max_decoding_message_size(RESPONSE_BYTES_MAX);
     let (outgoing, requests) = mpsc::channel(OUTSTANDING_MAX);
     let opened = client.produce(inner.links.forwarded_request(ReceiverStream::new(requests))).await;
     let responses = opened.map_err(|status| status.message().to_owned())?.into_inner();

@@ -1,4 +1,4 @@
-//! The connection pool for calls to other nodes. A node has one [`NodeLinks`], which authenticates each call by TLS or
+//! The connection pool for calls to other nodes. A node has one [`PeerConnectionPool`], which authenticates each call by TLS or
 //! the nodes' shared secret, applies keep-alive and a timeout, and replaces failed connections. A node limits the
 //! number of calls per connection, and forwarded dequeues are long polls, so the pool opens as many connections as the
 //! open calls need.
@@ -29,13 +29,13 @@ pub(crate) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
 const TOPIC_ID: &str = "duramen-topic-id";
 
 /// The client name that means that the node calls on its own behalf.
-pub const OWN: &str = "";
+pub const ON_OWN_BEHALF: &str = "";
 
 /// How long connecting to a node may take; after that, its requests fail and clients can retry.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Calls fail once their node has not responded to pings for this long. The timeout is longer than for Raft messages,
 /// which are safe to resend, because a false alarm here leaves clients with appends whose outcome is unknown.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of concurrent calls per connection. It is half the default of `rpc.streams_max`, because the
 /// other node may use that default even if this node has a higher setting.
 const CALLS_PER_CONNECTION_MAX: u32 = 64;
@@ -45,52 +45,52 @@ type Connection = Arc<OnceCell<Channel>>;
 
 /// The error of a call to another node.
 #[derive(Debug, thiserror::Error)]
-pub enum CallError {
+pub enum PeerCallError {
     /// The call was not sent.
     #[error("the node at {address} cannot be reached: {reason}")]
     Unreachable { address: String, reason: String },
     /// The connection broke or the call timed out. The node may have executed the call.
     #[error("the node at {address} does not respond: {reason}")]
-    Unanswered { address: String, reason: String },
+    NoResponse { address: String, reason: String },
     /// The node responded with an error.
     #[error("the node at {address} responded: {}", status.message())]
     Refused { address: String, status: Status },
 }
 
-impl CallError {
+impl PeerCallError {
     /// Returns the status code of the node's response, if there was one.
     pub fn code(&self) -> Option<Code> {
         match self {
             Self::Refused { status, .. } => Some(status.code()),
-            Self::Unreachable { .. } | Self::Unanswered { .. } => None,
+            Self::Unreachable { .. } | Self::NoResponse { .. } => None,
         }
     }
 }
 
-impl From<CallError> for Refusal {
-    fn from(error: CallError) -> Self {
+impl From<PeerCallError> for Refusal {
+    fn from(error: PeerCallError) -> Self {
         match error {
-            CallError::Refused { status, .. } => Self::of_leader(status),
+            PeerCallError::Refused { status, .. } => Self::from_leader_status(status),
             // Both cases must use `UNAVAILABLE`, because queue workers do not retry after any other code.
-            CallError::Unreachable { .. } => Self::unavailable(error.to_string()),
-            CallError::Unanswered { .. } => Self::interrupted(error.to_string()),
+            PeerCallError::Unreachable { .. } => Self::unavailable(error.to_string()),
+            PeerCallError::NoResponse { .. } => Self::interrupted(error.to_string()),
         }
     }
 }
 
 /// A pool of connections to other nodes. Clones share it.
 #[derive(Debug, Clone)]
-pub struct NodeLinks(Arc<Inner>);
+pub struct PeerConnectionPool(Arc<PeerPoolState>);
 
 #[derive(Debug)]
-struct Inner {
+struct PeerPoolState {
     channels: PerThread<Mutex<BTreeMap<String, Vec<Connection>>>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
     calls_per_connection: usize,
 }
 
-impl NodeLinks {
+impl PeerConnectionPool {
     /// Creates a pool that connects over TLS if `tls` is given. This node authenticates with its certificate or with
     /// `proof`, which makes other nodes trust the client names in its requests. `streams_max` is this node's limit on
     /// calls per connection, and other nodes are assumed to have the same limit.
@@ -98,15 +98,20 @@ impl NodeLinks {
         // Use only half of the limit, because the other node keeps counting a cancelled call a little longer than this
         // node does.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
-        Self(Arc::new(Inner { channels: PerThread::default(), tls, proof, calls_per_connection }))
+        Self(Arc::new(PeerPoolState {
+            channels: PerThread::default(),
+            tls,
+            proof,
+            calls_per_connection,
+        }))
     }
 
     /// Calls another node once, without retries. `client` names the client on whose behalf the call is made, or is
-    /// [`OWN`] for this node's own calls. `send` receives a connection and the request, marked as forwarded. If the
+    /// [`ON_OWN_BEHALF`] for this node's own calls. `send` receives a connection and the request, marked as forwarded. If the
     /// other node does not respond within `time`, the next call opens a new connection.
     ///
     /// # Errors
-    /// [`CallError`].
+    /// [`PeerCallError`].
     pub async fn call<Q, A, F: Future<Output = Result<Response<A>, Status>>>(
         &self,
         address: &str,
@@ -114,58 +119,59 @@ impl NodeLinks {
         client: &str,
         message: Q,
         send: impl FnOnce(Channel, Request<Q>) -> F,
-    ) -> Result<A, CallError> {
+    ) -> Result<A, PeerCallError> {
         let connection = self.connection_with_room(address);
         let connecting = connection.get_or_try_init(|| self.connect(address));
         // Apply the timeout to the whole wait. Calls that share a connection try to open it one after another, so this
         // call may first have to wait for the attempts of others.
         let channel = timeout(CONNECT_MAX, connecting).await;
         let channel = channel.unwrap_or_else(|_| Err(timeout_message(CONNECT_MAX))).cloned();
-        let channel =
-            channel.map_err(|reason| CallError::Unreachable { address: address.into(), reason })?;
+        let channel = channel
+            .map_err(|reason| PeerCallError::Unreachable { address: address.into(), reason })?;
         let mut request = self.forwarded_request(message);
         request.set_timeout(time);
         let name = MetadataValue::from_bytes(client.as_bytes());
         request.metadata_mut().insert_bin(ON_BEHALF_OF, name);
         let reason = match timeout(time, send(channel, request)).await {
-            Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            Ok(Ok(response)) => return Ok(response.into_inner()),
             // Tell a transport failure from an error that the other node sent: only the former has a source error.
             Ok(Err(status)) => match status.source().map(with_causes) {
                 Some(cause) => cause,
-                None => return Err(CallError::Refused { address: address.into(), status }),
+                None => return Err(PeerCallError::Refused { address: address.into(), status }),
             },
             Err(_) => timeout_message(time),
         };
         // Remove the node's connections from the pool. Other calls keep them open until those calls complete.
         self.0.channels.get().lock().remove(address);
-        Err(CallError::Unanswered { address: address.into(), reason })
+        Err(PeerCallError::NoResponse { address: address.into(), reason })
     }
 
-    /// Like [`NodeLinks::call`], for a request that is safe to retry. If the connection breaks, for example because the
+    /// Like [`PeerConnectionPool::call`], for a request that is safe to retry. If the connection breaks, for example because the
     /// other node has already dropped it, the request is sent once more on a new connection within the remaining time.
     ///
     /// # Errors
-    /// [`CallError`].
-    pub async fn ask<Q: Clone, A, F: Future<Output = Result<Response<A>, Status>>>(
+    /// [`PeerCallError`].
+    pub async fn call_idempotent<Q: Clone, A, F: Future<Output = Result<Response<A>, Status>>>(
         &self,
         address: &str,
         time: Duration,
         client: &str,
         message: Q,
         send: impl FnOnce(Channel, Request<Q>) -> F + Clone,
-    ) -> Result<A, CallError> {
-        let began = Instant::now();
+    ) -> Result<A, PeerCallError> {
+        let started_at = Instant::now();
         match self.call(address, time, client, message.clone(), send.clone()).await {
-            Err(CallError::Unanswered { .. }) if began.elapsed() < time => {}
+            Err(PeerCallError::NoResponse { .. }) if started_at.elapsed() < time => {}
             outcome => return outcome,
         }
-        self.call(address, time.saturating_sub(began.elapsed()), client, message, send).await
+        self.call(address, time.saturating_sub(started_at.elapsed()), client, message, send).await
     }
 
     /// Opens a connection outside the pool, for a stream whose volume would delay other calls. The error describes the
     /// failure.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let channel = dial::to_node(address, self.0.tls.as_ref(), CONNECT_MAX, SILENCE_MAX).await;
+        let channel =
+            dial::to_node(address, self.0.tls.as_ref(), CONNECT_MAX, KEEPALIVE_TIMEOUT).await;
         channel.map_err(|error| match error {
             ClientError::Unavailable { source, .. } => with_causes(&*source),
             other => other.to_string(),

@@ -4,7 +4,7 @@
 pub mod forward;
 pub mod links;
 
-use crate::peers::links::NodeLinks;
+use crate::peers::links::PeerConnectionPool;
 use std::time::Duration;
 
 /// The timeout of a call to another node.
@@ -13,7 +13,7 @@ pub const CALL_MAX: Duration = Duration::from_secs(5);
 /// A client for calls to one other node of this cluster.
 #[derive(Debug)]
 pub struct RemoteNodeClient<'l> {
-    pub links: &'l NodeLinks,
+    pub links: &'l PeerConnectionPool,
     pub address: String,
     pub cluster_id: String,
 }

@@ -152,7 +152,7 @@ pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageReq
     Ok(SettleMessageRequest {
         id,
         attempt: (attempt > 0).then_some(attempt),
-        verdict,
+        action: verdict,
         produce: None,
         error,
     })
@@ -166,8 +166,8 @@ pub fn shard_count(shards: u32) -> Result<u32, Refusal> {
 }
 
 /// Clamps a requested message count to the allowed range.
-pub fn limit(asked: u32) -> usize {
-    (asked as usize).clamp(1, MESSAGES_MAX)
+pub fn limit(requested: u32) -> usize {
+    (requested as usize).clamp(1, MESSAGES_MAX)
 }
 
 pub fn millis(time: Duration) -> u64 {

@@ -55,11 +55,11 @@ impl QueueRouter {
         sweep: QueueSweepKind,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         if let Some(link) = self.link(scope, message.id.partition())? {
-            let answer = link.send_request(request, async |to, ask| match sweep {
+            let response = link.send_request(request, async |to, ask| match sweep {
                 QueueSweepKind::Purge => to.delete_message(ask).await,
                 QueueSweepKind::Redrive => to.redrive_message(ask).await,
             });
-            return answer.await;
+            return response.await;
         }
         self.queue.sweep_message(message, sweep).await?;
         Ok(pb::SweepQueueResponse { messages: 1 })
@@ -128,7 +128,9 @@ impl QueueRouter {
         if let Some(named) = named.filter(|named| named.id != id.namespace()) {
             let name = named.name;
             let message = format!("{MESSAGE}{id} does not belong to the namespace {name}");
-            return Err(Refusal::not_found(message).because(DetailedReason::QueueMessage));
+            return Err(
+                Refusal::not_found(message).with_detailed_reason(DetailedReason::QueueMessage)
+            );
         }
         let found = self.find_after_catch_up(|| self.queue.namespace_of(id)).await?;
         let scope = client.scope(Action::Consume, found.ok_or(QueueError::UnknownMessage(id))?)?;

@@ -10,15 +10,15 @@ use std::time::Duration;
 /// A dequeue stops waiting for a queue shard whose response is this much later than those of the other shards.
 pub(super) const LATE_AFTER: Duration = Duration::from_millis(250);
 /// The timeout for a shard's response.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a slow shard's response, as a multiple of its last response time.
-const PATIENCE: u32 = 2;
+const SLOW_TIMEOUT_FACTOR: u32 = 2;
 /// How often a dequeue waits for a slow queue shard: once per this many of the shard's response times. Such a dequeue
 /// itself takes two response times, one to query the shard's next messages and one to lease them.
-const TURN_AFTER: u32 = 4;
+const SLOW_WAIT_INTERVAL_FACTOR: u32 = 4;
 /// The maximum number of queues in a slow shard's `turns`, the schedule of when each queue next waits for that shard.
 /// If the limit is exceeded, the schedule is cleared, and the next dequeue of every queue waits for the shard.
-const TURNS_MAX: usize = 1024;
+const SCHEDULED_QUEUES_MAX: usize = 1024;
 /// The tracker forgets a slow shard that has not been queried for this long, for example because its namespace was
 /// deleted.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
@@ -32,13 +32,13 @@ enum ShardDelayState {
     Overdue,
     /// The shard's last response was late.
     Slow {
-        took: Duration,
+        response_time: Duration,
         /// The time until which new messages go to other shards.
         avoided_until: Duration,
         /// For each queue, the time at which a dequeue next waits for this slow shard. If a queue has no entry, its
         /// next dequeue waits. With a single time for all queues, polls of an idle queue could keep a busy queue from
         /// ever reading the shard.
-        turns: BTreeMap<String, Duration>,
+        next_wait_by_queue: BTreeMap<String, Duration>,
     },
 }
 
@@ -48,7 +48,7 @@ pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, ShardDelayState>);
 
 /// The reason the shards of a queue are asked which messages they would deliver next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OfferQueryPurpose {
+pub(super) enum ShardQueryPurpose {
     /// A dequeue, which only waits for a slow shard at scheduled intervals.
     Dequeue,
     /// A peek, which always waits for slow shards. Because a peek delivers no messages, it leaves the schedule on which
@@ -61,18 +61,18 @@ pub(super) enum OfferQueryPurpose {
 #[derive(Debug, Default)]
 pub(super) struct ShardQueryPlan {
     /// The shards that are queried immediately, and skipped if they are late.
-    pub prompt: Vec<u32>,
+    pub responsive: Vec<u32>,
     /// Slow shards that the request waits for.
     pub due: Vec<(u32, Duration)>,
     /// The other slow shards, which are only queried if no other shard has a message ready.
-    pub last: Vec<(u32, Duration)>,
+    pub fallback: Vec<(u32, Duration)>,
 }
 
 impl SlowShardTracker {
     /// Decides which shards a request to a queue queries, and which slow shards it waits for.
     pub fn plan(
         &mut self,
-        purpose: OfferQueryPurpose,
+        purpose: ShardQueryPurpose,
         namespace: u32,
         shards: u32,
         queue: &str,
@@ -81,19 +81,23 @@ impl SlowShardTracker {
         let mut plan = ShardQueryPlan::default();
         for shard in 0..shards {
             match self.0.get_mut(&(namespace, shard)) {
-                None => plan.prompt.push(shard),
+                None => plan.responsive.push(shard),
                 Some(ShardDelayState::Overdue) => {}
-                Some(ShardDelayState::Slow { took, turns, .. }) => {
-                    let wait = (shard, ANSWER_MAX.min(PATIENCE * *took));
-                    if purpose == OfferQueryPurpose::Peek {
+                Some(ShardDelayState::Slow {
+                    response_time: took,
+                    next_wait_by_queue: turns,
+                    ..
+                }) => {
+                    let wait = (shard, RESPONSE_TIMEOUT.min(SLOW_TIMEOUT_FACTOR * *took));
+                    if purpose == ShardQueryPurpose::Peek {
                         plan.due.push(wait);
-                    } else if turns.get(queue).is_some_and(|turn| now < *turn) {
-                        plan.last.push(wait);
+                    } else if turns.get(queue).is_some_and(|next_wait| now < *next_wait) {
+                        plan.fallback.push(wait);
                     } else {
-                        if turns.len() == TURNS_MAX {
+                        if turns.len() == SCHEDULED_QUEUES_MAX {
                             turns.clear();
                         }
-                        turns.insert(queue.into(), now + *took + TURN_AFTER * *took);
+                        turns.insert(queue.into(), now + *took + SLOW_WAIT_INTERVAL_FACTOR * *took);
                         plan.due.push(wait);
                     }
                 }
@@ -119,16 +123,23 @@ impl SlowShardTracker {
         self.0.insert(shard, ShardDelayState::Overdue);
     }
 
-    /// Records that a skipped or slow shard has responded to the request sent at time `asked`.
-    pub fn record_response(&mut self, shard: NamespaceShardId, asked: Duration, now: Duration) {
-        let took = now.saturating_sub(asked);
+    /// Records that a skipped or slow shard has responded to the request sent at time `sent_at`.
+    pub fn record_response(&mut self, shard: NamespaceShardId, sent_at: Duration, now: Duration) {
+        let took = now.saturating_sub(sent_at);
         let turns = match self.0.remove(&shard) {
-            Some(ShardDelayState::Slow { turns, .. }) => turns,
+            Some(ShardDelayState::Slow { next_wait_by_queue: turns, .. }) => turns,
             Some(ShardDelayState::Overdue) | None => BTreeMap::new(),
         };
         if took >= LATE_AFTER {
-            let avoided_until = now + TURN_AFTER * took;
-            self.0.insert(shard, ShardDelayState::Slow { took, avoided_until, turns });
+            let avoided_until = now + SLOW_WAIT_INTERVAL_FACTOR * took;
+            self.0.insert(
+                shard,
+                ShardDelayState::Slow {
+                    response_time: took,
+                    avoided_until,
+                    next_wait_by_queue: turns,
+                },
+            );
         }
     }
 
@@ -151,8 +162,8 @@ mod tests {
 
     /// Describes how a dequeue treats the shard.
     fn part(lateness: &mut SlowShardTracker, queue: &str, millis: u64) -> String {
-        let ShardQueryPlan { prompt, due, last } =
-            lateness.plan(OfferQueryPurpose::Dequeue, 7, 2, queue, ms(millis));
+        let ShardQueryPlan { responsive: prompt, due, fallback: last } =
+            lateness.plan(ShardQueryPurpose::Dequeue, 7, 2, queue, ms(millis));
         match (&prompt[..], &due[..], &last[..]) {
             ([0, 1], [], []) => "prompt".into(),
             ([0], [], []) => "left out".into(),
@@ -176,7 +187,7 @@ mod tests {
         assert_eq!(part(&mut lateness, "q", 4000), "left out");
         assert!(lateness.is_late(SHARD, ms(4000)));
         assert_eq!(
-            lateness.plan(OfferQueryPurpose::Dequeue, 8, 2, "q", ms(4000)).prompt,
+            lateness.plan(ShardQueryPurpose::Dequeue, 8, 2, "q", ms(4000)).responsive,
             [0, 1],
             "another namespace"
         );
@@ -213,7 +224,7 @@ mod tests {
         let mut lateness = slow_by(300);
         for (millis, dequeue) in [(300, "due, 600ms"), (301, "last, 600ms"), (1800, "due, 600ms")] {
             assert_eq!(
-                lateness.plan(OfferQueryPurpose::Peek, 7, 2, "q", ms(millis)).due,
+                lateness.plan(ShardQueryPurpose::Peek, 7, 2, "q", ms(millis)).due,
                 [(1, ms(600))]
             );
             assert_eq!(part(&mut lateness, "q", millis), dequeue);
@@ -230,11 +241,11 @@ mod tests {
     #[test]
     fn what_is_kept_is_bounded() {
         let mut lateness = slow_by(300);
-        for queue in 0..=TURNS_MAX {
+        for queue in 0..=SCHEDULED_QUEUES_MAX {
             assert_eq!(part(&mut lateness, &queue.to_string(), 300), "due, 600ms");
         }
         assert!(
-            matches!(&lateness.0[&SHARD], ShardDelayState::Slow { turns, .. } if turns.len() == 1)
+            matches!(&lateness.0[&SHARD], ShardDelayState::Slow { next_wait_by_queue: turns, .. } if turns.len() == 1)
         );
         lateness.record_skipped((8, 0), FORGET_AFTER);
         assert_eq!(lateness.0.len(), 2);

@@ -1,6 +1,6 @@
 //! Forwards work queue requests to the node that leads their queue shard.
 
-use crate::peers::links::{NodeLinks, with_topic_id};
+use crate::peers::links::{PeerConnectionPool, with_topic_id};
 use crate::refusal::Refusal;
 use duramen_api::partition::LeaderHint;
 use duramen_api::queue::QueueApi;
@@ -14,7 +14,7 @@ use tonic::{Code, Request, Response, Status};
 const SHARD: &str = "duramen-shard";
 /// The maximum size of a gRPC message in a forwarded call, in bytes. It leaves room for the queue names and keys that
 /// accompany the payloads.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the queue shard that a forwarded request is for. The default is shard 0, because nodes of version 0.2 know
 /// only that shard and do not send the header.
@@ -24,8 +24,8 @@ pub fn requested_shard(headers: &tonic::metadata::MetadataMap) -> u32 {
 }
 
 /// A link to a shard that another node leads.
-pub(super) struct ShardLink<'r> {
-    pub links: &'r NodeLinks,
+pub(super) struct RemoteQueueShard<'r> {
+    pub links: &'r PeerConnectionPool,
     pub queue: &'r dyn QueueApi,
     pub leader: LeaderHint,
     /// The id of the namespace's topic.
@@ -33,28 +33,29 @@ pub(super) struct ShardLink<'r> {
     pub shard: u32,
     pub on_behalf_of: &'r str,
     /// The timeout for the leader's response.
-    pub time: Duration,
+    pub timeout: Duration,
 }
 
-impl ShardLink<'_> {
+impl RemoteQueueShard<'_> {
     /// Sends a request to the leader on the client's behalf.
     pub async fn send_request<Q, A>(
         &self,
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let Self { links, queue, ref leader, namespace_id, shard, on_behalf_of, time } = *self;
+        let Self { links, queue, ref leader, namespace_id, shard, on_behalf_of, timeout: time } =
+            *self;
         let send = move |channel: Channel, mut request: Request<Q>| async move {
             request.metadata_mut().insert(SHARD, MetadataValue::from(shard));
             let mut client = QueueClient::new(channel)
-                .max_decoding_message_size(ANSWER_BYTES_MAX)
-                .max_encoding_message_size(ANSWER_BYTES_MAX);
+                .max_decoding_message_size(RESPONSE_BYTES_MAX)
+                .max_encoding_message_size(RESPONSE_BYTES_MAX);
             call(&mut client, with_topic_id(request, namespace_id)).await
         };
         // Boxed, so that the futures of requests that stay on this node need no space for the call.
-        let answer = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
-        answer.await.map_err(|error| match error.code() {
-            Some(Code::Unimplemented) => Refusal::not_now(format!(
+        let response = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
+        response.await.map_err(|error| match error.code() {
+            Some(Code::Unimplemented) => Refusal::failed_precondition(format!(
                 "{} leads the shard, and runs an earlier release that cannot do this. Nothing was \
                  changed: upgrade that node, and retry",
                 queue.name_of(leader)

@@ -7,7 +7,7 @@
 
 use super::QueueRouter;
 use super::convert::{millis, parse_settlement};
-use super::lateness::{OfferQueryPurpose, SlowShardTracker};
+use super::lateness::{ShardQueryPurpose, SlowShardTracker};
 use super::offers::with_shard_timeout;
 use super::order::ShardDeliveryOrder;
 use super::shard::QueueRequestScope;
@@ -28,20 +28,20 @@ use tokio::time::{sleep, timeout};
 
 /// The maximum duration of one long poll that waits for a shard to have a message. New shards and leaders are noticed
 /// when the poll expires.
-const WATCH: Duration = Duration::from_secs(1);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a shard is polled for messages again after a failure.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The maximum number of retries after a dequeue's wait has elapsed. A retry is needed when other workers lease a
 /// shard's messages between this node's query and its own attempt to lease them.
-const OVERTAKEN_MAX: u32 = 3;
+const LOST_RACES_MAX: u32 = 3;
 
 type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
 
 /// The state that one thread's requests share in order to use namespaces with several queue shards.
 #[derive(Debug, Default)]
 pub struct ShardMergeState {
-    draws: AtomicU64,
-    pub(super) lateness: Mutex<SlowShardTracker>,
+    seed_counter: AtomicU64,
+    pub(super) slow_shards: Mutex<SlowShardTracker>,
     /// The wait lists, by namespace id and queue name.
     wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
 }
@@ -49,16 +49,16 @@ pub struct ShardMergeState {
 /// The requests waiting on one queue. Each request holds a reference, as does each task that polls a shard for them.
 #[derive(Debug, Default)]
 struct WaitList {
-    first: tokio::sync::Mutex<()>,
-    watched: Mutex<HashSet<u32>>,
-    woken: Notify,
+    head_lock: tokio::sync::Mutex<()>,
+    polled_shards: Mutex<HashSet<u32>>,
+    message_ready: Notify,
 }
 
 impl ShardMergeState {
     /// Picks one of `shards` queue shards at random. Round-robin is avoided because clients that send requests in a
     /// regular pattern could then always get the same shard.
     pub(super) fn random_shard(&self, shards: usize) -> usize {
-        Chance::new(self.draws.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
+        Chance::new(self.seed_counter.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
 
     fn wait_list(&self, scope: &QueueRequestScope, queue: &str) -> Arc<WaitList> {
@@ -83,9 +83,9 @@ impl QueueRouter {
         until: Duration,
     ) -> DequeueResult {
         let mut overtaken = 0;
-        while overtaken < OVERTAKEN_MAX {
+        while overtaken < LOST_RACES_MAX {
             let (mut order, away) = self
-                .poll_shards(OfferQueryPurpose::Dequeue, &scope, &request.queue, request.limit)
+                .poll_shards(ShardQueryPurpose::Dequeue, &scope, &request.queue, request.limit)
                 .await?;
             // If a shard is unreachable, fail a request that does not wait, because its caller would take an empty
             // response to mean an empty queue. For a request that waits, an empty response only means a timeout.
@@ -124,7 +124,7 @@ impl QueueRouter {
         request: &pb::PeekQueueRequest,
     ) -> DequeueResult {
         let (order, away) =
-            self.poll_shards(OfferQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
+            self.poll_shards(ShardQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
         if order.is_empty()
             && let Some(error) = away
         {
@@ -144,15 +144,15 @@ impl QueueRouter {
         scope: &mut QueueRequestScope,
         request: &pb::DequeueRequest,
     ) -> Result<ShardDeliveryOrder, Refusal> {
-        let wait_list = self.merging.get().wait_list(scope, &request.queue);
-        let _first = wait_list.first.lock().await;
+        let wait_list = self.merge_state.get().wait_list(scope, &request.queue);
+        let _first = wait_list.head_lock.lock().await;
         loop {
             self.refresh(scope)?;
             self.watch(scope, &request.queue, &wait_list);
             // Check again even without a notification, because an unresponsive shard may have a new leader by now.
-            let _ = timeout(WATCH, wait_list.woken.notified()).await;
+            let _ = timeout(LONG_POLL_TIMEOUT, wait_list.message_ready.notified()).await;
             let (order, _) = self
-                .poll_shards(OfferQueryPurpose::Dequeue, scope, &request.queue, request.limit)
+                .poll_shards(ShardQueryPurpose::Dequeue, scope, &request.queue, request.limit)
                 .await?;
             if !order.is_empty() {
                 return Ok(order);
@@ -164,20 +164,20 @@ impl QueueRouter {
     /// `wait_list` when its shard has a message. Polls outlive the request that started them, and serve the next one.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     fn watch(&self, scope: &QueueRequestScope, queue: &str, wait_list: &Arc<WaitList>) {
-        let mut watched = wait_list.watched.lock();
+        let mut watched = wait_list.polled_shards.lock();
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
         let queue = queue.into();
-        let wait_ms = millis(WATCH);
+        let wait_ms = millis(LONG_POLL_TIMEOUT);
         let request = pb::GetOfferRequest { queue, wait_ms, workers, ..Default::default() };
         for shard in scope.shards().filter(|shard| watched.insert(*shard)) {
             let offered = self.offer_of(scope, shard, request.clone());
             let wait_list = Arc::clone(wait_list);
             tokio::spawn(async move {
                 if offered.await.1.is_err() {
-                    sleep(AGAIN_AFTER).await;
+                    sleep(RETRY_DELAY).await;
                 }
-                wait_list.watched.lock().remove(&shard);
-                wait_list.woken.notify_one();
+                wait_list.polled_shards.lock().remove(&shard);
+                wait_list.message_ready.notify_one();
             });
         }
     }
@@ -186,24 +186,25 @@ impl QueueRouter {
     async fn release(&self, scope: &QueueRequestScope, messages: Vec<pb::DeliveredMessage>) {
         let mut by_shard = vec![(Vec::new(), Vec::new()); scope.shards().len()];
         for pb::DeliveredMessage { id, attempt, .. } in messages {
-            let asked = pb::SettledMessage {
+            let settlement = pb::SettledMessage {
                 id,
                 attempt,
                 verdict: Some(Verdict::Release(true)),
                 ..Default::default()
             };
-            if let Ok(settle) = parse_settlement(&asked)
+            if let Ok(settle) = parse_settlement(&settlement)
                 && let Some(part) = by_shard.get_mut(settle.id.partition() as usize)
             {
                 part.0.push(settle);
-                part.1.push(asked);
+                part.1.push(settlement);
             }
         }
-        for (shard, (messages, asked)) in (0..).zip(by_shard) {
+        for (shard, (messages, settlement)) in (0..).zip(by_shard) {
             if !messages.is_empty() {
-                let _ =
-                    with_shard_timeout(self.settle_at(scope, shard, messages, &|| asked.clone()))
-                        .await;
+                let _ = with_shard_timeout(
+                    self.settle_at(scope, shard, messages, &|| settlement.clone()),
+                )
+                .await;
             }
         }
     }
@@ -222,9 +223,9 @@ async fn gather<'r>(
             share => with_shard_timeout(take(shard, share)).await,
         }
     });
-    let answers = join_all(taking).await;
-    let failure = answers.iter().find_map(|answer| answer.as_ref().err().cloned());
-    let messages = order.arrange(answers.into_iter().map(Result::unwrap_or_default).collect());
+    let responses = join_all(taking).await;
+    let failure = responses.iter().find_map(|response| response.as_ref().err().cloned());
+    let messages = order.arrange(responses.into_iter().map(Result::unwrap_or_default).collect());
     if messages.is_empty()
         && let Some(error) = failure
     {

@@ -17,11 +17,11 @@ pub use links::requested_shard;
 pub use merge::ShardMergeState;
 
 use super::refusal::Refusal;
-use crate::net::authenticator::{AuthContext, StreamPass};
-use crate::net::drain::Drain;
+use crate::net::authenticator::{AuthContext, CachedPermissions};
+use crate::net::drain::DrainWatch;
 use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
-use crate::peers::links::NodeLinks;
+use crate::peers::links::PeerConnectionPool;
 use bytes::Bytes;
 use convert::{
     parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,
@@ -49,7 +49,7 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct QueueCaller {
     /// The client's permissions.
-    pub pass: StreamPass,
+    pub permissions: CachedPermissions,
     /// The target shard, if another node forwarded the request.
     pub forwarded_to: Option<u32>,
     /// The id that the forwarding node knows the namespace by.
@@ -66,7 +66,8 @@ impl QueueCaller {
         action: Action,
         namespace: Namespace,
     ) -> Result<QueueRequestScope, Refusal> {
-        let client = self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
+        let client =
+            self.permissions.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
         if self.namespace_id.is_some_and(|id| id != namespace.id) {
             return Err(ResolveError::Recreated { topic: namespace.name.to_string() }.into());
         }
@@ -77,12 +78,12 @@ impl QueueCaller {
     fn audit(&self, what: String, swept: &Result<pb::SweepQueueResponse, Refusal>) {
         if self.forwarded_to.is_none() {
             let outcome = swept.as_ref().map_or_else(ToString::to_string, |_| "done".into());
-            self.auth().changed(what, outcome);
+            self.auth().audit_client_change(what, outcome);
         }
     }
 
     fn auth(&self) -> &AuthContext {
-        self.pass.auth()
+        self.permissions.auth()
     }
 }
 
@@ -92,19 +93,19 @@ pub struct QueueRouter {
     /// The work queue's shards that this node leads.
     pub queue: Arc<dyn QueueApi>,
     /// The connections to other nodes, or `None` if requests are not forwarded.
-    pub links: Option<NodeLinks>,
+    pub links: Option<PeerConnectionPool>,
     /// Limits what each client enqueues and dequeues.
     pub quotas: Quotas,
     /// The maximum time that a request may wait.
     pub wait_max: Duration,
     /// The shutdown signal, which makes requests stop waiting for messages.
-    pub drain: Drain,
+    pub drain: DrainWatch,
     /// Records how long traced messages have waited.
     pub tracer: Arc<Tracer>,
     /// The clock for message times.
     pub clock: Arc<dyn Clock>,
     /// The per-thread state shared by requests to namespaces with several shards.
-    pub merging: Arc<PerThread<ShardMergeState>>,
+    pub merge_state: Arc<PerThread<ShardMergeState>>,
 }
 
 impl QueueRouter {
@@ -112,16 +113,16 @@ impl QueueRouter {
     /// does not learn whether the namespace exists.
     async fn find(
         &self,
-        asked: &str,
+        name_or_id: &str,
         action: Action,
         client: &mut QueueCaller,
     ) -> Result<QueueRequestScope, Refusal> {
-        let mut found = self.queue.namespace(asked);
+        let mut found = self.queue.namespace(name_or_id);
         if found.is_err() {
-            client.pass.check_for(&client.on_behalf_of, action, asked)?;
+            client.permissions.check_for(&client.on_behalf_of, action, name_or_id)?;
             // The namespace may have been created through another node a moment ago, so catch up with the catalogue.
             self.queue.catch_up().await?;
-            found = self.queue.namespace(asked);
+            found = self.queue.namespace(name_or_id);
         }
         client.scope(action, found?)
     }
@@ -161,7 +162,7 @@ impl QueueRouter {
         let what = format!("create the namespace {name}");
         let created = self.queue.create_namespace(name, shards, auth.on_behalf()).await;
         let outcome = created.as_ref().map_or_else(ToString::to_string, |_| "done".into());
-        auth.acted(what, outcome);
+        auth.audit_admin_action(what, outcome);
         Ok(wire_namespace(created?))
     }
 
@@ -180,7 +181,10 @@ impl QueueRouter {
         let auth = client.auth();
         let what = format!("resize the namespace {name} to {shards} shards");
         let resized = self.queue.resize_namespace(name, shards, auth.on_behalf()).await;
-        auth.acted(what, resized.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
+        auth.audit_admin_action(
+            what,
+            resized.as_ref().map_or_else(ToString::to_string, |_| "done".into()),
+        );
         Ok(wire_namespace(resized?))
     }
 
@@ -199,7 +203,7 @@ impl QueueRouter {
         let what = format!("delete the namespace {}", namespace.name);
         let deleted = self.queue.delete_namespace(namespace.name, auth.on_behalf()).await;
         let outcome = deleted.as_ref().map_or_else(ToString::to_string, |()| "done".into());
-        auth.acted(what, outcome);
+        auth.audit_admin_action(what, outcome);
         deleted?;
         Ok(pb::DeleteNamespaceResponse {})
     }
@@ -208,7 +212,8 @@ impl QueueRouter {
     pub fn namespaces(&self, client: &QueueCaller) -> Result<Vec<pb::Namespace>, Refusal> {
         let all = self.queue.namespaces()?;
         let uses = [Action::Produce, Action::Consume];
-        let usable = client.auth().permitted(&uses, all, |namespace| namespace.name.as_str())?;
+        let usable =
+            client.auth().filter_permitted(&uses, all, |namespace| namespace.name.as_str())?;
         Ok(usable.into_iter().map(wire_namespace).collect())
     }
 
@@ -222,7 +227,7 @@ impl QueueRouter {
         let mut messages = request.messages;
         let bytes = validate_messages(&messages)?;
         let warnings = warnings(&messages);
-        self.quotas.admit_write(client.pass.client(), || bytes)?;
+        self.quotas.admit_write(client.permissions.client(), || bytes)?;
         if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
             let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
             untraced.for_each(|message| message.traceparent.clone_from(&trace));
@@ -241,7 +246,7 @@ impl QueueRouter {
         client: &mut QueueCaller,
     ) -> Result<pb::DequeueResponse, Refusal> {
         let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
-        self.quotas.admit_read(client.pass.client())?;
+        self.quotas.admit_read(client.permissions.client())?;
         time("lease", request.lease_ms)?;
         let until = self.clock.monotonic() + self.capped_wait(request.wait_ms);
         let mut messages = Vec::new();
@@ -256,7 +261,7 @@ impl QueueRouter {
                 messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
             }
         }
-        self.quotas.count_read(client.pass.client(), || messages.iter().map(size).sum());
+        self.quotas.count_read(client.permissions.client(), || messages.iter().map(size).sum());
         Ok(pb::DequeueResponse { messages })
     }
 
@@ -267,7 +272,7 @@ impl QueueRouter {
         client: &mut QueueCaller,
     ) -> Result<pb::ShardOffer, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
-        self.quotas.admit_read(client.pass.client())?;
+        self.quotas.admit_read(client.permissions.client())?;
         self.offer_at(&scope, scope.forwarded_to.unwrap_or_default(), request).await
     }
 
@@ -282,7 +287,8 @@ impl QueueRouter {
         }
         let results = request.messages.iter().filter_map(|message| message.produce.as_ref());
         let bytes = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
-        let result_bytes: usize = results.map(|one| bytes(&one.key) + bytes(&one.value)).sum();
+        let result_bytes: usize =
+            results.map(|record| bytes(&record.key) + bytes(&record.value)).sum();
         if result_bytes > REQUEST_BYTES_MAX {
             return Err(Refusal::invalid(format!(
                 "the results in a request have at most {REQUEST_BYTES_MAX} bytes"
@@ -312,14 +318,15 @@ impl QueueRouter {
             let scope = client.scope(Action::Consume, namespace)?;
             let all = &request.messages;
             settling.push(async move {
-                let as_asked = || places.iter().map(|place| all[*place].clone()).collect();
-                let done = self.settle_at(&scope, id.partition(), messages, &as_asked).await;
+                let to_wire_messages = || places.iter().map(|place| all[*place].clone()).collect();
+                let done =
+                    self.settle_at(&scope, id.partition(), messages, &to_wire_messages).await;
                 done.map(|done| (places, done))
             });
         }
         let mut stores_errors = true;
-        for answer in join_all(settling).await {
-            let (places, done) = answer?;
+        for response in join_all(settling).await {
+            let (places, done) = response?;
             stores_errors &= done.stores_errors;
             places.into_iter().zip(done.settled).for_each(|(place, done)| settled[place] = done);
         }
@@ -334,11 +341,11 @@ impl QueueRouter {
         client: &mut QueueCaller,
     ) -> Result<JobResultRecord, Refusal> {
         let pb::ProducedResult { topic, partition, key, value } = produce;
-        let name = client.pass.check_for(&client.on_behalf_of, Action::Produce, topic)?;
-        let target = self.find_after_catch_up(|| self.queue.target(topic)).await?;
+        let name = client.permissions.check_for(&client.on_behalf_of, Action::Produce, topic)?;
+        let target = self.find_after_catch_up(|| self.queue.result_topic(topic)).await?;
         let (number, partitions) = target.ok_or_else(|| {
             Refusal::not_found(format!("{NO_TOPIC} {topic:?} to append a result to"))
-                .because(DetailedReason::UnknownTopic)
+                .with_detailed_reason(DetailedReason::UnknownTopic)
         })?;
         let by_key = || key.as_ref().map_or(0, |key| partition_of_key(key, partitions));
         let partition = partition.unwrap_or_else(by_key);

@@ -2,7 +2,7 @@
 
 use super::QueueRouter;
 use super::convert::limit;
-use super::lateness::{ANSWER_MAX, LATE_AFTER, OfferQueryPurpose, ShardQueryPlan};
+use super::lateness::{LATE_AFTER, RESPONSE_TIMEOUT, ShardQueryPlan, ShardQueryPurpose};
 use super::order::ShardDeliveryOrder;
 use super::shard::QueueRequestScope;
 use crate::refusal::Refusal;
@@ -17,15 +17,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// A queue shard's number, and the result of querying it for the messages that it would deliver next.
-type ShardOfferResult = (u32, Result<pb::ShardOffer, Refusal>);
+type ShardPreviewResult = (u32, Result<pb::ShardOffer, Refusal>);
 
 /// Applies a timeout to a call to one queue shard, so that an unresponsive shard cannot block a request that involves
 /// several shards.
 pub(super) async fn with_shard_timeout<T>(
-    asking: impl Future<Output = Result<T, Refusal>>,
+    pending: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
-    let answer = timeout(ANSWER_MAX, asking).await;
-    answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not respond")))
+    let response = timeout(RESPONSE_TIMEOUT, pending).await;
+    response.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not respond")))
 }
 
 impl QueueRouter {
@@ -35,7 +35,7 @@ impl QueueRouter {
         scope: &QueueRequestScope,
         shard: u32,
         request: pb::GetOfferRequest,
-    ) -> BoxFuture<'static, ShardOfferResult> {
+    ) -> BoxFuture<'static, ShardPreviewResult> {
         let request =
             pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
         let route = self.clone();
@@ -49,53 +49,57 @@ impl QueueRouter {
     /// shards fail to respond, an error is returned alongside that order. If no shard responds, the call fails.
     pub(super) async fn poll_shards(
         &self,
-        purpose: OfferQueryPurpose,
+        purpose: ShardQueryPurpose,
         scope: &QueueRequestScope,
         queue: &str,
-        asked: u32,
+        requested_count: u32,
     ) -> Result<(ShardDeliveryOrder, Option<Refusal>), Refusal> {
-        let request =
-            pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
-        let merging = self.merging.get();
+        let request = pb::GetOfferRequest {
+            queue: queue.into(),
+            limit: requested_count,
+            ..Default::default()
+        };
+        let merge_state = self.merge_state.get();
         let now = self.clock.monotonic();
-        let ShardQueryPlan { prompt, due, last } = merging.lateness.lock().plan(
-            purpose,
-            scope.namespace.id,
-            scope.shards().len() as u32,
-            queue,
-            now,
-        );
-        let (mut answers, slow) = join(
+        let ShardQueryPlan { responsive: prompt, due, fallback: last } = merge_state
+            .slow_shards
+            .lock()
+            .plan(purpose, scope.namespace.id, scope.shards().len() as u32, queue, now);
+        let (mut responses, slow) = join(
             self.collect_prompt_offers(scope, prompt, &request, now),
             self.collect_slow_offers(scope, due, &request),
         )
         .await;
-        answers.extend(slow);
-        if answers.iter().flat_map(|(_, offer)| offer).all(|offer| offer.ranks.is_empty()) {
-            answers.extend(self.collect_slow_offers(scope, last, &request).await);
+        responses.extend(slow);
+        if responses.iter().flat_map(|(_, offer)| offer).all(|offer| offer.ranks.is_empty()) {
+            responses.extend(self.collect_slow_offers(scope, last, &request).await);
         }
         let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
         let mut silent: Vec<u32> = scope.shards().collect();
-        let mut answered = Err(QueueError::Busy.into());
-        for (shard, offer) in answers {
+        let mut response_result = Err(QueueError::Busy.into());
+        for (shard, offer) in responses {
             match offer {
                 Ok(offer) => {
                     silent.retain(|other| *other != shard);
                     offers[shard as usize] = offer;
-                    answered = Ok(());
+                    response_result = Ok(());
                 }
-                Err(refusal) => answered = answered.or(Err(refusal)),
+                Err(refusal) => response_result = response_result.or(Err(refusal)),
             }
         }
         let away = silent.first().map(|shard| {
             let message = format!(
                 "shard {shard} does not respond, and {NO_OTHER_SHARD_READY}: retry in a moment"
             );
-            Refusal::unavailable(message).because(DetailedReason::ShardUnavailable)
+            Refusal::unavailable(message).with_detailed_reason(DetailedReason::ShardUnavailable)
         });
-        answered.map(|()| {
+        response_result.map(|()| {
             (
-                ShardDeliveryOrder::of(&offers, merging.random_shard(offers.len()), limit(asked)),
+                ShardDeliveryOrder::of(
+                    &offers,
+                    merge_state.random_shard(offers.len()),
+                    limit(requested_count),
+                ),
                 away,
             )
         })
@@ -108,40 +112,43 @@ impl QueueRouter {
         scope: &QueueRequestScope,
         mut missing: Vec<u32>,
         request: &pb::GetOfferRequest,
-        asked: Duration,
-    ) -> Vec<ShardOfferResult> {
-        let mut asking: FuturesUnordered<_> =
+        sent_at: Duration,
+    ) -> Vec<ShardPreviewResult> {
+        let mut pending: FuturesUnordered<_> =
             missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
-        let mut answers = Vec::with_capacity(missing.len());
-        let mut patience = ANSWER_MAX;
-        while let Ok(Some((shard, offer))) = timeout(patience, asking.next()).await {
+        let mut responses = Vec::with_capacity(missing.len());
+        let mut wait_limit = RESPONSE_TIMEOUT;
+        while let Ok(Some((shard, offer))) = timeout(wait_limit, pending.next()).await {
             missing.retain(|other| *other != shard);
             if offer.is_ok() {
-                patience = LATE_AFTER;
+                wait_limit = LATE_AFTER;
             }
-            answers.push((shard, offer));
+            responses.push((shard, offer));
         }
         if !missing.is_empty() {
-            let merging = self.merging.get();
+            let merge_state = self.merge_state.get();
             let clock = Arc::clone(&self.clock);
             let namespace = scope.namespace.id;
             for shard in missing {
-                merging.lateness.lock().record_skipped((namespace, shard), clock.monotonic());
-                self.queue.note_lateness(&scope.namespace, shard, true, clock.monotonic());
+                merge_state
+                    .slow_shards
+                    .lock()
+                    .record_skipped((namespace, shard), clock.monotonic());
+                self.queue.record_preview_delay(&scope.namespace, shard, true, clock.monotonic());
             }
             tokio::spawn(async move {
-                while let Some((shard, offer)) = asking.next().await {
-                    let mut lateness = merging.lateness.lock();
+                while let Some((shard, offer)) = pending.next().await {
+                    let mut lateness = merge_state.slow_shards.lock();
                     match offer {
                         Ok(_) => {
-                            lateness.record_response((namespace, shard), asked, clock.monotonic())
+                            lateness.record_response((namespace, shard), sent_at, clock.monotonic())
                         }
                         Err(_) => lateness.record_failure((namespace, shard)),
                     }
                 }
             });
         }
-        answers
+        responses
     }
 
     /// Queries these slow shards for the messages they would deliver next, each within its own timeout.
@@ -150,23 +157,28 @@ impl QueueRouter {
         scope: &QueueRequestScope,
         shards: Vec<(u32, Duration)>,
         request: &pb::GetOfferRequest,
-    ) -> Vec<ShardOfferResult> {
-        let asking = shards.into_iter().map(|(shard, patience)| async move {
-            let asked = self.clock.monotonic();
-            let answer = timeout(patience, self.offer_of(scope, shard, request.clone())).await.ok();
-            let merging = self.merging.get();
+    ) -> Vec<ShardPreviewResult> {
+        let pending = shards.into_iter().map(|(shard, wait_limit)| async move {
+            let sent_at = self.clock.monotonic();
+            let response =
+                timeout(wait_limit, self.offer_of(scope, shard, request.clone())).await.ok();
+            let merge_state = self.merge_state.get();
             let key = (scope.namespace.id, shard);
-            match answer {
+            match response {
                 Some((_, Ok(_))) => {
-                    merging.lateness.lock().record_response(key, asked, self.clock.monotonic());
+                    merge_state.slow_shards.lock().record_response(
+                        key,
+                        sent_at,
+                        self.clock.monotonic(),
+                    );
                 }
-                _ => merging.lateness.lock().record_failure(key),
+                _ => merge_state.slow_shards.lock().record_failure(key),
             }
             let now = self.clock.monotonic();
-            let is_late = now.saturating_sub(asked) >= LATE_AFTER;
-            self.queue.note_lateness(&scope.namespace, shard, is_late, now);
-            answer
+            let is_late = now.saturating_sub(sent_at) >= LATE_AFTER;
+            self.queue.record_preview_delay(&scope.namespace, shard, is_late, now);
+            response
         });
-        join_all(asking).await.into_iter().flatten().collect()
+        join_all(pending).await.into_iter().flatten().collect()
     }
 }

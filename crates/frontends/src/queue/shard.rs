@@ -2,7 +2,7 @@
 
 use super::QueueRouter;
 use super::convert::{limit, new_message, wire_delivery, wire_status};
-use super::links::ShardLink;
+use super::links::RemoteQueueShard;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
     Delivery, DeliveryPreviewRequest, LEASE_DEFAULT, LeaseMessagesRequest, Namespace,
@@ -43,8 +43,8 @@ impl QueueRouter {
         Ok(())
     }
 
-    pub(super) fn capped_wait(&self, asked_ms: u64) -> Duration {
-        Duration::from_millis(asked_ms).min(self.wait_max)
+    pub(super) fn capped_wait(&self, requested_ms: u64) -> Duration {
+        Duration::from_millis(requested_ms).min(self.wait_max)
     }
 
     /// Returns the link over which to forward a request, or `None` if this node handles it.
@@ -52,8 +52,8 @@ impl QueueRouter {
         &'r self,
         scope: &'r QueueRequestScope,
         shard: u32,
-    ) -> Result<Option<ShardLink<'r>>, Refusal> {
-        let Some(leader) = self.queue.leader_elsewhere(&scope.namespace, shard) else {
+    ) -> Result<Option<RemoteQueueShard<'r>>, Refusal> {
+        let Some(leader) = self.queue.remote_leader(&scope.namespace, shard) else {
             return Ok(None);
         };
         let links = if scope.forwarded_to.is_none() { self.links.as_ref() } else { None };
@@ -62,19 +62,19 @@ impl QueueRouter {
                 // The timeout must exceed `wait_max`, because the leader may itself hold the request for that long.
                 let time = 2 * self.wait_max;
                 let queue = &*self.queue;
-                Ok(Some(ShardLink {
+                Ok(Some(RemoteQueueShard {
                     links,
                     queue,
                     leader,
                     namespace_id: scope.namespace.id,
                     shard,
                     on_behalf_of: &scope.client,
-                    time,
+                    timeout: time,
                 }))
             }
             None => {
                 let name = self.queue.name_of(&leader);
-                Err(Refusal::elsewhere(
+                Err(Refusal::redirect(
                     leader,
                     format!("{name} leads the namespace: send the request there"),
                 ))
@@ -164,30 +164,30 @@ impl QueueRouter {
         }
         let limit = limit(request.limit);
         let wait = self.capped_wait(request.wait_ms);
-        let look = DeliveryPreviewRequest {
+        let preview = DeliveryPreviewRequest {
             queue: request.queue,
             limit,
             wait,
             workers: request.workers as usize,
         };
         let ShardDeliveryPreview { ranks, fairness_key } = tokio::select! {
-            offer = self.queue.offer(&scope.namespace, shard, look) => offer?,
+            offer = self.queue.preview_deliveries(&scope.namespace, shard, preview) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
         };
         Ok(pb::ShardOffer { ranks, fairness_key })
     }
 
-    /// Settles messages on one queue shard. If another node leads the shard, `as_asked` is called to get the same
+    /// Settles messages on one queue shard. If another node leads the shard, `to_wire_messages` is called to get the same
     /// messages as protobuf for forwarding.
     pub(super) async fn settle_at(
         &self,
         scope: &QueueRequestScope,
         shard: u32,
         messages: Vec<SettleMessageRequest>,
-        as_asked: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
+        to_wire_messages: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
     ) -> Result<pb::SettleResponse, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            let request = pb::SettleRequest { messages: as_asked() };
+            let request = pb::SettleRequest { messages: to_wire_messages() };
             return link.send_request(request, async |to, ask| to.settle(ask).await).await;
         }
         let settled = self.queue.settle(&scope.namespace, shard, messages).await?;
@@ -201,8 +201,9 @@ impl QueueRouter {
     ) -> Result<Vec<pb::QueueStatus>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let request = pb::DescribeQueuesRequest { namespace: scope.namespace.name.to_string() };
-            let answer = link.send_request(request, async |to, ask| to.describe_queues(ask).await);
-            return Ok(answer.await?.queues);
+            let response =
+                link.send_request(request, async |to, ask| to.describe_queues(ask).await);
+            return Ok(response.await?.queues);
         }
         Ok(self.queue.queues(&scope.namespace, shard).await?.into_iter().map(wire_status).collect())
     }
@@ -231,11 +232,11 @@ impl QueueRouter {
         sweep: QueueSweepKind,
     ) -> Result<u64, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            let answer = link.send_request(request, async |to, ask| match sweep {
+            let response = link.send_request(request, async |to, ask| match sweep {
                 QueueSweepKind::Purge => to.purge_queue(ask).await,
                 QueueSweepKind::Redrive => to.redrive_queue(ask).await,
             });
-            return Ok(answer.await?.messages);
+            return Ok(response.await?.messages);
         }
         Ok(self.queue.sweep(&scope.namespace, shard, request.queue, sweep).await? as u64)
     }

@@ -37,11 +37,11 @@ impl QueueRouter {
             keyed.push(stored?.into_iter());
         }
         let mut shards: Vec<u32> = (0..scope.namespace.shards.active).collect();
-        let merging = self.merging.get();
+        let merge_state = self.merge_state.get();
         let now = self.clock.monotonic();
-        shards.rotate_left(merging.random_shard(scope.namespace.shards.active as usize));
+        shards.rotate_left(merge_state.random_shard(scope.namespace.shards.active as usize));
         shards.sort_by_cached_key(|shard| {
-            merging.lateness.lock().is_late((scope.namespace.id, *shard), now)
+            merge_state.slow_shards.lock().is_late((scope.namespace.id, *shard), now)
         });
         let mut others = self.enqueue_at_first(scope, shards, others).await?.into_iter();
         let next = |shard: Option<u32>| {
@@ -67,7 +67,7 @@ impl QueueRouter {
             match self.enqueue_at(scope, shard, messages.clone()).await {
                 Err(refusal) if refusal.code == Code::FailedPrecondition => {}
                 Err(refusal) if refusal.code == Code::ResourceExhausted => full = Some(refusal),
-                answer => return answer,
+                response => return response,
             }
         }
         Err(full.unwrap_or_else(|| QueueError::Busy.into()))
@@ -78,17 +78,19 @@ impl QueueRouter {
         &self,
         scope: &QueueRequestScope,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
-        let asking = scope.shards().map(|shard| with_shard_timeout(self.describe_at(scope, shard)));
-        let answers = join_all(asking).await;
-        if let Some(Err(refusal)) = answers.iter().min_by_key(|answer| answer.is_err()) {
+        let pending =
+            scope.shards().map(|shard| with_shard_timeout(self.describe_at(scope, shard)));
+        let responses = join_all(pending).await;
+        if let Some(Err(refusal)) = responses.iter().min_by_key(|response| response.is_err()) {
             return Err(refusal.clone());
         }
         let mut queues = BTreeMap::new();
         let mut shards = Vec::new();
-        for (shard, answer) in (0..).zip(answers) {
-            let error = answer.as_ref().err().map(Refusal::message).unwrap_or_default().to_owned();
+        for (shard, response) in (0..).zip(responses) {
+            let error =
+                response.as_ref().err().map(Refusal::message).unwrap_or_default().to_owned();
             let mut messages = 0;
-            for status in answer.unwrap_or_default() {
+            for status in response.unwrap_or_default() {
                 messages += status.ready + status.delayed + status.leased;
                 queues
                     .entry(status.queue.clone())

@@ -12,7 +12,7 @@ use tonic::{Status, Streaming};
 
 /// The pause after an empty dequeue. It prevents a busy loop, because a leader that is shutting down responds without
 /// waiting.
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 type DequeueResponseSender = mpsc::Sender<Result<pb::DequeueResponse, Status>>;
 
@@ -22,17 +22,17 @@ impl QueueRouter {
         self,
         requests: Streaming<pb::DequeueStreamRequest>,
         client: QueueCaller,
-        answers: DequeueResponseSender,
+        responses: DequeueResponseSender,
     ) {
         let ended = tokio::select! {
             biased;
-            () = answers.closed() => return,
-            ended = self.deliver(requests, client, &answers) => ended,
+            () = responses.closed() => return,
+            ended = self.deliver(requests, client, &responses) => ended,
             () = self.drain.clone().begun() => Err(Refusal::draining().into()),
         };
         if let Err(status) = ended {
             // An error means that the worker is gone.
-            let _ = answers.send(Err(status)).await;
+            let _ = responses.send(Err(status)).await;
         }
     }
 
@@ -40,7 +40,7 @@ impl QueueRouter {
         &self,
         mut requests: Streaming<pb::DequeueStreamRequest>,
         mut client: QueueCaller,
-        answers: &DequeueResponseSender,
+        responses: &DequeueResponseSender,
     ) -> Result<(), Status> {
         let Some(first) = requests.message().await? else { return Ok(()) };
         let pb::DequeueStreamRequest { namespace, queue, lease_ms, mut credit } = first;
@@ -52,13 +52,13 @@ impl QueueRouter {
         while is_open || credit > 0 {
             let limit = credit;
             let request = pb::DequeueRequest { limit, ..request.clone() };
-            let mut sending = pin!(self.send_next(&request, &mut client, answers));
+            let mut sending = pin!(self.send_next(&request, &mut client, responses));
             // Keep polling the same dequeue when the worker grants more credit. Cancelling it could strand messages
             // that it has already leased.
             credit -= loop {
                 tokio::select! {
                     biased;
-                    () = watching.pass.news() => {
+                    () = watching.permissions.wait_for_change() => {
                         self.find(&request.namespace, Action::Consume, &mut watching).await?;
                     }
                     sent = &mut sending, if limit > 0 => break sent?.min(limit),
@@ -83,15 +83,16 @@ impl QueueRouter {
         &self,
         request: &pb::DequeueRequest,
         client: &mut QueueCaller,
-        answers: &DequeueResponseSender,
+        responses: &DequeueResponseSender,
     ) -> Result<u32, Status> {
         // Lease nothing until there is room to send the response.
-        let room = answers.reserve().await.map_err(|_| Status::cancelled("the worker is gone"))?;
+        let room =
+            responses.reserve().await.map_err(|_| Status::cancelled("the worker is gone"))?;
         let pause = match self.dequeue(request.clone(), client).await {
-            Ok(answer) if answer.messages.is_empty() => AGAIN_AFTER,
-            Ok(answer) => {
-                let sent = answer.messages.len() as u32;
-                room.send(Ok(answer));
+            Ok(response) if response.messages.is_empty() => RETRY_DELAY,
+            Ok(response) => {
+                let sent = response.messages.len() as u32;
+                room.send(Ok(response));
                 return Ok(sent);
             }
             Err(refusal) => refusal.retry_after().ok_or(refusal)?,

@@ -12,11 +12,11 @@ use tonic_types::StatusExt;
 
 /// The error reasons that describe the state of the responding node. A forwarding node must not pass them on, because
 /// its client would take them to describe the forwarding node.
-const OF_THAT_NODE: [&str; 2] = [NOT_LEADER, "STOPPING"];
+const NODE_SPECIFIC_REASONS: [&str; 2] = [NOT_LEADER, "STOPPING"];
 
 impl Refusal {
     /// Converts the gRPC status with which a leader rejected a forwarded call into the error for this node's client.
-    pub fn of_leader(status: Status) -> Self {
+    pub fn from_leader_status(status: Status) -> Self {
         let code = status.code();
         let message = status.message();
         let mut refusal = match code {
@@ -28,12 +28,12 @@ impl Refusal {
         let retry_after = details.retry_info().and_then(|info| info.retry_delay);
         refusal.retry_after = retry_after.or(refusal.retry_after);
         if let Some(info) = details.error_info()
-            && !OF_THAT_NODE.contains(&info.reason.as_str())
+            && !NODE_SPECIFIC_REASONS.contains(&info.reason.as_str())
         {
             refusal.reason = info.reason.clone().into();
             let code = info.metadata.get(DetailedReason::METADATA_KEY);
             refusal.detailed_reason = code.and_then(|code| DetailedReason::from_code(code));
-            refusal.definite = info.metadata.get("definite").is_some_and(|said| said == "true");
+            refusal.definite = info.metadata.get("definite").is_some_and(|flag| flag == "true");
         }
         refusal
     }
@@ -154,13 +154,13 @@ mod tests {
         let of_appends = every_produce_error().into_iter().map(Refusal::from);
         let all = of_appends.chain(of_queue.map(Refusal::from));
         for sent in all.filter(|sent| sent.reason != NOT_LEADER) {
-            let read = Refusal::of_leader(sent.clone().into());
+            let read = Refusal::from_leader_status(sent.clone().into());
             // Workers retry whenever the leader is unavailable.
             let is_unavailable = sent.code == Code::Unavailable;
             assert_eq!(read.retry_after.is_some(), sent.retry_after.is_some() || is_unavailable);
             let retry_after = sent.retry_after.or(read.retry_after);
             assert_eq!(read, Refusal { retry_after, fault: None, ..sent });
         }
-        assert_eq!(Refusal::of_leader(Refusal::draining().into()).reason, "UNAVAILABLE");
+        assert_eq!(Refusal::from_leader_status(Refusal::draining().into()).reason, "UNAVAILABLE");
     }
 }

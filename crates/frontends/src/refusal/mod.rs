@@ -9,7 +9,7 @@ mod released_tests;
 pub(super) use forwarded::produce_error;
 
 use crate::net::call_limit::{self, TooManyCalls};
-use crate::net::quota::{OverQuota, Quota};
+use crate::net::quota::{OverQuota, QuotaKind};
 use crate::net::request_body::{self, BodyError};
 use crate::route::{RouteAppendError, RouteReadError};
 use duramen_api::control::ControlError;
@@ -84,7 +84,7 @@ impl Refusal {
     /// Sets the detailed reason. The error's message must contain the text that `released_texts` defines for that
     /// reason, because older clients recognise the error by its text.
     #[must_use]
-    pub fn because(self, reason: DetailedReason) -> Self {
+    pub fn with_detailed_reason(self, reason: DetailedReason) -> Self {
         Self { detailed_reason: Some(reason), ..self }
     }
 
@@ -122,7 +122,7 @@ impl Refusal {
     }
 
     /// Creates the error for a partition whose replica has left this node or was restarted.
-    pub fn gone() -> Self {
+    pub fn partition_stopped() -> Self {
         Self::new(Code::Unavailable, "STOPPED", "the partition has stopped; try again later")
     }
 
@@ -148,7 +148,7 @@ impl Refusal {
     }
 
     /// Creates the error for a request that the schema registry has not responded to, but may have executed.
-    pub fn registry_silent() -> Self {
+    pub fn registry_timeout() -> Self {
         let message = "the schema registry did not respond, and may have executed the request: \
              `duramen schema list` shows its state";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
@@ -168,7 +168,7 @@ impl Refusal {
 
     /// Creates the error for a remote client that attempts an action which only clients on the node's own machine may
     /// take.
-    pub fn stranger(peer: IpAddr) -> Self {
+    pub fn unauthenticated_remote(peer: IpAddr) -> Self {
         let message = format!(
             "{peer} has read-only access: callers are not authenticated, so only those on the \
              node's own machine may make changes; connect from there, to its loopback address"
@@ -183,12 +183,12 @@ impl Refusal {
 
     /// Creates the error that redirects a client to the leader or coordinator, for a request that this node does not
     /// forward. `message` must name the other node.
-    pub fn elsewhere(leader: LeaderHint, message: String) -> Self {
+    pub fn redirect(leader: LeaderHint, message: String) -> Self {
         Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
     }
 
     /// Creates the error for a request that the current state of the cluster does not allow.
-    pub fn not_now(message: impl Into<String>) -> Self {
+    pub fn failed_precondition(message: impl Into<String>) -> Self {
         Self::new(Code::FailedPrecondition, "NOT_NOW", message)
     }
 
@@ -229,7 +229,7 @@ impl Refusal {
     }
 
     /// Returns the message if the error was caused by an invalid request.
-    pub fn mistake(&self) -> Option<&str> {
+    pub fn invalid_request_message(&self) -> Option<&str> {
         matches!(self.code, Code::InvalidArgument | Code::NotFound).then_some(&self.message)
     }
 
@@ -353,7 +353,7 @@ impl From<KeyError> for Refusal {
             KeyError::InTransaction { retry_after } => {
                 ReadError::Unavailable { message: error.to_string(), retry_after }.into()
             }
-            KeyError::NoConditions(why) => Self::not_now(why),
+            KeyError::NoConditions(reason) => Self::failed_precondition(reason),
             KeyError::TooLarge => Self::new(Code::InvalidArgument, "TOO_LARGE", error.to_string()),
         }
     }
@@ -394,9 +394,9 @@ impl From<Denied> for Refusal {
                 refusal.infer_detailed_reason(&[DetailedReason::Token, DetailedReason::Password])
             }
             Denied::Forbidden { reason: None, .. } => {
-                refusal.because(DetailedReason::MissingPermission)
+                refusal.with_detailed_reason(DetailedReason::MissingPermission)
             }
-            Denied::Forbidden { .. } => refusal.because(DetailedReason::Forbidden),
+            Denied::Forbidden { .. } => refusal.with_detailed_reason(DetailedReason::Forbidden),
             _ => refusal,
         }
     }
@@ -409,8 +409,8 @@ impl From<BodyError> for Refusal {
                 (Code::ResourceExhausted, "OVERLOADED", Some(request_body::RETRY_AFTER))
             }
             BodyError::TooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", None),
-            BodyError::Late(_) => (Code::DeadlineExceeded, "DEADLINE", None),
-            BodyError::CutOff { .. } => (Code::InvalidArgument, "CUT_OFF", None),
+            BodyError::TimedOut(_) => (Code::DeadlineExceeded, "DEADLINE", None),
+            BodyError::Truncated { .. } => (Code::InvalidArgument, "CUT_OFF", None),
             BodyError::Broken(_) => (Code::Unknown, "BROKEN", None),
         };
         Self { retry_after, ..Self::new(code, reason, error.to_string()) }
@@ -427,8 +427,8 @@ impl From<TooManyCalls> for Refusal {
 impl From<OverQuota> for Refusal {
     fn from(error: OverQuota) -> Self {
         let reason = match error.quota {
-            Quota::Requests => "REQUEST_QUOTA",
-            Quota::Bytes | Quota::WriteBytes | Quota::ReadBytes => "BYTE_QUOTA",
+            QuotaKind::Requests => "REQUEST_QUOTA",
+            QuotaKind::Bytes | QuotaKind::WriteBytes | QuotaKind::ReadBytes => "BYTE_QUOTA",
         };
         let refusal = Self::new(Code::ResourceExhausted, reason, error.to_string());
         Self { retry_after: Some(error.retry_after), ..refusal }
@@ -516,8 +516,10 @@ impl From<GroupError> for Refusal {
         };
         let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
         match error {
-            GroupError::UnknownGroup => refusal.because(DetailedReason::UnknownGroup),
-            GroupError::NonEmptyGroup => refusal.because(DetailedReason::GroupNotEmpty),
+            GroupError::UnknownGroup => refusal.with_detailed_reason(DetailedReason::UnknownGroup),
+            GroupError::NonEmptyGroup => {
+                refusal.with_detailed_reason(DetailedReason::GroupNotEmpty)
+            }
             GroupError::Denied(_) => refusal.infer_detailed_reason(&[
                 DetailedReason::SubscriptionDenied,
                 DetailedReason::MissingPermission,
@@ -545,9 +547,11 @@ impl From<QueueError> for Refusal {
         };
         let refusal = Self::new(code, reason, error.to_string());
         match error {
-            QueueError::UnknownNamespace => refusal.because(DetailedReason::UnknownNamespace),
+            QueueError::UnknownNamespace => {
+                refusal.with_detailed_reason(DetailedReason::UnknownNamespace)
+            }
             QueueError::UnknownMessage(_) | QueueError::InOtherQueue { .. } => {
-                refusal.because(DetailedReason::QueueMessage)
+                refusal.with_detailed_reason(DetailedReason::QueueMessage)
             }
             QueueError::NotNow(_) => refusal.infer_detailed_reason(&[DetailedReason::QueueMessage]),
             _ => refusal,
@@ -581,7 +585,9 @@ impl From<TopicError> for Refusal {
         };
         let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
         match error {
-            TopicError::UnknownTopic { .. } => refusal.because(DetailedReason::UnknownTopic),
+            TopicError::UnknownTopic { .. } => {
+                refusal.with_detailed_reason(DetailedReason::UnknownTopic)
+            }
             _ => refusal,
         }
     }

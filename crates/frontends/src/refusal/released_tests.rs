@@ -34,7 +34,7 @@ fn check(
     released_matcher: ReleasedMatcher,
 ) {
     let direct = Status::from(error.into());
-    let forwarded = Status::from(Refusal::of_leader(direct.clone()));
+    let forwarded = Status::from(Refusal::from_leader_status(direct.clone()));
     for status in [direct, forwarded] {
         assert!(released_matcher(status.message()), "{status:?}");
         assert_eq!(status.code(), code);
@@ -130,7 +130,7 @@ fn an_older_leader_sends_no_code_and_its_text_is_passed_on() {
     let metadata = HashMap::from([("definite".to_owned(), "true".to_owned())]);
     let details = ErrorDetails::with_error_info("UNKNOWN_NAMESPACE", "duramen", metadata);
     let old = Status::with_error_details(Code::NotFound, message, details);
-    let forwarded = Status::from(Refusal::of_leader(old));
+    let forwarded = Status::from(Refusal::from_leader_status(old));
     assert_eq!(forwarded.message(), message);
     assert!(indicates(forwarded.message(), DetailedReason::UnknownNamespace));
 }
@@ -144,5 +144,5 @@ fn an_older_leader_rejects_a_timestamp_by_its_text_alone() {
         ..Default::default()
     };
     let error = AppendError::from(super::produce_error(sent));
-    assert_eq!(error, AppendError::InvalidTimestamp { why: "too old".into() });
+    assert_eq!(error, AppendError::InvalidTimestamp { reason: "too old".into() });
 }

@@ -1,7 +1,7 @@
 //! Calls to another node for the compaction status of its replicas, and for their cold files.
 
 use crate::peers::RemoteNodeClient;
-use crate::peers::links::OWN;
+use crate::peers::links::ON_OWN_BEHALF;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, TopicId, TopicName};
@@ -10,9 +10,9 @@ use prost::Message;
 use std::time::Duration;
 
 /// The timeout for another node's report on the compaction of its replicas.
-const REPORT_MAX: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for receiving a chunk of a cold file.
-const PART_MAX: Duration = Duration::from_secs(20);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl RemoteNodeClient<'_> {
     /// Returns the compaction status of the other node's replicas of a topic. If `start` is set, also requests a
@@ -25,11 +25,15 @@ impl RemoteNodeClient<'_> {
         let cluster_id = self.cluster_id.clone();
         let topic = name.to_string();
         let request = pb::CompactRequest { cluster_id, topic, topic_id: id.0, start };
-        let answer = self.links.ask(&self.address, REPORT_MAX, OWN, request, |to, request| async {
-            PeerClient::new(to).compact(request).await
-        });
-        let answer = answer.await.map_err(|error| error.to_string())?;
-        let decoded = pb::TopicCompaction::decode(answer.replicas);
+        let response = self.links.call_idempotent(
+            &self.address,
+            REPORT_TIMEOUT,
+            ON_OWN_BEHALF,
+            request,
+            |to, request| async { PeerClient::new(to).compact(request).await },
+        );
+        let response = response.await.map_err(|error| error.to_string())?;
+        let decoded = pb::TopicCompaction::decode(response.replicas);
         decoded.map(|all| all.replicas).map_err(|error| error.to_string())
     }
 
@@ -43,9 +47,13 @@ impl RemoteNodeClient<'_> {
         let cluster_id = self.cluster_id.clone();
         let group = group.raw();
         let request = pb::ReadColdRequest { cluster_id, group, file, position_bytes };
-        let answer = self.links.ask(&self.address, PART_MAX, OWN, request, |to, request| async {
-            PeerClient::new(to).read_cold(request).await
-        });
-        Ok(answer.await.map_err(|error| error.to_string())?.content)
+        let response = self.links.call_idempotent(
+            &self.address,
+            CHUNK_TIMEOUT,
+            ON_OWN_BEHALF,
+            request,
+            |to, request| async { PeerClient::new(to).read_cold(request).await },
+        );
+        Ok(response.await.map_err(|error| error.to_string())?.content)
     }
 }

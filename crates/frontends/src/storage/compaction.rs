@@ -12,10 +12,10 @@ use std::fmt;
 /// method's `start` argument is set, the method first requests a compaction run on each replica that it reports.
 pub trait CompactionApi: Send + Sync + fmt::Debug {
     /// Returns the compaction status of a topic's replicas on this node.
-    fn here(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction>;
+    fn local_status(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction>;
 
     /// Returns the compaction status of all replicas of a topic, by partition and node.
-    fn everywhere<'a>(
+    fn cluster_status<'a>(
         &'a self,
         name: &'a TopicName,
         topic: &'a Topic,

@@ -13,11 +13,11 @@ use std::ops::RangeInclusive;
 pub trait IntegrityApi: Send + Sync + fmt::Debug {
     /// Returns the integrity check status of this node's replicas of the given Raft groups. The name fields of the
     /// results are left for the caller to fill in.
-    fn here(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck>;
+    fn local_status(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck>;
 
     /// Returns the integrity check status of the replicas that `node` has of the given Raft groups, or the error that
     /// prevented reading it.
-    fn at(
+    fn node_status(
         &self,
         node: NodeId,
         groups: RangeInclusive<u64>,

@@ -7,8 +7,8 @@ pub(crate) mod peer_service;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_api::transactions::{
-    ID_BYTES_MAX, Participant, ProducerIdAndEpoch, TransactionDescription,
-    TransactionError as Error, TransactionPhase,
+    ID_BYTES_MAX, ProducerIdAndEpoch, TransactionDescription, TransactionError as Error,
+    TransactionParticipant, TransactionPhase,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
@@ -41,27 +41,27 @@ pub fn enlisted_to_pb(enlisted: Result<u32, Error>) -> pb::EnlistResponse {
 ///
 /// # Errors
 /// Returns the coordinator's error. An unknown error from a newer node is treated as retriable.
-pub fn enlisted_from_pb(answer: pb::EnlistResponse) -> Result<u32, Error> {
-    match (answer.error as usize).checked_sub(1) {
-        None => Ok(answer.number),
+pub fn enlisted_from_pb(response: pb::EnlistResponse) -> Result<u32, Error> {
+    match (response.error as usize).checked_sub(1) {
+        None => Ok(response.number),
         Some(index) => Err(ERRORS.get(index).copied().unwrap_or(Error::Loading)),
     }
 }
 
-pub fn participant_to_pb(participant: &Participant) -> pb::Participant {
+pub fn participant_to_pb(participant: &TransactionParticipant) -> pb::Participant {
     match participant {
-        Participant::Partition(topic, partition) => {
+        TransactionParticipant::Partition(topic, partition) => {
             pb::Participant { topic_id: topic.0, partition: *partition, group: None }
         }
-        Participant::Group(group) => {
+        TransactionParticipant::Group(group) => {
             pb::Participant { group: Some(group.clone()), ..pb::Participant::default() }
         }
     }
 }
 
-pub fn participant_from_pb(named: pb::Participant) -> Participant {
-    let partition = Participant::Partition(TopicId(named.topic_id), named.partition);
-    named.group.map_or(partition, Participant::Group)
+pub fn participant_from_pb(named: pb::Participant) -> TransactionParticipant {
+    let partition = TransactionParticipant::Partition(TopicId(named.topic_id), named.partition);
+    named.group.map_or(partition, TransactionParticipant::Group)
 }
 
 /// Returns the phase with this name.
@@ -77,7 +77,7 @@ pub fn description_to_pb(
     let mut groups = Vec::new();
     for participant in described.participants {
         match participant {
-            Participant::Partition(number, partition) => {
+            TransactionParticipant::Partition(number, partition) => {
                 let same = partitions.last().filter(|last| last.topic_id == number.0);
                 let topic = same.map(|last| last.topic.clone());
                 let topic = topic.or_else(|| Some(catalogue.topic_name(number)?.to_string()));
@@ -85,7 +85,7 @@ pub fn description_to_pb(
                 let topic_id = number.0;
                 partitions.push(pb::TransactionPartition { topic, topic_id, partition });
             }
-            Participant::Group(group) => groups.push(group),
+            TransactionParticipant::Group(group) => groups.push(group),
         }
     }
     pb::Transaction {
@@ -93,7 +93,7 @@ pub fn description_to_pb(
         state: described.phase.name().into(),
         producer_id: described.producer.id,
         epoch: described.producer.epoch.into(),
-        number: described.number,
+        number: described.transaction_number,
         timeout_ms: described.timeout.as_millis() as u64,
         began_ms: described.began.map(|(at, _)| at.0),
         age_ms: described.began.map(|(_, age)| age.as_millis() as u64),
@@ -109,15 +109,17 @@ pub fn description_to_pb(
 pub fn description_from_pb(sent: pb::Transaction) -> Option<TransactionDescription> {
     let partitions = sent.partitions.iter();
     let partitions =
-        partitions.map(|at| Participant::Partition(TopicId(at.topic_id), at.partition));
+        partitions.map(|at| TransactionParticipant::Partition(TopicId(at.topic_id), at.partition));
     Some(TransactionDescription {
         id: sent.id,
         phase: phase_named(&sent.state)?,
         producer: ProducerIdAndEpoch { id: sent.producer_id, epoch: sent.epoch.try_into().ok()? },
-        number: sent.number,
+        transaction_number: sent.number,
         timeout: Duration::from_millis(sent.timeout_ms),
         began: sent.began_ms.map(Timestamp).zip(sent.age_ms.map(Duration::from_millis)),
-        participants: partitions.chain(sent.groups.into_iter().map(Participant::Group)).collect(),
+        participants: partitions
+            .chain(sent.groups.into_iter().map(TransactionParticipant::Group))
+            .collect(),
         owner: sent.owner,
         client: sent.client,
         host: sent.host,
@@ -128,7 +130,7 @@ pub fn description_from_pb(sent: pb::Transaction) -> Option<TransactionDescripti
 pub fn audit_abort(auth: &AuthContext, id: &str, refusal: Option<&Refusal>) {
     let id = &id[..id.floor_char_boundary(ID_BYTES_MAX)];
     let outcome = refusal.map_or("done", Refusal::message).to_owned();
-    auth.acted(format!("abort the transaction of {id:?}"), outcome);
+    auth.audit_admin_action(format!("abort the transaction of {id:?}"), outcome);
 }
 
 impl From<Error> for Refusal {
@@ -137,14 +139,14 @@ impl From<Error> for Refusal {
         match error {
             Error::InvalidId => Self::invalid(message),
             Error::UnknownId => Self::not_found(message),
-            Error::NotOpen => Self::not_now(
+            Error::NotOpen => Self::failed_precondition(
                 "the id has no such open transaction, and a commit cannot be undone; \
                  `duramen transaction describe ID` shows its state",
             ),
             Error::Loading | Error::NotCoordinator | Error::Ending | Error::Newer => {
                 Self::unavailable(message)
             }
-            _ => Self::not_now(message),
+            _ => Self::failed_precondition(message),
         }
     }
 }

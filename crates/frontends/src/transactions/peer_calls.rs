@@ -1,11 +1,11 @@
 //! Calls to the coordinators of transactions, and to their participants, on another node.
 
-use crate::peers::links::{CallError, OWN};
+use crate::peers::links::{ON_OWN_BEHALF, PeerCallError};
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
-    EnlistParticipants, Participant, TransactionCaller, TransactionDescription, TransactionError,
-    TransactionFilter,
+    EnlistParticipants, TransactionCaller, TransactionDescription, TransactionError,
+    TransactionFilter, TransactionParticipant,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
@@ -31,11 +31,14 @@ impl RemoteNodeClient<'_> {
             subject: by.subject,
             granted: by.is_granted,
         };
-        let answer =
-            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
-                PeerClient::new(channel).enlist(request).await
-            });
-        enlisted_from_pb(answer.await.map_err(|_| TransactionError::Loading)?)
+        let response = self.links.call_idempotent(
+            &self.address,
+            CALL_MAX,
+            ON_OWN_BEHALF,
+            request,
+            |channel, request| async { PeerClient::new(channel).enlist(request).await },
+        );
+        enlisted_from_pb(response.await.map_err(|_| TransactionError::Loading)?)
     }
 
     /// Sends a transaction's commit or abort marker to its participants on the other node. The result has one entry per
@@ -43,7 +46,7 @@ impl RemoteNodeClient<'_> {
     pub async fn send_marker(
         &self,
         marker: Marker,
-        participants: &[Participant],
+        participants: &[TransactionParticipant],
     ) -> Vec<Option<String>> {
         let request = pb::MarkRequest {
             cluster_id: self.cluster_id.clone(),
@@ -53,19 +56,24 @@ impl RemoteNodeClient<'_> {
             number: marker.number,
             commit: marker.is_commit,
         };
-        let answer =
-            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
-                PeerClient::new(channel).mark(request).await
-            });
-        let why = match answer.await {
+        let response = self.links.call_idempotent(
+            &self.address,
+            CALL_MAX,
+            ON_OWN_BEHALF,
+            request,
+            |channel, request| async { PeerClient::new(channel).mark(request).await },
+        );
+        let reason = match response.await {
             Ok(pb::MarkResponse { errors }) if errors.len() == participants.len() => {
                 let errors = errors.into_iter();
-                return errors.map(|error| Some(error).filter(|why| !why.is_empty())).collect();
+                return errors
+                    .map(|error| Some(error).filter(|reason| !reason.is_empty()))
+                    .collect();
             }
             Ok(_) => format!("the response of the node at {} is incomplete", self.address),
             Err(error) => error.to_string(),
         };
-        vec![Some(format!("its leader: {why}")); participants.len()]
+        vec![Some(format!("its leader: {reason}")); participants.len()]
     }
 
     pub async fn list(
@@ -79,23 +87,33 @@ impl RemoteNodeClient<'_> {
             producer_ids: filter.producers.clone(),
             coordinator: Some(partition),
         };
-        let answer =
-            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+        let response = self.links.call_idempotent(
+            &self.address,
+            CALL_MAX,
+            ON_OWN_BEHALF,
+            request,
+            |channel, request| async {
                 let client = TransactionsClient::new(channel);
                 client.max_decoding_message_size(FRAME_BYTES_MAX).list_transactions(request).await
-            });
-        let listed = answer.await.map_err(|error| to_transaction_error(&error))?.transactions;
+            },
+        );
+        let listed = response.await.map_err(|error| to_transaction_error(&error))?.transactions;
         let listed = listed.into_iter().map(description_from_pb);
         listed.collect::<Option<_>>().ok_or(TransactionError::Newer)
     }
 
     pub async fn abort(&self, id: String, number: Option<u32>) -> Result<(), TransactionError> {
         let request = pb::AbortTransactionRequest { id, number, forwarded: true };
-        let answer =
-            self.links.call(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+        let response = self.links.call(
+            &self.address,
+            CALL_MAX,
+            ON_OWN_BEHALF,
+            request,
+            |channel, request| async {
                 TransactionsClient::new(channel).abort_transaction(request).await
-            });
-        answer.await.map(drop).map_err(|error| match error.code() {
+            },
+        );
+        response.await.map(drop).map_err(|error| match error.code() {
             Some(Code::InvalidArgument) => TransactionError::InvalidId,
             Some(Code::NotFound) => TransactionError::UnknownId,
             Some(Code::FailedPrecondition) => TransactionError::NotOpen,
@@ -106,7 +124,7 @@ impl RemoteNodeClient<'_> {
 
 /// Converts a failed call to a transaction error. The result is `NodeDenied` if the other node denied this node access,
 /// and otherwise the retriable `Loading`.
-fn to_transaction_error(error: &CallError) -> TransactionError {
+fn to_transaction_error(error: &PeerCallError) -> TransactionError {
     match error.code() {
         Some(Code::PermissionDenied | Code::Unauthenticated) => TransactionError::NodeDenied,
         _ => TransactionError::Loading,

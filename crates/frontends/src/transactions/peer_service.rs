@@ -29,35 +29,39 @@ fn epoch(sent: i32) -> Result<i16, Status> {
 /// Handles `Peer.Enlist`.
 pub async fn enlist(
     parts: &PeerServiceDeps,
-    asked: pb::EnlistRequest,
+    request: pb::EnlistRequest,
 ) -> GrpcResult<pb::EnlistResponse> {
-    let transactions = transactions_for_cluster(parts, &asked.cluster_id)?;
+    let transactions = transactions_for_cluster(parts, &request.cluster_id)?;
     let enlist = EnlistParticipants {
-        producer: ProducerIdAndEpoch { id: asked.producer_id, epoch: epoch(asked.epoch)? },
-        participants: asked.participants.into_iter().map(participant_from_pb).collect(),
-        adds: asked.adds,
+        producer: ProducerIdAndEpoch { id: request.producer_id, epoch: epoch(request.epoch)? },
+        participants: request.participants.into_iter().map(participant_from_pb).collect(),
+        adds: request.adds,
     };
     let by = TransactionCaller {
-        subject: asked.subject,
-        is_granted: asked.granted,
+        subject: request.subject,
+        is_granted: request.granted,
         ..TransactionCaller::default()
     };
-    let granted = transactions.ask(&asked.id, TransactionRequest::Enlist(enlist), by).await;
-    Ok(Response::new(enlisted_to_pb(granted.map(|granted| granted.number))))
+    let granted =
+        transactions.send_request(&request.id, TransactionRequest::Enlist(enlist), by).await;
+    Ok(Response::new(enlisted_to_pb(granted.map(|granted| granted.transaction_number))))
 }
 
 /// Handles `Peer.Mark`.
-pub async fn mark(parts: &PeerServiceDeps, asked: pb::MarkRequest) -> GrpcResult<pb::MarkResponse> {
-    let transactions = transactions_for_cluster(parts, &asked.cluster_id)?;
-    let pb::MarkRequest { producer_id, number, commit: is_commit, .. } = asked;
+pub async fn mark(
+    parts: &PeerServiceDeps,
+    request: pb::MarkRequest,
+) -> GrpcResult<pb::MarkResponse> {
+    let transactions = transactions_for_cluster(parts, &request.cluster_id)?;
+    let pb::MarkRequest { producer_id, number, commit: is_commit, .. } = request;
     if producer_id < 0 || !(1..=i32::MAX as u32).contains(&number) {
         return Err(Status::invalid_argument(
             "a marker needs a producer id, and a transaction number of at least 1",
         ));
     }
-    let marker = Marker { producer_id, epoch: epoch(asked.epoch)?, number, is_commit };
-    let participants = asked.participants.into_iter().map(participant_from_pb).collect();
-    let errors = transactions.mark_here(marker, participants).await;
+    let marker = Marker { producer_id, epoch: epoch(request.epoch)?, number, is_commit };
+    let participants = request.participants.into_iter().map(participant_from_pb).collect();
+    let errors = transactions.write_markers_locally(marker, participants).await;
     let errors = errors.into_iter().map(Option::unwrap_or_default).collect();
     Ok(Response::new(pb::MarkResponse { errors }))
 }

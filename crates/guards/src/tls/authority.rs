@@ -26,7 +26,7 @@ use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509N
 use x509_parser::revocation_list::CertificateRevocationList;
 
 /// The number of seconds by which a certificate or revocation list is backdated, to allow for clock skew.
-const BACKDATED: i64 = 3600;
+const BACKDATE_SECONDS: i64 = 3600;
 const DAY: i64 = 86_400;
 /// The number of days until a revocation list's next update is due.
 const CRL_DAYS: i64 = 3650;
@@ -202,12 +202,12 @@ impl Authority {
     /// The name is not allowed.
     pub fn issue(
         &self,
-        wanted: &CertificateOwner,
+        owner: &CertificateOwner,
         now: Timestamp,
         days: u32,
     ) -> Result<Issued, IssueError> {
         let mut params = validity(now, days);
-        let (CertificateOwner::Node { name, .. } | CertificateOwner::Client { name }) = wanted;
+        let (CertificateOwner::Node { name, .. } | CertificateOwner::Client { name }) = owner;
         if !is_name(name) {
             return Err(IssueError::Name(name.clone()));
         }
@@ -217,7 +217,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let client = format!("{CLIENT}{name}");
         let names = &mut params.subject_alt_names;
-        match wanted {
+        match owner {
             CertificateOwner::Node { name, hosts, also_client } => {
                 names.push(SanType::URI(Ia5String::try_from(format!("{PEER}{name}"))?));
                 if *also_client {
@@ -280,7 +280,7 @@ impl Authority {
         }
         let at = |time: Timestamp| datetime_from_unix(time.0.div_euclid(1000));
         let params = CertificateRevocationListParams {
-            this_update: datetime_from_unix(now.0.div_euclid(1000) - BACKDATED),
+            this_update: datetime_from_unix(now.0.div_euclid(1000) - BACKDATE_SECONDS),
             next_update: datetime_from_unix(now.0.div_euclid(1000) + CRL_DAYS * DAY),
             crl_number: SerialNumber::from_slice(&serial(number.saturating_add(1))),
             issuing_distribution_point: None,
@@ -376,7 +376,7 @@ fn validity(now: Timestamp, days: u32) -> CertificateParams {
     let now = now.0.div_euclid(1000);
     let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
-    params.not_before = datetime_from_unix(now - BACKDATED);
+    params.not_before = datetime_from_unix(now - BACKDATE_SECONDS);
     params.not_after = datetime_from_unix(now + i64::from(days) * DAY);
     params
 }

@@ -33,7 +33,7 @@ type PemFileContents<'a> = (&'a Path, &'a [u8]);
 pub struct Credentials {
     roots: Arc<RootCertStore>,
     authorities: Vec<CertificateDer<'static>>,
-    own: Arc<CertifiedKey>,
+    certified_key: Arc<CertifiedKey>,
     crls: Vec<Crl>,
     identity: Identity,
 }
@@ -177,7 +177,13 @@ impl Credentials {
             }
             None => Vec::new(),
         };
-        let read = Self { roots: Arc::new(roots), authorities, own: Arc::new(own), crls, identity };
+        let read = Self {
+            roots: Arc::new(roots),
+            authorities,
+            certified_key: Arc::new(own),
+            crls,
+            identity,
+        };
         if let Some((file, _)) = crl {
             // Build a verifier now, because that parses the revocation lists and reveals invalid ones.
             read.client_verifier(false).map_err(|error| TlsError::content(file, error))?;
@@ -200,7 +206,7 @@ impl Credentials {
         let credentials = Self {
             roots,
             authorities,
-            own: Arc::clone(&self.own),
+            certified_key: Arc::clone(&self.certified_key),
             crls: revocation::newest_first(crls),
             identity: self.identity.clone(),
         };
@@ -225,7 +231,7 @@ impl Credentials {
 
     /// Returns the local certificate, followed by its intermediate certificates.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
-        &self.own.cert
+        &self.certified_key.cert
     }
 
     /// Whether there is a revocation list.
@@ -389,7 +395,7 @@ impl Credentials {
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
             .with_client_cert_verifier(Arc::clone(verifier))
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.own))));
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.certified_key))));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
@@ -400,7 +406,7 @@ impl Credentials {
         &self,
         verifier: &Arc<WebPkiServerVerifier>,
     ) -> Result<Arc<ClientConfig>, String> {
-        let own = Arc::new(SingleCertAndKey::from(Arc::clone(&self.own)));
+        let own = Arc::new(SingleCertAndKey::from(Arc::clone(&self.certified_key)));
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
@@ -438,7 +444,7 @@ pub struct ClientTls {
     config: Arc<ArcSwap<ClientConfig>>,
     expected: ExpectedServer,
     /// A node's current credentials, which are updated when its files change.
-    renewed: Option<watch::Receiver<Arc<Generation>>>,
+    credential_updates: Option<watch::Receiver<Arc<Generation>>>,
 }
 
 impl ClientTls {
@@ -452,14 +458,14 @@ impl ClientTls {
 
     pub(super) fn fixed(config: Arc<ClientConfig>) -> Self {
         let config = Arc::new(ArcSwap::new(config));
-        Self { config, expected: ExpectedServer::Any, renewed: None }
+        Self { config, expected: ExpectedServer::Any, credential_updates: None }
     }
 
     pub(super) fn renewed(
         config: Arc<ArcSwap<ClientConfig>>,
         renewed: watch::Receiver<Arc<Generation>>,
     ) -> Self {
-        Self { config, expected: ExpectedServer::Any, renewed: Some(renewed) }
+        Self { config, expected: ExpectedServer::Any, credential_updates: Some(renewed) }
     }
 
     /// Returns a copy that only accepts the expected server.
@@ -473,17 +479,17 @@ impl ClientTls {
         self.config.load_full()
     }
 
-    /// Watches the certificate chain `shown` of a connected server. The returned future resolves, with the reason, when
+    /// Watches the certificate chain `presented` of a connected server. The returned future resolves, with the reason, when
     /// the certificate expires, or when this node's reloaded files revoke it or no longer trust its CA.
     ///
-    /// The future does not borrow `shown`. It never resolves for a configuration whose files are not reloaded.
+    /// The future does not borrow `presented`. It never resolves for a configuration whose files are not reloaded.
     pub fn no_more(
         &self,
         name: ServerName<'static>,
-        shown: &[CertificateDer<'_>],
+        presented: &[CertificateDer<'_>],
     ) -> impl Future<Output = String> + Send + use<> {
-        let chain: Vec<_> = shown.iter().map(|one| one.clone().into_owned()).collect();
-        let renewed = self.renewed.clone();
+        let chain: Vec<_> = presented.iter().map(|one| one.clone().into_owned()).collect();
+        let renewed = self.credential_updates.clone();
         async move {
             let (Some(mut renewed), Some(own)) = (renewed, chain.first()) else {
                 return std::future::pending().await;
@@ -493,9 +499,9 @@ impl ClientTls {
             let left = u64::try_from(expires / 1000).unwrap_or(0).saturating_sub(now);
             let mut expired = pin!(tokio::time::sleep(Duration::from_secs(left)));
             loop {
-                let judged =
+                let verification =
                     renewed.borrow_and_update().verify_server(&chain, &name, UnixTime::now());
-                if let Err(why) = judged {
+                if let Err(why) = verification {
                     return why;
                 }
                 tokio::select! {
@@ -513,14 +519,14 @@ impl ClientTls {
     ///
     /// # Errors
     /// Returns a description of the mismatch.
-    pub fn check(&self, shown: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
+    pub fn check(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
         let wanted = match &self.expected {
             ExpectedServer::Any => return Ok(()),
             ExpectedServer::Node => None,
             ExpectedServer::NodeNamed(name) => Some(name),
         };
-        let shown = shown.and_then(<[_]>::first).ok_or("it presented no certificate")?;
-        let Identity { peer, .. } = Identity::of(shown).map_err(|error| error.to_string())?;
+        let presented = presented.and_then(<[_]>::first).ok_or("it presented no certificate")?;
+        let Identity { peer, .. } = Identity::of(presented).map_err(|error| error.to_string())?;
         let Some(peer) = peer else {
             return Err("its certificate is not a node's (no duramen://peer/NAME)".into());
         };

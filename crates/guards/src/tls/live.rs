@@ -22,8 +22,8 @@ use tokio::sync::watch;
 
 /// One version of a node's TLS credentials and configurations. It is replaced whenever the certificate files change.
 pub struct Generation {
-    served: Credentials,
-    dialed: Option<Credentials>,
+    inbound: Credentials,
+    outbound: Option<Credentials>,
     verifier: Arc<dyn ClientCertVerifier>,
     server_verifier: Arc<WebPkiServerVerifier>,
     server: Arc<ServerConfig>,
@@ -45,7 +45,7 @@ impl Generation {
         let dials = dialed.as_ref().unwrap_or(&served);
         let server_verifier = dials.server_verifier().map_err(unusable)?;
         let client = dials.client(&server_verifier).map_err(unusable)?;
-        Ok(Self { served, dialed, verifier, server_verifier, server, client })
+        Ok(Self { inbound: served, outbound: dialed, verifier, server_verifier, server, client })
     }
 
     /// Returns the configuration of a port with the given ALPN protocol. An empty string means no ALPN.
@@ -69,12 +69,12 @@ impl Generation {
 
     /// Returns the credentials for connections that the node accepts.
     pub fn served(&self) -> &Credentials {
-        &self.served
+        &self.inbound
     }
 
     /// The credentials for connections to other nodes.
     pub fn dialed(&self) -> &Credentials {
-        self.dialed.as_ref().unwrap_or(&self.served)
+        self.outbound.as_ref().unwrap_or(&self.inbound)
     }
 
     /// Checks that the certificate of a connected client is still accepted.
@@ -109,25 +109,25 @@ impl Generation {
 
     /// Returns whether this generation uses the same certificate and CAs for incoming connections as `before`.
     pub fn serves_as(&self, before: &Self) -> bool {
-        self.served.has_same_certificates(&before.served)
+        self.inbound.has_same_certificates(&before.inbound)
     }
 
     /// Returns the active revocation lists as PEM text, which is empty if there is none.
     #[doc(hidden)]
     pub fn crl_pem(&self) -> String {
-        self.served.crls().iter().map(|crl| list_as_pem(crl)).collect()
+        self.inbound.crls().iter().map(|crl| list_as_pem(crl)).collect()
     }
 
     fn is_same_as(&self, other: &Self) -> bool {
         self.serves_as(other)
             && self.dialed().has_same_certificates(other.dialed())
-            && self.served.crls() == other.served.crls()
+            && self.inbound.crls() == other.inbound.crls()
     }
 }
 
 impl fmt::Debug for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Generation({:?})", self.served)
+        write!(f, "Generation({:?})", self.inbound)
     }
 }
 
@@ -156,8 +156,8 @@ pub struct Faults {
 pub struct Tls {
     files: NodeFiles,
     /// The files' metadata at the last load attempt, even if that failed.
-    seen: Mutex<WatchedFileStamps>,
-    now: watch::Sender<Arc<Generation>>,
+    last_stamps: Mutex<WatchedFileStamps>,
+    current: watch::Sender<Arc<Generation>>,
     client: Arc<ArcSwap<ClientConfig>>,
 }
 
@@ -194,17 +194,17 @@ impl Tls {
         let generation = Arc::new(files.load()?);
         let client = Arc::new(ArcSwap::new(Arc::clone(&generation.client)));
         let (now, _) = watch::channel(generation);
-        Ok(Arc::new(Self { files, seen: Mutex::new(stamps), now, client }))
+        Ok(Arc::new(Self { files, last_stamps: Mutex::new(stamps), current: now, client }))
     }
 
     /// Returns the current credentials.
     pub fn now(&self) -> Arc<Generation> {
-        Arc::clone(&self.now.borrow())
+        Arc::clone(&self.current.borrow())
     }
 
     /// Subscribes to the current credentials and their changes.
     pub fn watch(&self) -> watch::Receiver<Arc<Generation>> {
-        self.now.subscribe()
+        self.current.subscribe()
     }
 
     /// The configuration of this node's outgoing connections.
@@ -250,23 +250,23 @@ impl Tls {
         all
     }
 
-    /// Reloads the files if they have changed, or if `anyway` is set. Blocks briefly.
+    /// Reloads the files if they have changed, or if `force` is set. Blocks briefly.
     ///
     /// # Errors
     /// Fails if the files are invalid, in which case the current credentials stay active. The error is returned once
     /// for each change of the files.
-    pub fn reload(&self, anyway: bool) -> Result<Reloaded, TlsError> {
-        let mut seen = self.seen.lock();
+    pub fn reload(&self, force: bool) -> Result<Reloaded, TlsError> {
+        let mut seen = self.last_stamps.lock();
         let stamps = self.files.stamps();
-        if *seen == stamps && !anyway {
+        if *seen == stamps && !force {
             return Ok(Reloaded::Unchanged);
         }
         *seen = stamps;
         let generation = self.files.load()?;
         let before = self.now();
         for (files, now, before) in [
-            (Some(&self.files.served), Some(&generation.served), Some(&before.served)),
-            (self.files.dialed.as_ref(), generation.dialed.as_ref(), before.dialed.as_ref()),
+            (Some(&self.files.served), Some(&generation.inbound), Some(&before.inbound)),
+            (self.files.dialed.as_ref(), generation.outbound.as_ref(), before.outbound.as_ref()),
         ] {
             let (Some(files), Some(now), Some(before)) = (files, now, before) else { continue };
             now.check_crls_retained(before).map_err(|what| lost_list(files, &what))?;
@@ -285,13 +285,13 @@ impl Tls {
     #[doc(hidden)]
     pub fn reload_node(
         &self,
-        anyway: bool,
+        force: bool,
         now: Timestamp,
         peers: Option<&PeerIdentity>,
     ) -> Result<Reloaded, TlsError> {
-        let mut seen = self.seen.lock();
+        let mut seen = self.last_stamps.lock();
         let stamps = self.files.stamps();
-        if *seen == stamps && !anyway {
+        if *seen == stamps && !force {
             return Ok(Reloaded::Unchanged);
         }
         *seen = stamps;
@@ -305,7 +305,7 @@ impl Tls {
 
     fn install(&self, generation: Generation) {
         self.client.store(Arc::clone(&generation.client));
-        self.now.send_replace(Arc::new(generation));
+        self.current.send_replace(Arc::new(generation));
     }
 }
 

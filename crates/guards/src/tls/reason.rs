@@ -114,20 +114,20 @@ fn host(presented: &str) -> Option<&str> {
 
 /// The prefix for describing a TLS alert with which the peer refused the connection. Only descriptions of the peer's
 /// alerts may start with it, because `is_told_by_other` matches on it.
-const REFUSES: &str = "it refuses the connection";
+const PEER_REFUSED_PREFIX: &str = "it refuses the connection";
 /// The prefix for describing any other TLS alert from the peer. `is_told_by_other` matches on this prefix too.
-const ENDED: &str = "it ended the handshake";
+const PEER_ABORTED_PREFIX: &str = "it ended the handshake";
 
 /// Returns whether a description from [`in_words`] describes a TLS alert that the peer sent, rather than an error found
 /// locally. The check has to use the text, because the HTTP/2 layer preserves only an error's message.
-pub fn is_told_by_other(words: &str) -> bool {
-    words.starts_with(REFUSES) || words.starts_with(ENDED)
+pub fn is_told_by_other(description: &str) -> bool {
+    description.starts_with(PEER_REFUSED_PREFIX) || description.starts_with(PEER_ABORTED_PREFIX)
 }
 
 /// Describes an error that the peer reported.
 fn alert_received(alert: AlertDescription) -> String {
     use AlertDescription as A;
-    let why = match alert {
+    let reason = match alert {
         A::CertificateRequired => "no certificate was presented to it",
         A::CertificateExpired => "the certificate presented to it has expired, or is not valid yet",
         A::CertificateRevoked => "the certificate presented to it is revoked",
@@ -136,7 +136,7 @@ fn alert_received(alert: AlertDescription) -> String {
             "the certificate presented to it is not one that it accepts"
         }
         A::ProtocolVersion => "it speaks neither TLS 1.3 nor 1.2",
-        other => return format!("{ENDED} ({other:?})"),
+        other => return format!("{PEER_ABORTED_PREFIX} ({other:?})"),
     };
-    format!("{REFUSES}: {why}")
+    format!("{PEER_REFUSED_PREFIX}: {reason}")
 }

@@ -37,7 +37,7 @@ pub struct AuditCounts {
 /// dropped events is itself written to the audit log.
 pub trait AuditSink: Send + Sync + std::fmt::Debug {
     /// Records an event.
-    fn note(&self, note: AuditNote);
+    fn record_event(&self, note: AuditNote);
 
     /// Returns how many audit events have been stored and lost so far.
     fn counts(&self) -> AuditCounts;

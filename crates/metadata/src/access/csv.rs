@@ -103,7 +103,7 @@ impl FromStr for Policy {
     fn from_str(text: &str) -> Result<Self, PolicyError> {
         let mut policy = Self::default();
         for (line, fields) in lines(text)? {
-            let odd = |what: &str| PolicyError(format!("line {line}: {what}"));
+            let line_error = |what: &str| PolicyError(format!("line {line}: {what}"));
             let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
             match fields.as_slice() {
                 ["p", subject, object, action, rest @ ..] => {
@@ -111,24 +111,24 @@ impl FromStr for Policy {
                         [] | ["allow"] => Effect::Allow,
                         ["deny"] => Effect::Deny,
                         _ => {
-                            return Err(odd(
+                            return Err(line_error(
                                 "the effect must be allow or deny, and nothing may follow it",
                             ));
                         }
                     };
                     let rule = Rule::read(subject, object, action, effect);
-                    let rule = rule.map_err(|error| odd(&error.0))?;
+                    let rule = rule.map_err(|error| line_error(&error.0))?;
                     policy.rules.insert(rule);
                 }
                 ["g", subject, role] => {
                     let subject = (*subject).to_owned();
                     let role = (*role).to_owned();
                     let member = Membership { subject, role };
-                    member.check().map_err(|error| odd(&error.0))?;
+                    member.check().map_err(|error| line_error(&error.0))?;
                     policy.members.insert(member);
                 }
                 _ => {
-                    return Err(odd(
+                    return Err(line_error(
                         "expected \"p, SUBJECT, OBJECT, ACTION[, allow|deny]\" or \"g, SUBJECT, \
                          role:NAME\"",
                     ));

@@ -26,7 +26,7 @@ const EFFECTS: [&str; 3] = [
 ];
 const MODEL_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of cached casbin decisions. The cache is cleared when it is full.
-const REMEMBERED_MAX: usize = 4 << 10;
+const CACHED_DECISIONS_MAX: usize = 4 << 10;
 /// The maximum number of words and symbols in the matcher expression of a casbin model. For comparison, proglog's
 /// matcher has 28.
 const MATCHER_PARTS_MAX: usize = 200;
@@ -71,7 +71,7 @@ pub struct Files {
     is_empty: bool,
     /// Cached decisions by subject and action. The key needs no object, because every request is evaluated with the
     /// object `*`, as in proglog.
-    remembered: Mutex<HashMap<(Box<str>, Action), bool>>,
+    decision_cache: Mutex<HashMap<(Box<str>, Action), bool>>,
 }
 
 impl fmt::Debug for Files {
@@ -126,8 +126,8 @@ impl Evaluator {
             }
         }
         for member in &policy.members {
-            let played: &mut Vec<_> = roles.entry(member.subject.clone()).or_default();
-            played.push(member.role.clone());
+            let subject_roles: &mut Vec<_> = roles.entry(member.subject.clone()).or_default();
+            subject_roles.push(member.role.clone());
         }
         Ok(Self::Own(Index { rules, roles, named }))
     }
@@ -158,7 +158,7 @@ impl Evaluator {
             let found = read.get_model().get(section).and_then(|all| all.get(section));
             found.ok_or_else(|| broken("the model", format!("it defines no {section}")))
         };
-        let wanted = definition("p")?.tokens.len();
+        let field_count = definition("p")?.tokens.len();
         if definition("r")?.tokens.len() != 3 {
             return Err(broken(
                 "the model",
@@ -175,8 +175,8 @@ impl Evaluator {
         if !EFFECTS.contains(&definition("e")?.value.as_str()) {
             return Err(broken("the model", "its effect is not one that denies by default"));
         }
-        if let Some((line, _)) = rules.iter().find(|(_, fields)| fields.len() != wanted) {
-            let error = format!("line {line} does not have {wanted} fields after p");
+        if let Some((line, _)) = rules.iter().find(|(_, fields)| fields.len() != field_count) {
+            let error = format!("line {line} does not have {field_count} fields after p");
             return Err(broken("the policy", error));
         }
         if !roles.is_empty() && definition("g").is_err() {
@@ -185,7 +185,7 @@ impl Evaluator {
         let is_empty = rules.is_empty();
         let rules = rules.into_iter().map(|(_, fields)| fields).collect();
         let enforcer = Box::new(enforcer(model, rules, roles)?);
-        Ok(Self::Files(Files { enforcer, is_empty, remembered: Mutex::default() }))
+        Ok(Self::Files(Files { enforcer, is_empty, decision_cache: Mutex::default() }))
     }
 
     /// Returns whether the policy permits the request. A request that cannot be evaluated is denied.
@@ -276,18 +276,18 @@ impl Files {
         if self.is_empty {
             return false;
         }
-        let asked = (Box::from(subject), action);
-        let remembered = || self.remembered.lock();
-        if let Some(known) = remembered().get(&asked) {
+        let cache_key = (Box::from(subject), action);
+        let lock_cache = || self.decision_cache.lock();
+        if let Some(known) = lock_cache().get(&cache_key) {
             return *known;
         }
-        let judged = || self.enforcer.enforce((subject, ANYONE, action.name()));
-        let is_permitted = matches!(catch_unwind(AssertUnwindSafe(judged)), Ok(Ok(true)));
-        let mut remembered = remembered();
-        if remembered.len() >= REMEMBERED_MAX {
-            remembered.clear();
+        let evaluate = || self.enforcer.enforce((subject, ANYONE, action.name()));
+        let is_permitted = matches!(catch_unwind(AssertUnwindSafe(evaluate)), Ok(Ok(true)));
+        let mut lock_cache = lock_cache();
+        if lock_cache.len() >= CACHED_DECISIONS_MAX {
+            lock_cache.clear();
         }
-        remembered.insert(asked, is_permitted);
+        lock_cache.insert(cache_key, is_permitted);
         is_permitted
     }
 }

@@ -117,7 +117,7 @@ impl Denied {
 }
 
 #[derive(Debug, Default)]
-struct AuthorizerState {
+struct GateState {
     policies: Policies,
     is_open: bool,
 }
@@ -170,11 +170,11 @@ fn denied_to_all(caller: &Caller, action: Action) -> Denied {
 
 /// Authorizes requests against the policies in force on this node. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct Gate(Arc<AuthorizerInner>);
+pub struct Gate(Arc<GateInner>);
 
 #[derive(Debug)]
-struct AuthorizerInner {
-    state: ArcSwap<AuthorizerState>,
+struct GateInner {
+    state: ArcSwap<GateState>,
     generation: AtomicU64,
     changes: watch::Sender<u64>,
 }
@@ -188,17 +188,17 @@ impl Default for Gate {
 impl Gate {
     /// Creates a gate that enforces `policies`.
     pub fn new(policies: Policies) -> Self {
-        let state = AuthorizerState { is_open: policies.are_off(), policies };
+        let state = GateState { is_open: policies.are_off(), policies };
         let generation = AtomicU64::new(0);
         let changes = watch::Sender::new(0);
-        Self(Arc::new(AuthorizerInner { state: ArcSwap::from_pointee(state), generation, changes }))
+        Self(Arc::new(GateInner { state: ArcSwap::from_pointee(state), generation, changes }))
     }
 
     /// Replaces the policies. Must not be called from two threads at once.
     pub fn set(&self, policies: Policies) {
         let generation = self.generation() + 1;
         let is_open = policies.are_off();
-        self.0.state.store(Arc::new(AuthorizerState { policies, is_open }));
+        self.0.state.store(Arc::new(GateState { policies, is_open }));
         // Store the generation after the state, so that a thread that sees the new generation also sees the new
         // policies.
         self.0.generation.store(generation, Ordering::Release);
@@ -276,11 +276,12 @@ impl Gate {
         if state.is_open {
             return Some("access control is off".into());
         }
-        let judged = required_permission(action, object)?;
+        let permission = required_permission(action, object)?;
         if policies.has_admin(subject) {
             return Some(format!("access.admins has {subject}"));
         }
-        let permits = |evaluator: &Evaluator| evaluator.permits(subject, judged.0, judged.1);
+        let permits =
+            |evaluator: &Evaluator| evaluator.permits(subject, permission.0, permission.1);
         match (&policies.cluster, &policies.files) {
             (PolicyState::Off, PolicyState::InForce(files)) if permits(files) => {
                 Some("the policy is not in force, and this node's own files permit it".into())
@@ -290,9 +291,10 @@ impl Gate {
             {
                 Some("this node's own files do not permit it".into())
             }
-            _ if judged != (action, object) => {
-                Some(format!("on {object} that is evaluated as {} on {}", judged.0, judged.1))
-            }
+            _ if permission != (action, object) => Some(format!(
+                "on {object} that is evaluated as {} on {}",
+                permission.0, permission.1
+            )),
             _ => None,
         }
     }
@@ -308,16 +310,16 @@ impl Gate {
     /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check(&self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
         let state = self.0.state.load();
-        let judged = required_permission(action, object);
+        let permission = required_permission(action, object);
         if state.is_open {
             // Deny writes to the audit topic even while access control is off here. The request could be forwarded to a
             // leader that has access control on, and that leader would accept it as one of this node's own audit
             // entries because it has no subject.
-            let is_note = judged.is_none() && action == Action::Produce;
-            return if is_note { Err(denied_to_all(caller, action)) } else { Ok(()) };
+            let is_audit_write = permission.is_none() && action == Action::Produce;
+            return if is_audit_write { Err(denied_to_all(caller, action)) } else { Ok(()) };
         }
         let Some(subject) = &caller.subject else { return Err(state.denied_to_anonymous()) };
-        let (action, object) = judged.ok_or_else(|| denied_to_all(caller, action))?;
+        let (action, object) = permission.ok_or_else(|| denied_to_all(caller, action))?;
         if state.policies.has_admin(subject) {
             return Ok(());
         }
@@ -395,7 +397,7 @@ impl Gate {
     }
 }
 
-impl AuthorizerState {
+impl GateState {
     fn unknown(&self) -> Option<String> {
         let policies = [&self.policies.cluster, &self.policies.files];
         policies.iter().find_map(|policy| match policy {

@@ -131,13 +131,13 @@ pub(super) fn check_object(text: &str) -> Result<(), PolicyError> {
 
 /// Returns whether an ACL's object pattern matches a request's object, which is `*` if the request is not about a
 /// topic.
-pub(super) fn covers(rule: &str, asked: &str) -> bool {
+pub(super) fn covers(rule: &str, requested: &str) -> bool {
     match rule.strip_suffix(ANYONE) {
         Some("") => true,
-        Some(_) if rule == ALL_TOPICS => asked != ANYONE,
-        Some(_) if rule == CLUSTER => asked == ANYONE,
-        Some(beginning) => asked != ANYONE && asked.starts_with(beginning),
-        None => rule == asked,
+        Some(_) if rule == ALL_TOPICS => requested != ANYONE,
+        Some(_) if rule == CLUSTER => requested == ANYONE,
+        Some(beginning) => requested != ANYONE && requested.starts_with(beginning),
+        None => rule == requested,
     }
 }
 
@@ -279,8 +279,8 @@ impl Policy {
 
     /// Returns whether the rules permit the request. The result is the same as casbin's.
     pub fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
-        let speaking = self.speaking(subject, action, object);
-        !speaking.is_empty() && speaking.iter().all(|rule| rule.effect == Effect::Allow)
+        let matching = self.speaking(subject, action, object);
+        !matching.is_empty() && matching.iter().all(|rule| rule.effect == Effect::Allow)
     }
 
     /// Returns whether at least one subject has the `admin` permission, and could therefore still change the policy.
@@ -289,9 +289,9 @@ impl Policy {
         let decides = |rule: &&Rule| rule.applies_to(Action::Admin, ANYONE);
         let deciding: Vec<&Rule> = self.rules.iter().filter(decides).collect();
         let is_admin = |subject: &str| {
-            let mut speaking =
+            let mut matching =
                 deciding.iter().filter(|rule| self.matches_subject(rule, subject)).peekable();
-            speaking.peek().is_some() && speaking.all(|rule| rule.effect == Effect::Allow)
+            matching.peek().is_some() && matching.all(|rule| rule.effect == Effect::Allow)
         };
         let of_rules = deciding.iter().map(|rule| rule.subject.as_str());
         let of_members = self.members.iter().map(|member| member.subject.as_str());

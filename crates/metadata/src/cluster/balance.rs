@@ -74,7 +74,7 @@ struct BalancerNodeSets {
     /// replicas.
     known: BTreeSet<NodeId>,
     /// The nodes that were able to lead at the last update.
-    fit: BTreeSet<NodeId>,
+    able_to_lead: BTreeSet<NodeId>,
 }
 
 impl Balancer {
@@ -137,14 +137,14 @@ impl Balancer {
             let all = plan.catalogue.nodes.keys().copied();
             let is_quiet = plan.has_no_replica_moves();
             let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
-            BalancerNodeSets { known: known.collect(), fit: BTreeSet::new() }
+            BalancerNodeSets { known: known.collect(), able_to_lead: BTreeSet::new() }
         });
-        let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.fit)) {
+        let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.able_to_lead)) {
             (false, _) => BalanceScope::All,
             (true, false) => BalanceScope::Leaders,
             (true, true) => BalanceScope::Nothing,
         };
-        self.nodes = Some(BalancerNodeSets { known: &before.known | &takers, fit });
+        self.nodes = Some(BalancerNodeSets { known: &before.known | &takers, able_to_lead: fit });
         scope
     }
 }
@@ -169,7 +169,7 @@ enum MoveCostClass {
     Coordinator,
     /// A busy partition that would move to a node that leads at least as many busy partitions. Such moves come last,
     /// because a returning node would otherwise get all the load.
-    Crowding,
+    BusyOntoBusyNode,
 }
 
 impl BalanceParameters {
@@ -246,7 +246,7 @@ impl PlacementPlanner<'_> {
             {
                 let to = other.id.node();
                 let crowds = class == MoveCostClass::Busy && busy(to) >= busy(from);
-                let cost = (if crowds { MoveCostClass::Crowding } else { class }, bytes);
+                let cost = (if crowds { MoveCostClass::BusyOntoBusyNode } else { class }, bytes);
                 let known = ways.entry(from).or_default();
                 if known.get(&to).is_none_or(|(least, _)| cost < *least) {
                     let step = Command::PreferLeader { group: group.raw(), replica: other.id };

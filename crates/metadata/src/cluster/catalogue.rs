@@ -239,14 +239,14 @@ impl Catalogue {
     ///
     /// # Errors
     /// Returns [`NodeNotFound`] if the text does not identify a node.
-    pub fn find_node(&self, asked: &str) -> Result<(NodeId, &Node), NodeNotFound> {
+    pub fn find_node(&self, query: &str) -> Result<(NodeId, &Node), NodeNotFound> {
         let nodes = self.nodes.iter().map(|(id, node)| NodeNames {
             id: *id,
             name: &node.name,
             uuid: &node.uuid,
             is_member: node.state != NodeState::Removed,
         });
-        let id = find_node(nodes, asked)?;
+        let id = find_node(nodes, query)?;
         self.nodes.get(&id).map(|node| (id, node)).ok_or(NodeNotFound::Unknown)
     }
 

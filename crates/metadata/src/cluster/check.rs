@@ -3,11 +3,11 @@
 
 use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
 use super::command::{NodeReport, Rejection, RejectionKind};
-use super::compaction::{OF_COMPACTION, RECORD_BYTES, RECORD_BYTES_MAX};
+use super::compaction::{COMPACTION_SETTINGS, RECORD_BYTES, RECORD_BYTES_MAX};
 use super::record::{PROTOCOL, PROTOCOL_MIN};
 use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
-use super::topic_settings::{CLEANUP, WITH_EFFECT, kind_of};
+use super::topic_settings::{CLEANUP, RECORD_RULE_SETTINGS, kind_of};
 use duramen_model::Durability;
 use std::time::Duration;
 
@@ -207,7 +207,7 @@ pub fn check_topic_settings(
         let of_log = of_log.map(|(_, kind, since)| (*kind, *since));
         let Some((kind, since)) = of_log.or_else(|| kind_of(key, protocol)) else {
             let ours = [CLEANUP, KEY_INDEX, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
-            let own = [&ours[..], &OF_COMPACTION, &WITH_EFFECT].concat();
+            let own = [&ours[..], &COMPACTION_SETTINGS, &RECORD_RULE_SETTINGS].concat();
             let known = [topic_setting_names(), own].concat().join(", ");
             let shown: String = key.chars().filter(|c| !c.is_control()).take(40).collect();
             return Err(Rejection::invalid(format!(

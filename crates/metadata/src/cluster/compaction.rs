@@ -29,7 +29,7 @@ const LAG_MIN: &str = "min.compaction.lag.ms";
 const LAG_MAX: &str = "max.compaction.lag.ms";
 const DIRTY_RATIO_MIN: &str = "min.cleanable.dirty.ratio";
 /// Kafka's settings that have an effect on compacted topics.
-pub(super) const OF_COMPACTION: [&str; 4] =
+pub(super) const COMPACTION_SETTINGS: [&str; 4] =
     [TOMBSTONE_RETENTION, LAG_MIN, LAG_MAX, DIRTY_RATIO_MIN];
 
 /// The compaction settings of a topic. A field that is `None` has Kafka's default.
@@ -71,7 +71,7 @@ impl TopicSettings {
     pub fn is_without_effect(&self, name: &str) -> bool {
         let of_tiering = name == REMOTE_STORAGE || name.starts_with("local.retention.");
         has_no_effect(name)
-            && !(self.asks_compaction() && OF_COMPACTION.contains(&name))
+            && !(self.asks_compaction() && COMPACTION_SETTINGS.contains(&name))
             && !(self.is_tiered() && of_tiering)
     }
 

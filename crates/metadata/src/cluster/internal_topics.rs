@@ -84,13 +84,13 @@ impl Catalogue {
         if factor >= least {
             return Ok(());
         }
-        let why = if least > INTERNAL_REPLICATION_MIN {
+        let reason = if least > INTERNAL_REPLICATION_MIN {
             "as many replicas as the topic that has the most"
         } else {
             "enough replicas to survive the loss of a node"
         };
         Err(Rejection::invalid(format!(
-            "{name} is an internal topic, which needs {why}: give a replication factor of {least} or more"
+            "{name} is an internal topic, which needs {reason}: give a replication factor of {least} or more"
         )))
     }
 }

@@ -271,7 +271,7 @@ mod tests {
             let record = CatalogueRecord::Quota { change, by };
             match replay.apply_record(replay.next(), &record.encode()).unwrap() {
                 ReplayOutcome::Applied(outcome) => outcome.err(),
-                ReplayOutcome::Passed => panic!("a change is applied or rejected"),
+                ReplayOutcome::Skipped => panic!("a change is applied or rejected"),
             }
         };
         let set = alter(Some("ada"), Set(5), Keep);

@@ -21,7 +21,7 @@ pub struct CatalogueReplay {
     next: Offset,
     /// The offset of the newest valid snapshot. A snapshot is invalid if another record reached the log after the
     /// snapshot was taken but before it was appended.
-    written_at: Option<Offset>,
+    snapshot_offset: Option<Offset>,
     commands: u64,
     bytes: u64,
 }
@@ -32,7 +32,7 @@ pub enum ReplayOutcome {
     /// The record was a command, and this is the result of applying it.
     Applied(Result<Outcome, Rejection>),
     /// The record changed nothing.
-    Passed,
+    Skipped,
 }
 
 /// The reason why no more records can be applied.
@@ -81,7 +81,7 @@ impl CatalogueReplay {
             catalogue,
             users: Users::default(),
             next: start,
-            written_at: None,
+            snapshot_offset: None,
             commands: 0,
             bytes: 0,
         }
@@ -105,7 +105,7 @@ impl CatalogueReplay {
 
     /// Returns the offset of the newest snapshot. A replay that starts at or before it builds the complete catalogue.
     pub fn snapshot_offset(&self) -> Option<Offset> {
-        self.written_at
+        self.snapshot_offset
     }
 
     /// Applies the next record.
@@ -126,18 +126,18 @@ impl CatalogueReplay {
             (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
                 self.commands += 1;
                 self.bytes += record.len() as u64;
-                let judged =
+                let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
                 ReplayOutcome::Applied(
-                    judged.and_then(|()| catalogue.apply_avoiding(&command, &absent)),
+                    authorized.and_then(|()| catalogue.apply_avoiding(&command, &absent)),
                 )
             }
             (CatalogueRecord::Users { change, by }, Some(catalogue)) => {
                 self.commands += 1;
                 self.bytes += record.len() as u64;
-                let judged =
+                let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
-                let allowed = judged.and_then(|()| catalogue.check_stores_users());
+                let allowed = authorized.and_then(|()| catalogue.check_stores_users());
                 ReplayOutcome::Applied(
                     allowed.and_then(|()| self.users.apply(&change)).map(|()| Outcome::Done),
                 )
@@ -145,9 +145,9 @@ impl CatalogueReplay {
             (CatalogueRecord::Quota { change, by }, Some(catalogue)) => {
                 self.commands += 1;
                 self.bytes += record.len() as u64;
-                let judged =
+                let authorized =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
-                let allowed = judged.and_then(|()| catalogue.check_stores_quotas());
+                let allowed = authorized.and_then(|()| catalogue.check_stores_quotas());
                 ReplayOutcome::Applied(
                     allowed.and_then(|()| self.users.apply_quota(&change)).map(|()| Outcome::Done),
                 )
@@ -157,8 +157,8 @@ impl CatalogueReplay {
                 | CatalogueRecord::Users { .. }
                 | CatalogueRecord::Quota { .. },
                 None,
-            ) => ReplayOutcome::Passed,
-            (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => ReplayOutcome::Passed,
+            ) => ReplayOutcome::Skipped,
+            (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => ReplayOutcome::Skipped,
             (CatalogueRecord::Snapshot { catalogue, users, .. }, Some(ours))
                 if catalogue != *ours || users != self.users =>
             {
@@ -167,10 +167,10 @@ impl CatalogueReplay {
             (CatalogueRecord::Snapshot { catalogue, users, .. }, _) => {
                 self.users = users;
                 self.catalogue = Some(catalogue);
-                self.written_at = Some(offset);
+                self.snapshot_offset = Some(offset);
                 self.commands = 0;
                 self.bytes = 0;
-                ReplayOutcome::Passed
+                ReplayOutcome::Skipped
             }
         };
         self.next = offset.next();

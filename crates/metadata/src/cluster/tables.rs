@@ -44,7 +44,7 @@ impl TopicSettings {
     /// Checks that a change of a topic is compatible with a table's partitioning by key. `self` holds the new settings,
     /// `has` is the current partition count, and `wanted` is the new one.
     pub(super) fn check_table_partitions(&self, has: u32, wanted: u32) -> Result<(), Rejection> {
-        let why = match self.table_partitions() {
+        let reason = match self.table_partitions() {
             Some(count) if count != has => {
                 "a topic of several partitions can become a table only when it is created, because a key may be in \
                  several of them: create another topic with key_index=true, and copy the records"
@@ -55,6 +55,6 @@ impl TopicSettings {
             }
             _ => return Ok(()),
         };
-        Err(Rejection::invalid(why))
+        Err(Rejection::invalid(reason))
     }
 }

@@ -27,7 +27,7 @@ impl TopicSettings {
     /// Checks that tiering is compatible with the other settings. This check cannot change how older commands replay,
     /// because older protocol versions did not allow tiering.
     pub(super) fn check_tiering(&self, before: Option<&Self>) -> Result<(), Rejection> {
-        let why = if !self.is_tiered() {
+        let reason = if !self.is_tiered() {
             if !before.is_some_and(Self::is_tiered) {
                 return Ok(());
             }
@@ -45,6 +45,6 @@ impl TopicSettings {
         } else {
             return Ok(());
         };
-        Err(Rejection::invalid(why))
+        Err(Rejection::invalid(reason))
     }
 }

@@ -53,7 +53,7 @@ const AFTER_MAX: &str = "message.timestamp.after.max.ms";
 /// The setting that provided the default for `BEFORE_MAX` and `AFTER_MAX` before Kafka 4.
 const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
 /// The settings from which [`RecordRules`] are derived.
-pub(super) const WITH_EFFECT: [&str; 5] =
+pub(super) const RECORD_RULE_SETTINGS: [&str; 5] =
     [MESSAGE_BYTES_MAX, TIMESTAMP_TYPE, BEFORE_MAX, AFTER_MAX, DIFFERENCE_MAX];
 
 const LONG_MAX: Option<&str> = Some("9223372036854775807");
@@ -131,7 +131,7 @@ pub fn native_setting_name(name: &str) -> Option<&'static str> {
 /// Returns whether `name` is a Kafka setting that is stored but ignored on an ordinary topic. Some of these settings do
 /// take effect on compacted topics.
 pub fn has_no_effect(name: &str) -> bool {
-    kafka_settings().any(|(known, _)| known == name) && !WITH_EFFECT.contains(&name)
+    kafka_settings().any(|(known, _)| known == name) && !RECORD_RULE_SETTINGS.contains(&name)
 }
 
 /// Returns whether `name` is a setting that only topics have.

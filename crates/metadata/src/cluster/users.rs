@@ -268,7 +268,7 @@ mod tests {
             let record = CatalogueRecord::Users { change: set("ada", Scram::Sha256, 1), by };
             match replay.apply_record(replay.next(), &record.encode()).unwrap() {
                 ReplayOutcome::Applied(outcome) => outcome.err(),
-                ReplayOutcome::Passed => panic!("a change is applied or rejected"),
+                ReplayOutcome::Skipped => panic!("a change is applied or rejected"),
             }
         };
         let early = rejection(&mut replay(USERS_SINCE - 1, &Users::default()), None).unwrap();

@@ -1,7 +1,7 @@
 //! Converts batches from another broker's log into the form that a node stores.
 
 use super::cursor::RecordCursor;
-use super::{BatchError, BatchHeader, BatchLimits, HEADER_BYTES, Unpacked, verify_crc};
+use super::{BatchError, BatchHeader, BatchLimits, DecompressedBatch, HEADER_BYTES, verify_crc};
 use crate::Offset;
 use bytes::Bytes;
 
@@ -46,5 +46,5 @@ pub fn imported(
     if header == found && is_dense && header.base_offset >= from {
         return Ok(Some(batch.clone()));
     }
-    Unpacked::new(&header, batch)?.starting_at(from)
+    DecompressedBatch::new(&header, batch)?.starting_at(from)
 }

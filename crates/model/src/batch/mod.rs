@@ -41,7 +41,7 @@ pub use records::{Records, records};
 #[doc(hidden)]
 pub use shape::{RecordShape, each_shape};
 #[doc(hidden)]
-pub use sieve::{RawRecord, Unpacked};
+pub use sieve::{DecompressedBatch, RawRecord};
 #[doc(hidden)]
 pub use transaction::{BatchKind, Marker, OpenTransaction, ProducerBatch, producer_batches};
 pub use valid::validate_transactional;

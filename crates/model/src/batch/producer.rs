@@ -48,7 +48,7 @@ pub const fn sequence_after(sequence: i32, count: u32) -> i32 {
 /// Returns the producer metadata of each batch from an idempotent producer, in order. Only the headers are read.
 /// `checked` must hold valid batches: a [`super::ValidBatches`], or the payload of a stored data entry.
 pub fn producers_of(checked: &Bytes) -> Producers {
-    Producers { batches: batches(checked), passed: 0 }
+    Producers { batches: batches(checked), records_scanned: 0 }
 }
 
 /// An iterator over the producer metadata of batches, created by [`producers_of`].
@@ -56,7 +56,7 @@ pub fn producers_of(checked: &Bytes) -> Producers {
 pub struct Producers {
     batches: Batches,
     /// The number of records in the batches scanned so far.
-    passed: u64,
+    records_scanned: u64,
 }
 
 impl Iterator for Producers {
@@ -65,8 +65,8 @@ impl Iterator for Producers {
     fn next(&mut self) -> Option<BatchFacts> {
         loop {
             let (header, _) = self.batches.next()?.ok()?;
-            let facts = BatchFacts::of(&header, self.passed);
-            self.passed += u64::from(header.record_count);
+            let facts = BatchFacts::of(&header, self.records_scanned);
+            self.records_scanned += u64::from(header.record_count);
             if facts.is_some() {
                 return facts;
             }

@@ -11,12 +11,12 @@ use bytes::{Bytes, BytesMut};
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// A stored batch with its records decompressed.
-pub struct Unpacked {
+pub struct DecompressedBatch {
     header: BatchHeader,
     records: Bytes,
 }
 
-/// One record of an [`Unpacked`], borrowed from the batch's bytes.
+/// One record of an [`DecompressedBatch`], borrowed from the batch's bytes.
 pub struct RawRecord<'b> {
     /// The record's offset.
     pub offset: Offset,
@@ -34,7 +34,7 @@ pub struct RawRecord<'b> {
     content: &'b [u8],
 }
 
-impl Unpacked {
+impl DecompressedBatch {
     /// Decompresses `batch`, which `header` was parsed from. Uncompressed records are not copied.
     ///
     /// # Errors
@@ -72,7 +72,7 @@ impl Unpacked {
     /// The batch keeps its base offset, base timestamp, codec, flags and producer, and ends at its last record.
     ///
     /// # Errors
-    /// Returns the same errors as [`Unpacked::each`].
+    /// Returns the same errors as [`DecompressedBatch::each`].
     pub fn rebuild(
         &self,
         keeps: &mut dyn FnMut(&RawRecord<'_>) -> bool,
@@ -102,7 +102,7 @@ impl Unpacked {
     /// number.
     ///
     /// # Errors
-    /// Returns the same errors as [`Unpacked::each`].
+    /// Returns the same errors as [`DecompressedBatch::each`].
     pub fn starting_at(&self, from: Offset) -> Result<Option<Bytes>, BatchError> {
         let mut header =
             BatchHeader { record_count: 0, max_timestamp: Timestamp(i64::MIN), ..self.header };

@@ -12,7 +12,7 @@ const NAMED_MAX: usize = 100;
 /// The label value that stands for all topics, groups or queues that exceed the limit `NAMED_MAX`.
 const OTHERS: &str = "(other)";
 /// The alert kinds that affect all partitions on a disk, so naming their topics would not help.
-const OF_THE_DISK: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds::SLOW_REQUESTS];
+const DISK_WIDE_KINDS: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds::SLOW_REQUESTS];
 
 /// The node, topic, group or queue that an alert is about. An alert about the local node needs no culprit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +82,7 @@ impl Alerts {
         }
         for condition in self.services.conditions() {
             let culprits = by_kind.entry(condition.kind).or_default();
-            let is_of_disk = OF_THE_DISK.iter().any(|kind| kind.name == condition.kind);
+            let is_of_disk = DISK_WIDE_KINDS.iter().any(|kind| kind.name == condition.kind);
             if is_of_disk || condition.culprits.is_empty() {
                 culprits.insert(None);
             } else {

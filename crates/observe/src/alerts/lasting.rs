@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time that a symptom must be absent before its alert is resolved.
-const GONE_MIN: Duration = Duration::from_secs(15);
+const RESOLVE_AFTER: Duration = Duration::from_secs(15);
 /// The subject of an alert that covers all partitions with one kind of symptom.
 const PARTITIONS: &str = "partitions";
 
@@ -71,7 +71,7 @@ impl SymptomTracker {
             self.0.insert(key, TrackedSymptom { symptom, first, last: now });
         }
         self.0.retain(|_, seen| {
-            seen.last == now || seen.has_lasted() && now.saturating_sub(seen.last) < GONE_MIN
+            seen.last == now || seen.has_lasted() && now.saturating_sub(seen.last) < RESOLVE_AFTER
         });
     }
 
@@ -113,16 +113,16 @@ mod tests {
         Symptom { kind: &NO_LEADER, part: Part::Partition(name), sentence, advice }
     }
 
-    /// Simulates health checks ten seconds apart, and returns the alert text after each. Each element of `looks` lists
+    /// Simulates health checks ten seconds apart, and returns the alert text after each. Each element of `checks` lists
     /// the partitions that have no leader in one check.
-    fn play(looks: &[&[u32]]) -> Vec<String> {
+    fn play(checks: &[&[u32]]) -> Vec<String> {
         let mut symptoms = SymptomTracker::default();
         let look = |(number, partitions): (u64, &&[u32])| {
             let found = partitions.iter().map(leaderless).collect();
             symptoms.observe(found, Duration::from_secs(10 * number));
             symptoms.conditions().into_iter().map(|one| one.sentence).collect::<String>()
         };
-        (0..).zip(looks).map(look).collect()
+        (0..).zip(checks).map(look).collect()
     }
 
     #[test]

@@ -32,7 +32,7 @@ use duramen_model::{NodeId, Timestamp, TopicName};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of resolved alerts that are kept.
-const ENDED_MAX: usize = 100;
+const RESOLVED_MAX: usize = 100;
 
 /// A topic and one of its partitions.
 pub type PartitionName = (TopicName, u32);
@@ -98,7 +98,7 @@ pub struct Alerts {
     /// The active alerts, by cause.
     pub active: BTreeMap<Cause, Alert>,
     /// The resolved alerts, newest first.
-    ended: VecDeque<Alert>,
+    resolved: VecDeque<Alert>,
     /// The alerts that are active while a condition holds.
     pub services: ServiceAlerts,
 }
@@ -135,15 +135,15 @@ impl Alerts {
         for mut alert in before.into_values() {
             alert.ended = Some(now);
             changed.push(alert.clone());
-            self.ended.push_front(alert);
+            self.resolved.push_front(alert);
         }
-        self.ended.truncate(ENDED_MAX);
+        self.resolved.truncate(RESOLVED_MAX);
         changed
     }
 
     /// Returns the active alerts, followed by the resolved ones.
     pub fn list(&self) -> Vec<Alert> {
-        self.active.values().chain(&self.ended).cloned().collect()
+        self.active.values().chain(&self.resolved).cloned().collect()
     }
 
     /// Adds the number of active alerts to a snapshot.

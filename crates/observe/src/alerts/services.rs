@@ -1,6 +1,6 @@
 //! Alerts that need no learned baseline. Each is active while its condition holds.
 
-use super::{Culprit, ENDED_MAX, kinds};
+use super::{Culprit, RESOLVED_MAX, kinds};
 use duramen_model::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -45,7 +45,7 @@ pub struct ServiceAlert {
 pub struct ServiceAlerts {
     active: BTreeMap<(&'static str, String), ServiceAlert>,
     /// The resolved alerts, newest first.
-    ended: VecDeque<ServiceAlert>,
+    resolved: VecDeque<ServiceAlert>,
 }
 
 impl ServiceAlerts {
@@ -67,15 +67,15 @@ impl ServiceAlerts {
         for mut alert in before.into_values() {
             alert.ended = Some(now);
             changed.push(alert.clone());
-            self.ended.push_front(alert);
+            self.resolved.push_front(alert);
         }
-        self.ended.truncate(ENDED_MAX);
+        self.resolved.truncate(RESOLVED_MAX);
         changed
     }
 
     /// Returns the active alerts, followed by the resolved ones.
     pub fn list(&self) -> Vec<ServiceAlert> {
-        self.active.values().chain(&self.ended).cloned().collect()
+        self.active.values().chain(&self.resolved).cloned().collect()
     }
 
     /// The conditions of the active alerts.

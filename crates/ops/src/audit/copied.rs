@@ -6,13 +6,13 @@ use std::io;
 use std::path::Path;
 
 /// The file that holds the number of the last copied line.
-const COPIED: &str = "copied";
+const PROGRESS_FILE: &str = "copied";
 
 /// Returns the number of the last audit log line that was copied to the topic. Returns 0 if the progress file is
 /// missing or invalid. All lines are then copied again, which is harmless.
 #[allow(clippy::disallowed_methods, reason = "reads the progress file")]
 pub fn last_copied_line(directory: &Path) -> u64 {
-    let text = fs::read_to_string(directory.join(COPIED)).ok();
+    let text = fs::read_to_string(directory.join(PROGRESS_FILE)).ok();
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
@@ -21,5 +21,5 @@ pub fn last_copied_line(directory: &Path) -> u64 {
 /// # Errors
 /// Fails if the progress file cannot be written.
 pub fn set_copied(directory: &Path, number: u64) -> io::Result<()> {
-    crate::data_dir::write_unsynced(directory, COPIED, format!("{number}\n").as_bytes())
+    crate::data_dir::write_unsynced(directory, PROGRESS_FILE, format!("{number}\n").as_bytes())
 }

@@ -37,21 +37,21 @@ use tokio::sync::watch;
 
 /// The log's directory, below the data directory.
 pub const DIRECTORY: &str = "audit";
-const CURRENT: &str = "current.jsonl";
+const CURRENT_FILE: &str = "current.jsonl";
 /// The maximum number of distinct events that wait to be written.
-const NOTES_MAX: usize = 1024;
+const PENDING_EVENTS_MAX: usize = 1024;
 /// The length at which each text field of a line is truncated.
 const TEXT_BYTES_MAX: usize = 2048;
 /// The rate limit for each source (a client's name and address): the maximum number of distinct denial and change
 /// events per window. Further events are only counted, without their details.
-const SHARE_MAX: u32 = 20;
-const SHARE_WINDOW_MS: i64 = 1_000;
+const EVENTS_PER_SOURCE_MAX: u32 = 20;
+const RATE_LIMIT_WINDOW_MS: i64 = 1_000;
 /// The text that replaces the request's details when a source exceeds its rate limit.
-const BEYOND_SHARE: &str = "more than its share of lines: what it asked for is only counted";
+const RATE_LIMITED_TEXT: &str = "more than its share of lines: what it asked for is only counted";
 /// The time during which repeats of an audit event are merged into one line.
-const FOLD: Duration = Duration::from_millis(100);
+const MERGE_WINDOW: Duration = Duration::from_millis(100);
 /// The idle time after which the writer thread exits.
-const IDLE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const DENIED: &str = "denied";
 const CHANGE: &str = "change";
 /// The size at which an audit log file is rotated.
@@ -68,10 +68,10 @@ struct AuditWriterState {
     directory: PathBuf,
     clock: Arc<dyn Clock>,
     logger: Logger,
-    waiting: Mutex<PendingAuditEvents>,
+    pending: Mutex<PendingAuditEvents>,
     changed: Condvar,
     /// The number of the last line that this writer has stored, or 0 if it has stored none yet.
-    stored: watch::Sender<u64>,
+    last_stored_line: watch::Sender<u64>,
     written: Counter,
     lost: Counter,
     /// The size at which a file is rotated.
@@ -82,11 +82,11 @@ struct AuditWriterState {
 
 #[derive(Debug, Default)]
 struct PendingAuditEvents {
-    notes: Vec<(AuditNote, i64, u64)>,
-    places: HashMap<AuditNote, usize>,
+    events: Vec<(AuditNote, i64, u64)>,
+    event_indexes: HashMap<AuditNote, usize>,
     /// The state of the rate limit: the start of the current window in wall-clock milliseconds, and the event count of
     /// each source (a client's name and address) in that window.
-    shares: (i64, HashMap<(Option<String>, String), u32>),
+    rate_limit_window: (i64, HashMap<(Option<String>, String), u32>),
     lost: u64,
     is_writing: bool,
 }
@@ -94,19 +94,19 @@ struct PendingAuditEvents {
 impl PendingAuditEvents {
     /// Counts an event against its source's rate limit, and returns whether it is within the limit.
     fn try_admit(&mut self, note: &AuditNote, now: i64) -> bool {
-        let (since, given) = &mut self.shares;
-        if !(0..SHARE_WINDOW_MS).contains(&(now - *since)) {
+        let (since, counts) = &mut self.rate_limit_window;
+        if !(0..RATE_LIMIT_WINDOW_MS).contains(&(now - *since)) {
             *since = now;
-            *given = HashMap::new();
+            *counts = HashMap::new();
         }
         // Limit the memory used for tracking sources. Once the map is full, treat new sources as over their rate limit.
         let source = (note.subject.clone(), note.peer.clone());
-        if given.len() >= NOTES_MAX && !given.contains_key(&source) {
+        if counts.len() >= PENDING_EVENTS_MAX && !counts.contains_key(&source) {
             return false;
         }
-        let given = given.entry(source).or_default();
-        *given += 1;
-        *given <= SHARE_MAX
+        let counts = counts.entry(source).or_default();
+        *counts += 1;
+        *counts <= EVENTS_PER_SOURCE_MAX
     }
 }
 
@@ -124,7 +124,7 @@ impl AuditLog {
         files_max: usize,
     ) -> Self {
         let directory = data_dir.join(DIRECTORY);
-        let waiting = Mutex::default();
+        let pending = Mutex::default();
         let changed = Condvar::new();
         let stored = watch::Sender::new(0);
         let written = Counter::default();
@@ -133,9 +133,9 @@ impl AuditLog {
             directory,
             clock,
             logger,
-            waiting,
+            pending,
             changed,
-            stored,
+            last_stored_line: stored,
             written,
             lost,
             file_bytes_max,
@@ -151,32 +151,32 @@ impl AuditLog {
 
     /// Subscribes to the number of the last stored line.
     pub fn stored(&self) -> watch::Receiver<u64> {
-        self.0.stored.subscribe()
+        self.0.last_stored_line.subscribe()
     }
 
     /// Returns a reader for the lines that follow line number `after`.
     pub fn tail(&self, after: u64) -> AuditTail {
-        AuditTail { directory: self.0.directory.clone(), after, at: None }
+        AuditTail { directory: self.0.directory.clone(), after, cursor: None }
     }
 
     /// Returns `true` if no events are waiting to be stored, or if the writer thread is not running.
     pub fn is_idle(&self) -> bool {
-        let waiting = self.0.lock_pending();
-        !waiting.is_writing || waiting.is_empty()
+        let pending = self.0.lock_pending();
+        !pending.is_writing || pending.is_empty()
     }
 
     /// Blocks until all events so far are stored, for at most `time`. Returns `true` if no event remains unstored.
     pub fn flush(&self, time: Duration) -> bool {
-        let mut waiting = self.0.lock_pending();
+        let mut pending = self.0.lock_pending();
         let is_pending =
-            |waiting: &mut PendingAuditEvents| waiting.is_writing && !waiting.is_empty();
-        self.0.changed.wait_while_for(&mut waiting, is_pending, time);
-        waiting.is_empty()
+            |pending: &mut PendingAuditEvents| pending.is_writing && !pending.is_empty();
+        self.0.changed.wait_while_for(&mut pending, is_pending, time);
+        pending.is_empty()
     }
 }
 
 impl AuditSink for AuditLog {
-    fn note(&self, mut note: AuditNote) {
+    fn record_event(&self, mut note: AuditNote) {
         let subject = note.subject.iter_mut();
         for text in [&mut note.call, &mut note.what, &mut note.outcome].into_iter().chain(subject) {
             if text.len() > TEXT_BYTES_MAX {
@@ -185,39 +185,39 @@ impl AuditSink for AuditLog {
             }
         }
         let now = self.0.clock.wall().0;
-        let mut waiting = self.0.lock_pending();
-        let is_known = waiting.places.contains_key(&note);
-        if matches!(note.kind, DENIED | CHANGE) && !is_known && !waiting.try_admit(&note, now) {
+        let mut pending = self.0.lock_pending();
+        let is_known = pending.event_indexes.contains_key(&note);
+        if matches!(note.kind, DENIED | CHANGE) && !is_known && !pending.try_admit(&note, now) {
             note = AuditNote {
                 call: String::new(),
-                what: BEYOND_SHARE.into(),
+                what: RATE_LIMITED_TEXT.into(),
                 outcome: if note.kind == DENIED { DENIED } else { "not known" }.into(),
                 ..note
             };
         }
-        match waiting.places.get(&note).copied() {
-            Some(place) => waiting.notes[place].2 += 1,
-            None if waiting.notes.len() >= NOTES_MAX => {
-                waiting.lost += 1;
+        match pending.event_indexes.get(&note).copied() {
+            Some(index) => pending.events[index].2 += 1,
+            None if pending.events.len() >= PENDING_EVENTS_MAX => {
+                pending.lost += 1;
                 self.0.lost.one();
             }
             None => {
-                let place = waiting.notes.len();
-                waiting.places.insert(note.clone(), place);
-                waiting.notes.push((note, now, 1));
+                let index = pending.events.len();
+                pending.event_indexes.insert(note.clone(), index);
+                pending.events.push((note, now, 1));
             }
         }
-        if !waiting.is_writing {
-            waiting.is_writing = true;
+        if !pending.is_writing {
+            pending.is_writing = true;
             let shared = Arc::clone(&self.0);
             let thread = std::thread::Builder::new().name("duramen-audit".into());
-            if let Err(error) = thread.spawn(move || shared.write()) {
-                waiting.is_writing = false;
+            if let Err(error) = thread.spawn(move || shared.run_writer()) {
+                pending.is_writing = false;
                 error!(self.0.logger, "cannot start the audit log's writer thread";
                     "error" => %error);
             }
         }
-        drop(waiting);
+        drop(pending);
         self.0.changed.notify_all();
     }
 
@@ -228,56 +228,59 @@ impl AuditSink for AuditLog {
 
 impl PendingAuditEvents {
     fn is_empty(&self) -> bool {
-        self.notes.is_empty() && self.lost == 0
+        self.events.is_empty() && self.lost == 0
     }
 }
 
 impl AuditWriterState {
     fn lock_pending(&self) -> MutexGuard<'_, PendingAuditEvents> {
-        self.waiting.lock()
+        self.pending.lock()
     }
 
-    /// Runs the writer thread, which writes events as they arrive and exits when it has been idle for `IDLE`.
-    fn write(&self) {
+    /// Runs the writer thread, which writes events as they arrive and exits when it has been idle for `IDLE_TIMEOUT`.
+    fn run_writer(&self) {
         let mut file = None;
         loop {
-            let mut waiting = self.lock_pending();
-            let waited =
-                self.changed.wait_while_for(&mut waiting, |waiting| waiting.is_empty(), IDLE);
-            if waited.timed_out() && waiting.is_empty() {
-                waiting.is_writing = false;
-                drop(waiting);
+            let mut pending = self.lock_pending();
+            let waited = self.changed.wait_while_for(
+                &mut pending,
+                |pending| pending.is_empty(),
+                IDLE_TIMEOUT,
+            );
+            if waited.timed_out() && pending.is_empty() {
+                pending.is_writing = false;
+                drop(pending);
                 self.changed.notify_all();
                 return;
             }
-            drop(waiting);
+            drop(pending);
             // Wait briefly, so that repeats of an event are merged into one line.
-            std::thread::sleep(FOLD);
+            std::thread::sleep(MERGE_WINDOW);
             let (notes, lost) = {
-                let mut waiting = self.lock_pending();
-                waiting.places.clear();
-                (waiting.notes.clone(), waiting.lost)
+                let mut pending = self.lock_pending();
+                pending.event_indexes.clear();
+                (pending.events.clone(), pending.lost)
             };
             let count = notes.len();
             let times: u64 = notes.iter().map(|(.., times)| times).sum();
             let appended = self.append(&mut file, notes, lost);
-            let mut waiting = self.lock_pending();
-            waiting.notes.drain(..count);
-            waiting.places = {
-                let places = waiting.notes.iter().enumerate();
-                places.map(|(place, (note, ..))| (note.clone(), place)).collect()
+            let mut pending = self.lock_pending();
+            pending.events.drain(..count);
+            pending.event_indexes = {
+                let places = pending.events.iter().enumerate();
+                places.map(|(index, (note, ..))| (note.clone(), index)).collect()
             };
             match &appended {
-                Ok(()) => waiting.lost -= lost,
+                Ok(()) => pending.lost -= lost,
                 // The next event starts a new writer thread. Once the disk works again, a line reports how many events
                 // were lost.
                 Err(_) => {
-                    waiting.lost += times;
-                    waiting.is_writing = false;
+                    pending.lost += times;
+                    pending.is_writing = false;
                     self.lost.add(times);
                 }
             }
-            drop(waiting);
+            drop(pending);
             self.changed.notify_all();
             if let Err(error) = appended {
                 error!(self.logger, "the audit log cannot be written"; "error" => %error,
@@ -320,9 +323,9 @@ impl AuditWriterState {
         let number = chain.number;
         if *bytes >= self.file_bytes_max {
             *open = None;
-            self.close(number)?;
+            self.rotate(number)?;
         }
-        self.stored.send_replace(number);
+        self.last_stored_line.send_replace(number);
         Ok(())
     }
 
@@ -330,7 +333,7 @@ impl AuditWriterState {
     #[allow(clippy::disallowed_methods, reason = "writes the audit log")]
     fn open(&self) -> io::Result<(File, AuditHashChain, u64)> {
         fs::create_dir_all(&self.directory)?;
-        let path = self.directory.join(CURRENT);
+        let path = self.directory.join(CURRENT_FILE);
         let mut file = File::options().read(true).append(true).create(true).open(&path)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
@@ -357,9 +360,9 @@ impl AuditWriterState {
     }
 
     #[allow(clippy::disallowed_methods, reason = "writes the audit log")]
-    fn close(&self, last: u64) -> io::Result<()> {
+    fn rotate(&self, last: u64) -> io::Result<()> {
         let closed = self.directory.join(closed_name(last));
-        fs::rename(self.directory.join(CURRENT), closed)?;
+        fs::rename(self.directory.join(CURRENT_FILE), closed)?;
         let all = files(&self.directory)?;
         for old in all.iter().take(all.len().saturating_sub(self.files_max)) {
             fs::remove_file(old)?;

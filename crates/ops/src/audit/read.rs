@@ -1,7 +1,7 @@
 //! Reads an audit log. `read` goes through the whole log and verifies its hash chain, and `AuditTail` follows the log
 //! while it is being written.
 
-use super::{CURRENT, FILE_BYTES_MAX, FILES_MAX};
+use super::{CURRENT_FILE, FILE_BYTES_MAX, FILES_MAX};
 use duramen_metadata::access::{AuditEntry, AuditHashChain, verify_line};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -16,7 +16,7 @@ pub struct AuditTail {
     pub(super) directory: PathBuf,
     pub(super) after: u64,
     /// The file being read, the read position, and whether it is the current file rather than a rotated one.
-    pub(super) at: Option<(File, u64, bool)>,
+    pub(super) cursor: Option<(File, u64, bool)>,
 }
 
 impl AuditTail {
@@ -28,24 +28,24 @@ impl AuditTail {
     pub fn read(&mut self, bytes_max: usize) -> io::Result<Vec<(u64, String)>> {
         let mut found = Vec::new();
         while found.is_empty() {
-            let Some((file, place, is_current)) = &mut self.at else {
+            let Some((file, index, is_current)) = &mut self.cursor else {
                 match self.open()? {
-                    Some(at) => self.at = Some(at),
+                    Some(at) => self.cursor = Some(at),
                     None => break,
                 }
                 continue;
             };
-            file.seek(SeekFrom::Start(*place))?;
+            file.seek(SeekFrom::Start(*index))?;
             let mut bytes = Vec::new();
             // Always leave room for at least one line.
-            let room = bytes_max.max(LINE_BYTES_MAX) as u64;
-            io::Read::by_ref(file).take(room).read_to_end(&mut bytes)?;
+            let read_limit = bytes_max.max(LINE_BYTES_MAX) as u64;
+            io::Read::by_ref(file).take(read_limit).read_to_end(&mut bytes)?;
             let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             if whole == 0 {
                 // If the file has been rotated in the meantime, the log continues in the next file.
-                let is_over = !*is_current || self.closed_at(self.after);
+                let is_over = !*is_current || self.was_rotated_at(self.after);
                 if is_over {
-                    self.at = None;
+                    self.cursor = None;
                     continue;
                 }
                 break;
@@ -53,7 +53,7 @@ impl AuditTail {
             // Sync before the lines are copied to the audit topic. If a power cut lost a line locally after it was
             // copied, the file would appear to have been tampered with.
             duramen_model::sync_data(file)?;
-            *place += whole as u64;
+            *index += whole as u64;
             for line in String::from_utf8_lossy(&bytes[..whole]).lines() {
                 let Ok(entry) = verify_line(&mut None, line) else { continue };
                 if entry.number > self.after {
@@ -65,7 +65,7 @@ impl AuditTail {
         Ok(found)
     }
 
-    fn closed_at(&self, number: u64) -> bool {
+    fn was_rotated_at(&self, number: u64) -> bool {
         self.directory.join(closed_name(number)).exists()
     }
 
@@ -76,9 +76,10 @@ impl AuditTail {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             all => all?,
         };
-        let is_later = |path: &&PathBuf| path.ends_with(CURRENT) || last_of(path) > self.after;
+        let is_later =
+            |path: &&PathBuf| path.ends_with(CURRENT_FILE) || last_line_number(path) > self.after;
         let Some(path) = all.iter().find(is_later) else { return Ok(None) };
-        Ok(Some((File::open(path)?, 0, path.ends_with(CURRENT))))
+        Ok(Some((File::open(path)?, 0, path.ends_with(CURRENT_FILE))))
     }
 }
 
@@ -87,7 +88,7 @@ pub(super) fn closed_name(last: u64) -> String {
 }
 
 /// Returns the number of the last line in a rotated file, which is named after that number.
-fn last_of(path: &Path) -> u64 {
+fn last_line_number(path: &Path) -> u64 {
     let stem = path.file_stem().and_then(|stem| stem.to_str());
     stem.and_then(|stem| stem.parse().ok()).unwrap_or(0)
 }
@@ -96,7 +97,7 @@ fn last_of(path: &Path) -> u64 {
 #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 pub(super) fn last_line(file: &Path) -> Option<String> {
     let text = String::from_utf8_lossy(&fs::read(file).ok()?).into_owned();
-    let whole = if file.ends_with(CURRENT) { text.rfind('\n')? } else { text.len() };
+    let whole = if file.ends_with(CURRENT_FILE) { text.rfind('\n')? } else { text.len() };
     text[..whole].lines().last().map(str::to_owned)
 }
 
@@ -118,7 +119,7 @@ pub fn end(directory: &Path) -> io::Result<u64> {
 /// maximum number of files, and the oldest of them is full. In any other case, the log must begin with line number 1.
 #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
 fn may_have_removed_files(all: &[PathBuf], file_bytes_max: u64, files_max: usize) -> bool {
-    let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
+    let closed = all.iter().filter(|path| !path.ends_with(CURRENT_FILE)).count();
     let first = all.first().and_then(|path| fs::metadata(path).ok());
     closed >= files_max && first.is_some_and(|first| first.len() >= file_bytes_max)
 }
@@ -151,12 +152,12 @@ pub fn read(
     directory: &Path,
     each: impl FnMut(AuditEntry),
 ) -> Result<AuditHashChain, (PathBuf, usize, String)> {
-    read_kept(directory, (FILE_BYTES_MAX, FILES_MAX), each)
+    read_with_limits(directory, (FILE_BYTES_MAX, FILES_MAX), each)
 }
 
 /// Like `read`, for a log with the given limits on the size and number of its files.
 #[allow(clippy::disallowed_methods, reason = "reads the audit log")]
-pub(super) fn read_kept(
+pub(super) fn read_with_limits(
     directory: &Path,
     limits: (u64, usize),
     mut each: impl FnMut(AuditEntry),
@@ -166,7 +167,7 @@ pub(super) fn read_kept(
     let (file_bytes_max, files_max) = limits;
     let mut chain =
         (!may_have_removed_files(&all, file_bytes_max, files_max)).then(AuditHashChain::default);
-    for (place, path) in all.iter().enumerate() {
+    for (index, path) in all.iter().enumerate() {
         let file = File::open(path).map_err(|error| odd(path, 0, error.to_string()))?;
         let mut file = BufReader::new(file);
         let mut line = Vec::new();
@@ -175,7 +176,7 @@ pub(super) fn read_kept(
             let read = file.read_until(b'\n', &mut line);
             let is_over = read.map_err(|error| odd(path, at + 1, error.to_string()))? == 0;
             // Tolerate an incomplete line at the very end of the log, because a crash may have interrupted its write.
-            let is_cut_off = !line.ends_with(b"\n") && place + 1 == all.len();
+            let is_cut_off = !line.ends_with(b"\n") && index + 1 == all.len();
             if is_over || is_cut_off {
                 break;
             }

@@ -1,6 +1,6 @@
 #![allow(clippy::disallowed_methods, reason = "tests change files")]
 
-use super::read::read_kept;
+use super::read::read_with_limits;
 use super::*;
 use duramen_model::SystemClock;
 use slog::o;
@@ -26,12 +26,12 @@ fn notes_outlive_the_node_and_a_flood_is_folded() {
     let directory = tempfile::tempdir().unwrap();
     let first = log(directory.path());
     for _ in 0..5_000 {
-        first.note(note("produce log"));
+        first.record_event(note("produce log"));
     }
-    first.note(note("consume log"));
+    first.record_event(note("consume log"));
     assert!(first.flush(Duration::from_secs(30)));
     let second = log(directory.path());
-    second.note(note("admin *"));
+    second.record_event(note("admin *"));
     assert!(second.flush(Duration::from_secs(30)));
     let mut seen = Vec::new();
     let chain = read(&directory.path().join(DIRECTORY), |entry| seen.push(entry)).unwrap();
@@ -43,72 +43,76 @@ fn notes_outlive_the_node_and_a_flood_is_folded() {
 }
 
 /// Creates an audit log that rotates its file after every write.
-fn turning(directory: &Path, files_max: usize) -> AuditLog {
+fn rotating_log(directory: &Path, files_max: usize) -> AuditLog {
     let logger = Logger::root(slog::Discard, o!());
     AuditLog::with_limits(directory, Arc::new(SystemClock::new()), logger, 1, files_max)
 }
 
-fn numbers(place: &Path) -> Result<Vec<u64>, (PathBuf, usize, String)> {
+fn numbers(audit_dir: &Path) -> Result<Vec<u64>, (PathBuf, usize, String)> {
     let mut numbers = Vec::new();
-    read(place, |entry| numbers.push(entry.number)).map(|_| numbers)
+    read(audit_dir, |entry| numbers.push(entry.number)).map(|_| numbers)
 }
 
 #[test]
 fn the_chain_goes_on_from_file_to_file_over_restarts_and_a_file_that_is_missing_shows() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join(DIRECTORY);
+    let audit_dir = directory.path().join(DIRECTORY);
     for start in 0..3 {
-        let log = turning(directory.path(), 64);
+        let log = rotating_log(directory.path(), 64);
         for what in ["a", "b"] {
-            log.note(note(&format!("{what}{start}")));
+            log.record_event(note(&format!("{what}{start}")));
             assert!(log.flush(Duration::from_secs(30)));
         }
     }
-    assert_eq!(numbers(&place), Ok((1..=6).collect()));
-    assert_eq!(files(&place).unwrap().len(), 6, "one for each write");
+    assert_eq!(numbers(&audit_dir), Ok((1..=6).collect()));
+    assert_eq!(files(&audit_dir).unwrap().len(), 6, "one for each write");
     // If the current file holds only an incomplete line, the hash chain continues from the previous file.
-    fs::write(place.join(CURRENT), "{\"entry\":{\"num").unwrap();
-    assert_eq!(numbers(&place), Ok((1..=6).collect()));
-    let log = turning(directory.path(), 64);
-    log.note(note("c"));
+    fs::write(audit_dir.join(CURRENT_FILE), "{\"entry\":{\"num").unwrap();
+    assert_eq!(numbers(&audit_dir), Ok((1..=6).collect()));
+    let log = rotating_log(directory.path(), 64);
+    log.record_event(note("c"));
     assert!(log.flush(Duration::from_secs(30)));
-    assert_eq!(numbers(&place), Ok((1..=7).collect()));
+    assert_eq!(numbers(&audit_dir), Ok((1..=7).collect()));
 
-    let middle = place.join(format!("{:020}.jsonl", 4));
+    let middle = audit_dir.join(format!("{:020}.jsonl", 4));
     let kept = fs::read_to_string(&middle).unwrap();
     fs::remove_file(&middle).unwrap();
-    let (file, line, what) = numbers(&place).unwrap_err();
-    assert_eq!((file.file_name(), line), (place.join(format!("{:020}.jsonl", 5)).file_name(), 1));
+    let (file, line, what) = numbers(&audit_dir).unwrap_err();
+    assert_eq!(
+        (file.file_name(), line),
+        (audit_dir.join(format!("{:020}.jsonl", 5)).file_name(), 1)
+    );
     assert!(what.contains("a line is missing"), "{what}");
     // Only the very last line of the log may be incomplete.
     fs::write(&middle, &kept[..kept.len() - 5]).unwrap();
-    assert_eq!(numbers(&place).unwrap_err().0, middle);
+    assert_eq!(numbers(&audit_dir).unwrap_err().0, middle);
     fs::write(&middle, kept).unwrap();
-    assert_eq!(numbers(&place), Ok((1..=7).collect()));
+    assert_eq!(numbers(&audit_dir), Ok((1..=7).collect()));
 }
 
 #[test]
 fn the_oldest_files_go_and_what_is_left_is_a_chain() {
     let directory = tempfile::tempdir().unwrap();
-    let log = turning(directory.path(), 3);
+    let log = rotating_log(directory.path(), 3);
     for number in 0..6 {
-        log.note(note(&number.to_string()));
+        log.record_event(note(&number.to_string()));
         assert!(log.flush(Duration::from_secs(30)));
     }
-    let place = directory.path().join(DIRECTORY);
+    let audit_dir = directory.path().join(DIRECTORY);
     let kept = |files_max| {
         let mut numbers = Vec::new();
-        read_kept(&place, (1, files_max), |entry| numbers.push(entry.number)).map(|_| numbers)
+        read_with_limits(&audit_dir, (1, files_max), |entry| numbers.push(entry.number))
+            .map(|_| numbers)
     };
     assert_eq!(kept(3), Ok(vec![4, 5, 6]));
     // With fewer files than the limit, rotation cannot have removed any, so the missing first lines are an error.
     let (file, line, what) = kept(4).unwrap_err();
-    assert_eq!((file, line), (place.join(closed_name(4)), 1));
+    assert_eq!((file, line), (audit_dir.join(closed_name(4)), 1));
     assert!(what.contains("it is number 4"), "{what}");
     // Rotation cannot have removed a file either if the oldest file is below the size limit.
-    let size = fs::metadata(place.join(closed_name(4))).unwrap().len();
-    assert!(read_kept(&place, (size, 3), |_| {}).is_ok());
-    assert!(read_kept(&place, (size + 1, 3), |_| {}).is_err());
+    let size = fs::metadata(audit_dir.join(closed_name(4))).unwrap().len();
+    assert!(read_with_limits(&audit_dir, (size, 3), |_| {}).is_ok());
+    assert!(read_with_limits(&audit_dir, (size + 1, 3), |_| {}).is_err());
 }
 
 #[test]
@@ -116,15 +120,15 @@ fn first_lines_that_are_missing_show() {
     let directory = tempfile::tempdir().unwrap();
     let log = log(directory.path());
     for what in ["a", "b", "c"] {
-        log.note(note(what));
+        log.record_event(note(what));
     }
     assert!(log.flush(Duration::from_secs(30)));
-    let place = directory.path().join(DIRECTORY);
-    let file = place.join(CURRENT);
+    let audit_dir = directory.path().join(DIRECTORY);
+    let file = audit_dir.join(CURRENT_FILE);
     let whole = fs::read_to_string(&file).unwrap();
     let without_first: String = whole.split_inclusive('\n').skip(1).collect();
     fs::write(&file, without_first).unwrap();
-    let (at, line, what) = numbers(&place).unwrap_err();
+    let (at, line, what) = numbers(&audit_dir).unwrap_err();
     assert_eq!((at, line), (file, 1));
     assert!(what.contains("lines are missing before it: it is number 2"), "{what}");
 }
@@ -132,27 +136,27 @@ fn first_lines_that_are_missing_show() {
 #[test]
 fn the_end_is_the_last_whole_line_of_the_last_file_that_has_one() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join(DIRECTORY);
-    assert_eq!(end(&place).unwrap(), 0, "nothing was noted yet");
-    let log = turning(directory.path(), 64);
+    let audit_dir = directory.path().join(DIRECTORY);
+    assert_eq!(end(&audit_dir).unwrap(), 0, "nothing was noted yet");
+    let log = rotating_log(directory.path(), 64);
     for what in ["a", "b"] {
-        log.note(note(what));
+        log.record_event(note(what));
         assert!(log.flush(Duration::from_secs(30)));
     }
-    assert_eq!(end(&place).unwrap(), 2);
+    assert_eq!(end(&audit_dir).unwrap(), 2);
     // Simulate a crash that cut the last line off in the middle of a UTF-8 character.
-    fs::write(place.join(CURRENT), b"{\"entry\":\"\xc3").unwrap();
-    assert_eq!(end(&place).unwrap(), 2);
-    fs::write(place.join(CURRENT), "changed\n").unwrap();
-    assert!(end(&place).is_err(), "the number is not known");
+    fs::write(audit_dir.join(CURRENT_FILE), b"{\"entry\":\"\xc3").unwrap();
+    assert_eq!(end(&audit_dir).unwrap(), 2);
+    fs::write(audit_dir.join(CURRENT_FILE), "changed\n").unwrap();
+    assert!(end(&audit_dir).is_err(), "the number is not known");
 }
 
 #[test]
 fn more_than_there_is_room_for_is_counted() {
     let directory = tempfile::tempdir().unwrap();
     let log = log(directory.path());
-    for i in 0..10 * NOTES_MAX {
-        log.note(AuditNote { peer: i.to_string(), ..note("produce log") });
+    for i in 0..10 * PENDING_EVENTS_MAX {
+        log.record_event(AuditNote { peer: i.to_string(), ..note("produce log") });
     }
     assert!(log.flush(Duration::from_secs(30)));
     let mut total = 0;
@@ -162,7 +166,7 @@ fn more_than_there_is_room_for_is_counted() {
         kinds.insert(entry.kind);
     })
     .unwrap();
-    assert_eq!(total, 10 * NOTES_MAX as u64);
+    assert_eq!(total, 10 * PENDING_EVENTS_MAX as u64);
     assert!(kinds.contains("lost"), "{kinds:?}");
 }
 
@@ -171,12 +175,12 @@ fn a_client_with_ever_new_requests_displaces_no_other_and_all_actions_are_logged
     let directory = tempfile::tempdir().unwrap();
     let log = log(directory.path());
     for i in 0..5_000 {
-        log.note(note(&format!("produce t{i}")));
+        log.record_event(note(&format!("produce t{i}")));
     }
     for i in 0..100 {
-        log.note(AuditNote { kind: "act", ..note(&format!("act {i}")) });
+        log.record_event(AuditNote { kind: "act", ..note(&format!("act {i}")) });
     }
-    log.note(AuditNote { peer: "127.0.0.2".into(), ..note("produce u") });
+    log.record_event(AuditNote { peer: "127.0.0.2".into(), ..note("produce u") });
     assert!(log.flush(Duration::from_secs(30)));
     let mut entries = Vec::new();
     read(&directory.path().join(DIRECTORY), |entry| entries.push(entry)).unwrap();
@@ -184,7 +188,7 @@ fn a_client_with_ever_new_requests_displaces_no_other_and_all_actions_are_logged
     assert_eq!(total, 5_101);
     assert_eq!(entries.iter().filter(|entry| entry.kind == "act").count(), 100);
     assert!(entries.iter().any(|entry| entry.what == "produce u"));
-    let beyond = entries.iter().filter(|entry| entry.what == BEYOND_SHARE);
+    let beyond = entries.iter().filter(|entry| entry.what == RATE_LIMITED_TEXT);
     assert!(beyond.map(|entry| entry.times).sum::<u64>() > 4_000);
     assert!(entries.len() < 500, "{} lines", entries.len());
 }
@@ -204,14 +208,15 @@ fn a_tail_reads_each_line_once_from_one_file_to_the_next_also_while_they_are_wri
         for line in 0..3 {
             text += &chain.append(entry_of(note("x")));
             // Write the line without its line break first, as a reader would see it during a write.
-            fs::write(directory.join(CURRENT), &text).unwrap();
+            fs::write(directory.join(CURRENT_FILE), &text).unwrap();
             if line == 1 {
                 numbers.extend(tail.read(1).unwrap().into_iter().map(|(number, _)| number));
             }
             text.push('\n');
-            fs::write(directory.join(CURRENT), &text).unwrap();
+            fs::write(directory.join(CURRENT_FILE), &text).unwrap();
         }
-        fs::rename(directory.join(CURRENT), directory.join(closed_name(chain.number))).unwrap();
+        fs::rename(directory.join(CURRENT_FILE), directory.join(closed_name(chain.number)))
+            .unwrap();
     }
     loop {
         let more = tail.read(1 << 20).unwrap();
@@ -228,20 +233,20 @@ fn a_tail_reads_each_line_once_from_one_file_to_the_next_also_while_they_are_wri
 #[test]
 fn lost_entries_are_reported_once_writing_works_again() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join(DIRECTORY);
-    fs::write(&place, "in the way").unwrap();
+    let audit_dir = directory.path().join(DIRECTORY);
+    fs::write(&audit_dir, "in the way").unwrap();
     let log = log(directory.path());
     for _ in 0..3 {
-        log.note(note("a"));
+        log.record_event(note("a"));
     }
     assert!(!log.flush(Duration::from_secs(30)));
     assert!(log.is_idle(), "nobody waits for what cannot be");
     assert_eq!(log.counts(), AuditCounts { written: 0, lost: 3 });
-    fs::remove_file(&place).unwrap();
-    log.note(note("b"));
+    fs::remove_file(&audit_dir).unwrap();
+    log.record_event(note("b"));
     assert!(log.flush(Duration::from_secs(30)));
     let mut seen = Vec::new();
-    read(&place, |entry| seen.push((entry.kind, entry.times))).unwrap();
+    read(&audit_dir, |entry| seen.push((entry.kind, entry.times))).unwrap();
     assert_eq!(seen, [("denied".into(), 1), ("lost".into(), 3)]);
     assert_eq!(log.counts(), AuditCounts { written: 2, lost: 3 });
 }
@@ -250,25 +255,25 @@ fn lost_entries_are_reported_once_writing_works_again() {
 fn a_change_shows_and_a_line_cut_off_by_a_crash_does_not_count() {
     let directory = tempfile::tempdir().unwrap();
     let first = log(directory.path());
-    first.note(note("a"));
-    first.note(note("b"));
+    first.record_event(note("a"));
+    first.record_event(note("b"));
     assert!(first.flush(Duration::from_secs(30)));
-    let place = directory.path().join(DIRECTORY);
-    let file = place.join(CURRENT);
+    let audit_dir = directory.path().join(DIRECTORY);
+    let file = audit_dir.join(CURRENT_FILE);
     let whole = fs::read_to_string(&file).unwrap();
     // The file ends in the middle of a character.
     fs::write(&file, [whole.as_bytes(), b"{\"entry\":\"\xc3"].concat()).unwrap();
     let mut count = 0;
-    read(&place, |_| count += 1).unwrap();
+    read(&audit_dir, |_| count += 1).unwrap();
     assert_eq!(count, 2, "before anybody has cut it");
     let second = log(directory.path());
-    second.note(note("c"));
+    second.record_event(note("c"));
     assert!(second.flush(Duration::from_secs(30)));
     let mut count = 0;
-    read(&place, |_| count += 1).unwrap();
+    read(&audit_dir, |_| count += 1).unwrap();
     assert_eq!(count, 3);
     let changed = fs::read_to_string(&file).unwrap().replacen("mallory", "alice", 1);
     fs::write(&file, changed).unwrap();
-    let (_, line, _) = read(&place, |_| {}).unwrap_err();
+    let (_, line, _) = read(&audit_dir, |_| {}).unwrap_err();
     assert_eq!(line, 1);
 }

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 /// The alias of the newest report.
 pub const LATEST: &str = "latest";
 
-const ENDING: &str = ".json";
-const UNFINISHED: &str = ".json.new";
+const REPORT_SUFFIX: &str = ".json";
+const TEMPORARY_SUFFIX: &str = ".json.new";
 /// The maximum number of bytes of an actor's path in a file name. File systems limit a name to 255 bytes.
 const PATH_BYTES_MAX: usize = 180;
 /// The maximum number of reports within one millisecond.
-const NAMESAKES_MAX: usize = 1000;
+const REPORTS_PER_MILLISECOND_MAX: usize = 1000;
 
 /// The maximum number of bytes read from a file. No report is larger.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -136,7 +136,7 @@ pub fn read(directory: &Path, name: &str) -> Result<String, CrashFileError> {
         let none = || CrashFileError::NoReports { directory: directory.to_owned() };
         report_files(directory)?.pop().ok_or_else(none)?.0
     } else {
-        let name = format!("{}{ENDING}", name.strip_suffix(ENDING).unwrap_or(name));
+        let name = format!("{}{REPORT_SUFFIX}", name.strip_suffix(REPORT_SUFFIX).unwrap_or(name));
         if !is_name(&name) {
             return Err(CrashFileError::NotAName { name });
         }
@@ -153,7 +153,7 @@ pub fn read(directory: &Path, name: &str) -> Result<String, CrashFileError> {
 fn is_name(name: &str) -> bool {
     let is_plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-');
     name.len() <= 255
-        && name.ends_with(ENDING)
+        && name.ends_with(REPORT_SUFFIX)
         && name.starts_with(|c: char| c.is_ascii_digit())
         && name.bytes().all(is_plain)
 }
@@ -170,11 +170,11 @@ fn report_files(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> 
         let entry = entry.map_err(CrashFileError::at(directory))?;
         let Some(name) = entry.file_name().to_str().map(str::to_owned) else { continue };
         // Accept only regular files, not symbolic links. Ignore errors, because a report may be removed concurrently.
-        if let Ok(facts) = entry.metadata()
-            && facts.is_file()
+        if let Ok(metadata) = entry.metadata()
+            && metadata.is_file()
             && is_name(&name)
         {
-            found.push((name, facts.len()));
+            found.push((name, metadata.len()));
         }
     }
     found.sort_unstable();
@@ -326,11 +326,11 @@ pub(super) fn write(
     {
         return Err(CrashFileError::at(directory)(error));
     }
-    let time = time(at);
+    let time = time_prefix(at);
     let number = next_number(directory, &time)?;
-    let name = format!("{time}-{number:03}-{}{ENDING}", plain(path));
+    let name = format!("{time}-{number:03}-{}{REPORT_SUFFIX}", sanitize_actor_path(path));
     // The temporary name is always the same, so that at most one such file is ever left behind.
-    let unfinished = directory.join(format!("report{UNFINISHED}"));
+    let unfinished = directory.join(format!("report{TEMPORARY_SUFFIX}"));
     let write = || -> io::Result<()> {
         let mut file = File::create(&unfinished)?;
         file.write_all(bytes)?;
@@ -349,16 +349,16 @@ fn next_number(directory: &Path, time: &str) -> Result<usize, CrashFileError> {
     });
     let number = numbers.max().map_or(0, |last| last + 1);
     let refused = || CrashFileError::NotAName { name: format!("{time}-{number}") };
-    (number < NAMESAKES_MAX).then_some(number).ok_or_else(refused)
+    (number < REPORTS_PER_MILLISECOND_MAX).then_some(number).ok_or_else(refused)
 }
 
 /// Formats the time prefix of a file name, such as `20261121T100000.123Z` in
 /// `20261121T100000.123Z-000-node-partitions-log-0-raft`.
-fn time(at: &str) -> String {
+fn time_prefix(at: &str) -> String {
     at.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '.').collect()
 }
 
-fn plain(path: &str) -> String {
+fn sanitize_actor_path(path: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
     path.chars().map(plain).take(PATH_BYTES_MAX).collect()
 }

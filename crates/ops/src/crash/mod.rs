@@ -26,7 +26,7 @@ use std::time::Duration;
 /// The maximum number of reports that wait to be written.
 const QUEUE_MAX: usize = 16;
 /// The minimum time between two reports for the same actor and kind of event (exit or quarantine).
-const INTERVAL: Duration = Duration::from_secs(1);
+const THROTTLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of actor paths that are tracked for throttling.
 const PATHS_MAX: usize = 1024;
 
@@ -55,7 +55,7 @@ pub struct CrashStore {
     config: BTreeMap<&'static str, String>,
     logger: Logger,
     /// A weak reference to this store, which is handed to the writer thread.
-    me: Weak<Self>,
+    weak_self: Weak<Self>,
     state: Mutex<CrashStoreState>,
 }
 
@@ -71,19 +71,19 @@ struct CrashStoreState {
     throttles: HashMap<(Box<str>, CrashEvent), CrashThrottle>,
     counts: CrashCounts,
     /// The number of dropped reports that no log line has mentioned yet.
-    unreported: u64,
+    unlogged_drops: u64,
 }
 
 #[derive(Debug)]
 struct CrashThrottle {
     /// The time of the last report, or `None` if there was none yet.
-    at: Option<Duration>,
+    last_report_at: Option<Duration>,
     suppressed: u64,
 }
 
 impl CrashThrottle {
-    fn is_over(&self, now: Duration) -> bool {
-        self.at.is_none_or(|at| now.saturating_sub(at) >= INTERVAL)
+    fn has_expired(&self, now: Duration) -> bool {
+        self.last_report_at.is_none_or(|at| now.saturating_sub(at) >= THROTTLE_INTERVAL)
     }
 }
 
@@ -122,7 +122,7 @@ impl CrashStore {
             bytes_max: settings.crash.bytes_max.bytes(),
             config: config.collect(),
             logger,
-            me: me.clone(),
+            weak_self: me.clone(),
             state: Mutex::default(),
         })
     }
@@ -178,7 +178,7 @@ impl CrashStore {
 
     fn write(&self, mut report: CrashReport, shard: Option<u32>) -> Result<String, CrashFileError> {
         let bytes = loop {
-            let bytes = self.document(&report, shard);
+            let bytes = self.serialize_report(&report, shard);
             if bytes.len() as u64 <= self.bytes_max || report.recorders.pop().is_none() {
                 break bytes;
             }
@@ -196,7 +196,7 @@ impl CrashStore {
         files::write(&self.directory, &report.at.rfc3339(), &report.path, &bytes)
     }
 
-    fn document(&self, report: &CrashReport, shard: Option<u32>) -> Vec<u8> {
+    fn serialize_report(&self, report: &CrashReport, shard: Option<u32>) -> Vec<u8> {
         let document = CrashReportFile {
             layout: LAYOUT_VERSION,
             report,
@@ -210,7 +210,7 @@ impl CrashStore {
     }
 
     fn log_dropped(&self) {
-        let unreported = std::mem::take(&mut self.state().unreported);
+        let unreported = std::mem::take(&mut self.state().unlogged_drops);
         if unreported > 0 {
             warn!(self.logger, "too many crashes at once: some crash reports were dropped";
                 "without_report" => unreported);
@@ -223,22 +223,24 @@ impl CrashSink for CrashStore {
         let mut state = self.state();
         let is_full = state.queue.len() >= QUEUE_MAX;
         if state.throttles.len() >= PATHS_MAX {
-            state.throttles.retain(|_, throttle| !throttle.is_over(now));
+            state.throttles.retain(|_, throttle| !throttle.has_expired(now));
         }
         let has_room = state.throttles.len() < PATHS_MAX;
         let key = (Box::<str>::from(path), event);
         if !has_room && !state.throttles.contains_key(&key) || is_full {
             state.counts.dropped += 1;
-            state.unreported += 1;
+            state.unlogged_drops += 1;
             if let Some(throttle) = state.throttles.get_mut(&key) {
                 throttle.suppressed += 1;
             }
             return None;
         }
-        let throttle =
-            state.throttles.entry(key).or_insert(CrashThrottle { at: None, suppressed: 0 });
-        if throttle.is_over(now) {
-            throttle.at = Some(now);
+        let throttle = state
+            .throttles
+            .entry(key)
+            .or_insert(CrashThrottle { last_report_at: None, suppressed: 0 });
+        if throttle.has_expired(now) {
+            throttle.last_report_at = Some(now);
             return Some(std::mem::take(&mut throttle.suppressed));
         }
         throttle.suppressed += 1;
@@ -259,7 +261,7 @@ impl CrashSink for CrashStore {
         if is_writing {
             return;
         }
-        let store = self.me.upgrade().expect("the caller holds an Arc of the store");
+        let store = self.weak_self.upgrade().expect("the caller holds an Arc of the store");
         let thread = std::thread::Builder::new().name("duramen-crash".into());
         if let Err(error) = thread.spawn(move || store.write_all()) {
             let mut state = self.state();

@@ -187,7 +187,7 @@ fn while_one_is_written_a_bounded_number_waits_and_the_rest_is_counted() {
     drop(open);
     settle(&store);
     assert_eq!(store.counts().written, taken as u64 + 1);
-    assert_eq!(store.state().unreported, 0, "the loss is reported");
+    assert_eq!(store.state().unlogged_drops, 0, "the loss is reported");
 }
 
 #[test]

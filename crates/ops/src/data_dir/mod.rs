@@ -48,7 +48,7 @@ pub const FORMAT_VERSION: u32 = 3;
 /// The format version of a new data directory, and the first version that supports clusters. A version 1 directory is
 /// upgraded before its node joins a cluster. This locks out binaries that know only version 1, which would ignore the
 /// cluster and run as a standalone node.
-const MEMBER_VERSION: u32 = 2;
+const INITIAL_FORMAT_VERSION: u32 = 2;
 
 /// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
 pub const UNFINISHED: &str = "UNFINISHED";
@@ -61,7 +61,7 @@ const NODE: &str = "NODE";
 const PORTS: &str = "ports.json";
 /// The entries that a directory may contain and still count as empty: leftovers of an interrupted initialisation, and
 /// entries that file systems create themselves.
-const HARMLESS: [&str; 7] =
+const IGNORED_ENTRIES: [&str; 7] =
     [LOCK, NODE, "NODE.new", "VERSION.new", PORTS, "ports.json.new", "lost+found"];
 
 /// A locked data directory: no other node can use it while this value lives.
@@ -107,7 +107,7 @@ impl DataDir {
     /// # Errors
     /// Returns a [`DataDirError`] if the directory cannot be used. An existing directory is then left unchanged.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
-        create_with_parents(path, OWN_MODE)?;
+        create_with_parents(path, DATA_DIR_MODE)?;
         let known = check(path)?;
         let lock = take_lock(path)?;
         // Check an unused directory again, because another node may have initialised it before this one got the lock.
@@ -118,7 +118,7 @@ impl DataDir {
             // relies on.
             sync_directory(path).map_err(|source| DataDirError::at(path.to_owned(), source))?;
         } else {
-            write_version(path, MEMBER_VERSION)?;
+            write_version(path, INITIAL_FORMAT_VERSION)?;
         }
         let cluster =
             cluster::read_cluster_identity(path)?.map_or_else(OnceLock::new, OnceLock::from);
@@ -285,7 +285,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
         None => {
             entries.sort_by_key(|name| (name != STANDBY, name != UNFINISHED));
             for name in entries {
-                if !HARMLESS.iter().any(|harmless| name == *harmless) {
+                if !IGNORED_ENTRIES.iter().any(|harmless| name == *harmless) {
                     return Err(DataDirError::Foreign {
                         path: path.to_owned(),
                         example: name.to_string_lossy().into_owned(),
@@ -298,7 +298,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
 }
 
 /// The mode of a new data directory. Only its owner has access, because the directory holds records and secrets.
-const OWN_MODE: u32 = 0o700;
+const DATA_DIR_MODE: u32 = 0o700;
 /// The mode of new parent directories, which the process's umask restricts.
 const PARENT_MODE: u32 = 0o777;
 

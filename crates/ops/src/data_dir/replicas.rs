@@ -16,7 +16,7 @@ const REPLICAS: &str = "replicas.json";
 /// The maximum number of bytes read from `replicas.json`. It is enough for the thousands of replicas that a node holds.
 const REPLICAS_BYTES_MAX: u64 = 16 << 20;
 /// The first data directory format version in which changes are appended to the file instead of rewriting it.
-const APPENDED_SINCE: u32 = 3;
+const APPEND_FORMAT_VERSION: u32 = 3;
 /// The file is compacted (rewritten as a single list) once the appended changes are larger than both the initial list
 /// and this size.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
@@ -67,7 +67,7 @@ pub(super) struct ReplicaFile {
     /// which case the next change rewrites the whole file.
     end: Option<ReplicaFileSize>,
     /// The durable content, or `None` if the file could not be read.
-    known: Option<ReplicasById>,
+    content: Option<ReplicasById>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -85,7 +85,7 @@ struct ReplicasById {
 }
 
 impl ReplicasById {
-    fn of(Replicas { seen_incarnation, replicas }: Replicas) -> Self {
+    fn from_list(Replicas { seen_incarnation, replicas }: Replicas) -> Self {
         let mut index = Self { seen_incarnation, replicas: BTreeMap::new() };
         index.apply(ReplicasChange { put: replicas, ..ReplicasChange::default() });
         index
@@ -116,7 +116,7 @@ impl Replicas {
         if rest.trim_ascii().is_empty() {
             return Some(list);
         }
-        let mut index = ReplicasById::of(list);
+        let mut index = ReplicasById::from_list(list);
         let lines = rest.strip_prefix(b"\n")?.split_inclusive(|byte| *byte == b'\n');
         for line in lines.filter(|line| line.ends_with(b"\n")) {
             index.apply(serde_json::from_slice(line).ok()?);
@@ -134,7 +134,10 @@ impl ReplicaFile {
         if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
             let _ = duramen_model::sync_data(&file);
         }
-        Self { end: None, known: read_assigned_replicas(path, cluster).ok().map(ReplicasById::of) }
+        Self {
+            end: None,
+            content: read_assigned_replicas(path, cluster).ok().map(ReplicasById::from_list),
+        }
     }
 }
 
@@ -191,7 +194,7 @@ impl DataDir {
     pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
         let mut file = self.replica_file.lock();
         let line = serde_json::to_vec(&change).expect("the value serializes to JSON");
-        let may_append = *self.version.lock() >= APPENDED_SINCE;
+        let may_append = *self.version.lock() >= APPEND_FORMAT_VERSION;
         // After a failed append, the whole file is rewritten, because a second sync of the same file would not prove
         // that the data is durable.
         if let Some(ReplicaFileSize { bytes, bytes_max }) = file.end.take()
@@ -199,14 +202,14 @@ impl DataDir {
             && let grown = bytes + line.len() as u64 + 1
             && grown <= bytes_max
             && append(&self.path().join(REPLICAS), bytes, &line).is_ok()
-            && let Some(known) = &mut file.known
+            && let Some(known) = &mut file.content
         {
             known.apply(change);
             file.end = Some(ReplicaFileSize { bytes: grown, bytes_max });
             return Ok(());
         }
-        let before = file.known.clone();
-        let mut next = before.map_or_else(|| self.replicas().map(ReplicasById::of), Ok)?;
+        let before = file.content.clone();
+        let mut next = before.map_or_else(|| self.replicas().map(ReplicasById::from_list), Ok)?;
         next.apply(change);
         self.write_replicas(&mut file, next.into_list())
     }
@@ -227,7 +230,7 @@ impl DataDir {
         let bytes_max = (bytes + bytes.max(CHANGES_BYTES_MIN)).min(REPLICAS_BYTES_MAX);
         *file = ReplicaFile {
             end: Some(ReplicaFileSize { bytes, bytes_max }),
-            known: Some(ReplicasById::of(list)),
+            content: Some(ReplicasById::from_list(list)),
         };
         Ok(())
     }

@@ -18,7 +18,7 @@ pub const ID_KEY: &str = "id";
 pub const REQUEST_KEY: &str = "request";
 
 /// Buffers up to this size are kept for reuse.
-const KEPT_BYTES: usize = 1024;
+const REUSED_BUFFER_BYTES_MAX: usize = 1024;
 
 thread_local! {
     /// Reusable buffers for a log line's actor path and message name, so that filtering a line needs no allocation.
@@ -53,7 +53,9 @@ impl Drop for LineFields {
     fn drop(&mut self) {
         let mut actor = std::mem::take(&mut self.actor);
         let mut message = std::mem::take(&mut self.message);
-        if actor.capacity() <= KEPT_BYTES && message.capacity() <= KEPT_BYTES {
+        if actor.capacity() <= REUSED_BUFFER_BYTES_MAX
+            && message.capacity() <= REUSED_BUFFER_BYTES_MAX
+        {
             actor.clear();
             message.clear();
             // This fails only in a thread that is exiting.
@@ -65,7 +67,7 @@ impl Drop for LineFields {
 impl Serializer for LineFields {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
         // The innermost logger's value comes first, and takes precedence.
-        let place = match key {
+        let buffer = match key {
             ACTOR_KEY => &mut self.actor,
             MESSAGE_KEY => &mut self.message,
             ID_KEY => {
@@ -78,8 +80,8 @@ impl Serializer for LineFields {
             }
             _ => return Ok(()),
         };
-        if place.is_empty() {
-            place.write_fmt(*value)?;
+        if buffer.is_empty() {
+            buffer.write_fmt(*value)?;
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ pub fn install(control: &LogControl, logger: Logger) -> bool {
 
 /// Connects `tracing` to a logger.
 pub(super) fn dispatch(control: &LogControl, logger: Logger) -> Dispatch {
-    control.0.has_library.store(true, Ordering::Release);
+    control.0.has_tracing_bridge.store(true, Ordering::Release);
     Dispatch::new(TracingBridge { control: control.clone(), logger })
 }
 
@@ -42,7 +42,7 @@ struct TracingBridge {
 }
 
 impl TracingBridge {
-    fn wants(&self, metadata: &Metadata<'_>) -> bool {
+    fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
         let wanted = self.control.0.spec.load().level_of(&path(metadata.target()));
         metadata.is_event() && wanted.accepts(level(metadata))
     }
@@ -56,11 +56,11 @@ fn path(target: &str) -> String {
 /// The `tracing` target under which the memberlist crate reports that a gossip broadcast completed after its caller
 /// stopped waiting. That is harmless and expected: a node waits for its metadata updates with a timeout, which is short
 /// during shutdown.
-const UNHEARD: &str = "memberlist_core::broadcast";
+const GOSSIP_BROADCAST_TARGET: &str = "memberlist_core::broadcast";
 
 fn level(metadata: &Metadata<'_>) -> slog::Level {
     match *metadata.level() {
-        Level::ERROR if metadata.target() == UNHEARD => slog::Level::Debug,
+        Level::ERROR if metadata.target() == GOSSIP_BROADCAST_TARGET => slog::Level::Debug,
         Level::ERROR => slog::Level::Error,
         Level::WARN => slog::Level::Warning,
         Level::INFO => slog::Level::Info,
@@ -71,11 +71,11 @@ fn level(metadata: &Metadata<'_>) -> slog::Level {
 
 impl Subscriber for TracingBridge {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if self.wants(metadata) { Interest::always() } else { Interest::never() }
+        if self.is_enabled(metadata) { Interest::always() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        self.wants(metadata)
+        self.is_enabled(metadata)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

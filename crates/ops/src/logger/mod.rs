@@ -70,16 +70,16 @@ pub fn start_on(
     let shared = Arc::new(LoggerState {
         most_detailed: AtomicUsize::new(spec.most_detailed().as_usize()),
         spec: ArcSwap::from_pointee(spec),
-        setting: AssertUnwindSafe::default(),
+        spec_lock: AssertUnwindSafe::default(),
         attention: Arc::default(),
-        has_library: AtomicBool::new(false),
+        has_tracing_bridge: AtomicBool::new(false),
         dropped: AtomicU64::new(0),
     });
     let drain = FilteringDrain {
         shared: Arc::clone(&shared),
         clock: AssertUnwindSafe(clock),
         core,
-        unlogged: AtomicU64::new(0),
+        unlogged_drops: AtomicU64::new(0),
     };
     let logger = Logger::root(drain, o!());
     (logger, LoggerHandle { shared, guard: Some(guard), writes })
@@ -204,12 +204,12 @@ impl LoggerState {
     fn set_spec(&self, spec: LevelSpec) {
         let most_detailed = spec.most_detailed().as_usize();
         // Update `spec` and `most_detailed` under one lock, so that concurrent calls cannot leave them inconsistent.
-        let setting = self.setting.lock();
+        let guard = self.spec_lock.lock();
         self.spec.store(Arc::new(spec));
         self.most_detailed.store(most_detailed, Ordering::Release);
-        drop(setting);
+        drop(guard);
         self.attention.changed();
-        if self.has_library.load(Ordering::Acquire) {
+        if self.has_tracing_bridge.load(Ordering::Acquire) {
             library::levels_changed();
         }
     }
@@ -219,7 +219,7 @@ impl LoggerState {
 struct LoggerState {
     spec: ArcSwap<LevelSpec>,
     /// The lock that keeps `spec` and `most_detailed` consistent while they are updated.
-    setting: AssertUnwindSafe<Mutex<()>>,
+    spec_lock: AssertUnwindSafe<Mutex<()>>,
     /// The most verbose level that `spec` enables anywhere, as a number. It lets the logger discard more verbose lines
     /// with a single comparison, without matching any patterns.
     most_detailed: AtomicUsize,
@@ -227,7 +227,7 @@ struct LoggerState {
     attention: Arc<Attention>,
     /// Whether `tracing` events of dependencies are forwarded to this logger. `tracing` caches which call sites are
     /// enabled, so that cache must then be rebuilt when the levels change.
-    has_library: AtomicBool,
+    has_tracing_bridge: AtomicBool,
     dropped: AtomicU64,
 }
 
@@ -238,7 +238,7 @@ struct FilteringDrain {
     clock: AssertUnwindSafe<Arc<dyn Clock>>,
     core: AsyncCore,
     /// The number of dropped lines that the log has not reported yet.
-    unlogged: AtomicU64,
+    unlogged_drops: AtomicU64,
 }
 
 impl FilteringDrain {
@@ -263,7 +263,7 @@ impl FilteringDrain {
     }
 
     fn log_dropped(&self, values: &OwnedKVList) {
-        let unlogged = self.unlogged.swap(0, Ordering::Relaxed);
+        let unlogged = self.unlogged_drops.swap(0, Ordering::Relaxed);
         if unlogged == 0 {
             return;
         }
@@ -272,7 +272,7 @@ impl FilteringDrain {
         let pairs = slog::kv!("dropped_lines" => unlogged);
         let record = Record::new(&location, &message, BorrowedKV(&pairs));
         if !self.forward_line(&record, values, None) {
-            self.unlogged.fetch_add(unlogged, Ordering::Relaxed);
+            self.unlogged_drops.fetch_add(unlogged, Ordering::Relaxed);
         }
     }
 }
@@ -304,7 +304,7 @@ impl Drain for FilteringDrain {
             self.log_dropped(values);
         } else {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
-            self.unlogged.fetch_add(1, Ordering::Relaxed);
+            self.unlogged_drops.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LevelSpec {
     default: FilterLevel,
-    rules: Vec<LevelDirective>,
+    directives: Vec<LevelDirective>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,19 +72,19 @@ impl LevelSpecError {
 
 impl Default for LevelSpec {
     fn default() -> Self {
-        Self { default: FilterLevel::Info, rules: Vec::new() }
+        Self { default: FilterLevel::Info, directives: Vec::new() }
     }
 }
 
 impl LevelSpec {
     /// Returns the most verbose level that is enabled for any actor. More verbose lines are never written.
     pub fn most_detailed(&self) -> FilterLevel {
-        self.rules.iter().map(|rule| rule.level).fold(self.default, Ord::max)
+        self.directives.iter().map(|rule| rule.level).fold(self.default, Ord::max)
     }
 
     /// Whether a line's level depends on which actor wrote it.
     pub fn has_patterns(&self) -> bool {
-        !self.rules.is_empty()
+        !self.directives.is_empty()
     }
 
     /// Returns the log level for the actor or message at `path`. Pass `""` for lines written outside any actor.
@@ -95,7 +95,7 @@ impl LevelSpec {
     /// Returns the log level for the actor at `path` while it handles `message`. Pass `""` if it is handling none.
     pub fn level_of_message(&self, path: &str, message: &str) -> FilterLevel {
         let covers = |rule: &&LevelDirective| rule.pattern.covers_message(path, message);
-        let matching = self.rules.iter().rev().find(covers);
+        let matching = self.directives.iter().rev().find(covers);
         if !is_library(path) {
             return matching.map_or(self.default, |rule| rule.level);
         }
@@ -108,14 +108,14 @@ impl LevelSpec {
     /// The most detailed level that any library has.
     pub fn most_detailed_library(&self) -> FilterLevel {
         let least = self.default.min(LIBRARY_LEVEL);
-        self.rules.iter().map(LevelDirective::library_level).fold(least, Ord::max)
+        self.directives.iter().map(LevelDirective::library_level).fold(least, Ord::max)
     }
 }
 
 impl fmt::Display for LevelSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(level_name(self.default))?;
-        self.rules
+        self.directives
             .iter()
             .try_for_each(|rule| write!(f, ",{}:{}", rule.pattern, level_name(rule.level)))
     }
@@ -148,7 +148,7 @@ impl FromStr for LevelSpec {
             let Some(pattern) = Pattern::new(pattern) else {
                 return Err(LevelSpecError::EmptyPart { spec: spec.into() });
             };
-            read.rules.push(LevelDirective { pattern, level });
+            read.directives.push(LevelDirective { pattern, level });
         }
         Ok(read)
     }

@@ -69,7 +69,7 @@ impl Value for Vec<HostPort> {
         [\"10.0.0.7:8401\", \"node-2.example.net:8401\"]";
 
     fn read(text: &str) -> Option<Self> {
-        let hosts: Self = parts(text).map(HostPort::read).collect::<Option<_>>()?;
+        let hosts: Self = split_list(text).map(HostPort::read).collect::<Option<_>>()?;
         (hosts.len() <= ADDRESSES_MAX).then_some(hosts)
     }
 
@@ -91,7 +91,7 @@ impl Value for Labels {
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         let is_sound = |part: &str| (1..=32).contains(&part.len()) && part.chars().all(allowed);
         let mut labels = BTreeMap::new();
-        for part in parts(text) {
+        for part in split_list(text) {
             let (name, value) = part.split_once('=')?;
             (is_sound(name) && is_sound(value)).then_some(())?;
             labels.insert(name.to_owned(), value.to_owned()).is_none().then_some(())?;
@@ -105,7 +105,7 @@ impl Value for Labels {
     }
 }
 
-pub(super) fn parts(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty())
 }
 

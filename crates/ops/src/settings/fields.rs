@@ -75,7 +75,7 @@ impl Field {
 }
 
 /// The suffixes of keys whose values are secret.
-const SECRET_ENDINGS: [&str; 8] = [
+const SECRET_SUFFIXES: [&str; 8] = [
     "password",
     "secret",
     "token",
@@ -93,7 +93,7 @@ fn redacted(key: &str, value: String) -> String {
 
 /// Whether the value of a key is secret.
 pub fn is_secret(key: &str) -> bool {
-    SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
+    SECRET_SUFFIXES.iter().any(|ending| key.ends_with(ending))
 }
 
 /// Returns the listening addresses in all `SECTION.addr` settings and in `kafka.listeners`, each with its setting's

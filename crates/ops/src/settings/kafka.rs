@@ -107,7 +107,8 @@ impl Value for Vec<KafkaListener> {
         as [\"inside=0.0.0.0:9093\", \"outside=0.0.0.0:9094@localhost:19092\"]";
 
     fn read(text: &str) -> Option<Self> {
-        let all: Self = cluster::parts(text).map(KafkaListener::read).collect::<Option<_>>()?;
+        let all: Self =
+            cluster::split_list(text).map(KafkaListener::read).collect::<Option<_>>()?;
         (all.len() <= LISTENERS_MAX).then_some(all)
     }
 
@@ -116,28 +117,28 @@ impl Value for Vec<KafkaListener> {
     }
 }
 
-/// Validates `kafka.listeners`, and adds any violations to `broken`. The rules for all addresses are in `rules.rs`.
+/// Validates `kafka.listeners`, and adds any violations to `violations`. The rules for all addresses are in `rules.rs`.
 pub(super) fn check_listeners(
     settings: &super::Settings,
-    broken: &mut Vec<(&'static str, String)>,
+    violations: &mut Vec<(&'static str, String)>,
 ) {
     let KafkaSettings { addr, listeners, .. } = &settings.kafka;
-    let mut needs = |needed: String| broken.push(("kafka.listeners", needed));
+    let mut report = |message: String| violations.push(("kafka.listeners", message));
     if *addr == KafkaAddr::Off && !listeners.is_empty() {
-        needs("kafka.addr is none, which turns all listeners off: give it an address".into());
+        report("kafka.addr is none, which turns all listeners off: give it an address".into());
     }
     for (at, KafkaListener { name, advertised, .. }) in listeners.iter().enumerate() {
         if listeners[..at].iter().any(|earlier| earlier.name == *name) {
-            needs(format!("two listeners have the name {name}: rename one"));
+            report(format!("two listeners have the name {name}: rename one"));
         }
         if settings.node.labels.0.contains_key(&format!("kafka.{name}")) {
-            needs(format!(
+            report(format!(
                 "the label kafka.{name} announces this listener: remove it from node.labels"
             ));
         }
         let advertised = advertised.as_ref().and_then(|at| at.as_str().parse::<SocketAddr>().ok());
         if advertised.is_some_and(|advertised| advertised.ip().is_unspecified()) {
-            needs(format!(
+            report(format!(
                 "no client can connect to the address that {name} advertises: name a host after \
                  the @"
             ));

@@ -41,7 +41,7 @@ const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
 /// The placeholder for the configuration file's directory, at the beginning of a path in that file.
 const CONFIG_DIR: &str = "{config_dir}";
 /// The minimum Jaro-Winkler similarity of a suggested name, where 1 means equal.
-const SIMILAR_ENOUGH: f64 = 0.8;
+const SIMILARITY_MIN: f64 = 0.8;
 
 /// The layer that a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -167,7 +167,7 @@ impl SettingSources {
     /// # Errors
     /// Fails if `data_dir` is invalid, or if the configuration file has an error and may be the source of `data_dir`.
     pub fn data_dir(&self) -> Result<PathBuf, SettingsError> {
-        let SettingsMerger { settings, origins, mut faults, .. } = self.apply_layers();
+        let SettingsMerger { settings, origins, problems: mut faults, .. } = self.apply_layers();
         let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
         faults.retain(|fault| match fault {
             SettingProblem::WrongKind { key, .. } | SettingProblem::Forbidden { key, .. } => {
@@ -199,10 +199,10 @@ impl SettingSources {
         }
         for (variable, value) in &self.environment {
             // Skip a variable whose setting is also given as a flag, so that an invalid value in it causes no error.
-            let is_said = |flag: &SettingFlag| {
+            let overrides_variable = |flag: &SettingFlag| {
                 fields::find(flag.key).is_some_and(|field| field.variable() == *variable)
             };
-            if !self.flags.iter().any(is_said) {
+            if !self.flags.iter().any(overrides_variable) {
                 layers.apply_variable(variable, value);
             }
         }
@@ -238,7 +238,7 @@ struct SettingsMerger {
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
     warnings: Vec<String>,
-    faults: Vec<SettingProblem>,
+    problems: Vec<SettingProblem>,
 }
 
 impl SettingsMerger {
@@ -250,7 +250,7 @@ impl SettingsMerger {
                     let rule = format!("{CONFIG_DIR} has a meaning only in the configuration file");
                     let key = field.key;
                     let value = text;
-                    return self.faults.push(SettingProblem::Forbidden {
+                    return self.problems.push(SettingProblem::Forbidden {
                         origin,
                         key,
                         value,
@@ -265,7 +265,7 @@ impl SettingsMerger {
                     let key = field.key;
                     let value = text;
                     let rule = home::HOMELESS.into();
-                    return self.faults.push(SettingProblem::Forbidden {
+                    return self.problems.push(SettingProblem::Forbidden {
                         origin,
                         key,
                         value,
@@ -282,7 +282,7 @@ impl SettingsMerger {
             let found = if fields::is_secret(field.key) || field.key.starts_with("store.") {
                 "not one".to_owned()
             } else {
-                format!("\"{}\"", without_user(&text))
+                format!("\"{}\"", redact_credentials(&text))
             };
             self.wrong_kind(field, found, origin);
         }
@@ -290,20 +290,21 @@ impl SettingsMerger {
 
     fn wrong_kind(&mut self, field: &'static Field, found: String, origin: Origin) {
         let Field { key, expected, .. } = *field;
-        self.faults.push(SettingProblem::WrongKind { origin, key, found, expected });
+        self.problems.push(SettingProblem::WrongKind { origin, key, found, expected });
     }
 
     fn apply_variable(&mut self, variable: &str, value: &str) {
         // `duramen queue work` passes a message's metadata to its command in `DURAMEN_MESSAGE_*` variables, which are
         // not settings.
-        let is_of_clients =
+        let is_client_variable =
             CLIENT_VARIABLES.contains(&variable) || variable.starts_with("DURAMEN_MESSAGE_");
-        let is_no_setting = is_of_clients || [CONFIG_VARIABLE, STRICT_VARIABLE].contains(&variable);
+        let is_no_setting =
+            is_client_variable || [CONFIG_VARIABLE, STRICT_VARIABLE].contains(&variable);
         if !variable.starts_with("DURAMEN_") || is_no_setting {
             return;
         }
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
-            return self.faults.push(SettingProblem::ForClients { value: value.into() });
+            return self.problems.push(SettingProblem::ForClients { value: value.into() });
         }
         // The user may have exported `DURAMEN_TLS_DIR` with only client commands in mind. If the configuration file
         // sets both `tls.dir` and `tls.cert_file`, ignore the variable, so that it does not replace the node's CAs and
@@ -324,11 +325,11 @@ impl SettingsMerger {
         let known: Vec<String> = FIELDS.iter().map(Field::variable).collect();
         let names = known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
         let names = names.chain(CLIENT_VARIABLES);
-        let hint = nearest(variable, names, SIMILAR_ENOUGH)
+        let hint = nearest(variable, names, SIMILARITY_MIN)
             .map_or_else(String::new, |name| format!("; did you mean {name}?"));
         if self.is_strict {
             return self
-                .faults
+                .problems
                 .push(SettingProblem::UnknownVariable { variable: variable.into(), hint });
         }
         self.warnings.push(format!("unknown environment variable {variable} is ignored{hint}"));
@@ -337,9 +338,10 @@ impl SettingsMerger {
     fn apply_file(&mut self, file: &Path, text: &str) {
         let entries = match file::read(file, text) {
             Ok(entries) => entries,
-            Err(fault) => return self.faults.push(fault),
+            Err(fault) => return self.problems.push(fault),
         };
-        let entries = proglog::translate_keys(file, entries, &mut self.faults, &mut self.warnings);
+        let entries =
+            proglog::translate_keys(file, entries, &mut self.problems, &mut self.warnings);
         for entry in entries {
             self.apply_file_value(file, entry);
         }
@@ -347,9 +349,9 @@ impl SettingsMerger {
 
     fn apply_file_value(&mut self, file: &Path, FileEntry { key, line, value }: FileEntry) {
         let Some(field) = fields::find(&key) else {
-            let nearest = nearest(&key, FIELDS.iter().map(|field| field.key), SIMILAR_ENOUGH);
+            let nearest = nearest(&key, FIELDS.iter().map(|field| field.key), SIMILARITY_MIN);
             let file = file.to_owned();
-            return self.faults.push(SettingProblem::UnknownKey { file, line, key, nearest });
+            return self.problems.push(SettingProblem::UnknownKey { file, line, key, nearest });
         };
         let origin = Origin::File { file: file.to_owned(), line };
         match (field.toml, value) {
@@ -389,16 +391,16 @@ impl SettingsMerger {
     fn finish(mut self, file: Option<PathBuf>) -> Result<Loaded, SettingsError> {
         // Validate only if all values were parsed. A setting that failed to parse still has its earlier value, and
         // errors about that value would confuse the user.
-        if self.faults.is_empty() {
+        if self.problems.is_empty() {
             for (key, rule) in rules::find_violations(&self.settings) {
                 let field = fields::find(key).expect("rules name fields that exist");
                 let origin = self.origins.get(key).cloned().unwrap_or(Origin::Default);
                 let value = field.show_redacted(&self.settings);
-                self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
+                self.problems.push(SettingProblem::Forbidden { origin, key, value, rule });
             }
         }
-        if !self.faults.is_empty() {
-            return Err(SettingsError { faults: self.faults });
+        if !self.problems.is_empty() {
+            return Err(SettingsError { faults: self.problems });
         }
         let Self { settings, origins, warnings, .. } = self;
         Ok(Loaded { settings, warnings, file, origins })
@@ -413,7 +415,7 @@ fn resolve_relative_to(file: &Path, relative: &Path) -> PathBuf {
 }
 
 /// Redacts the user and password in an address, because the error that rejects such an address must not show them.
-fn without_user(text: &str) -> String {
+fn redact_credentials(text: &str) -> String {
     match (text.split_once("://"), text.rsplit_once('@')) {
         (Some((scheme, _)), Some((_, host))) => format!("{scheme}://(not shown)@{host}"),
         _ => text.to_owned(),

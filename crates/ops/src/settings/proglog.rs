@@ -7,7 +7,7 @@ use super::file::{FileEntry, FileValue};
 use std::path::Path;
 
 /// The proglog keys that map directly to a duramen key with the same value.
-const SAME: [(&str, &str); 13] = [
+const KEY_ALIASES: [(&str, &str); 13] = [
     ("data-dir", "data_dir"),
     ("node-name", "node.name"),
     ("bind-addr", "gossip.addr"),
@@ -44,7 +44,7 @@ pub fn translate_keys(
     let mut ours = Vec::with_capacity(entries.len());
     for mut entry in entries {
         let origin = || Origin::File { file: file.to_owned(), line: entry.line };
-        if let Some((_, key)) = SAME.iter().find(|(theirs, _)| *theirs == entry.key) {
+        if let Some((_, key)) = KEY_ALIASES.iter().find(|(theirs, _)| *theirs == entry.key) {
             // In proglog's configuration, an empty file name means that the setting is unset.
             if key.ends_with("_file") && entry.value == FileValue::Text(String::new()) {
                 continue;

@@ -13,48 +13,49 @@ const MESSAGE_OVERHEAD: ByteSize = ByteSize(64 << 10);
 
 /// Returns every violated rule, as the key to change and a description of what is allowed.
 pub fn find_violations(settings: &Settings) -> Vec<(&'static str, String)> {
-    let mut broken: Vec<(&'static str, String)> = FIELDS
+    let mut violations: Vec<(&'static str, String)> = FIELDS
         .iter()
         .filter(|field| !(field.within_limits)(settings))
         .map(|field| {
             (field.key, format!("the allowed range is {}", (field.limits)().unwrap_or_default()))
         })
         .collect();
-    check_sizes(settings, &mut broken);
-    check_addresses(settings, &mut broken);
-    super::kafka::check_listeners(settings, &mut broken);
-    check_plugins(settings, &mut broken);
-    check_cluster(settings, &mut broken);
-    check_certificates(settings, &mut broken);
-    check_access(settings, &mut broken);
-    super::store::check_store(&settings.store, &mut broken);
-    broken
+    check_sizes(settings, &mut violations);
+    check_addresses(settings, &mut violations);
+    super::kafka::check_listeners(settings, &mut violations);
+    check_plugins(settings, &mut violations);
+    check_cluster(settings, &mut violations);
+    check_certificates(settings, &mut violations);
+    check_access(settings, &mut violations);
+    super::store::check_store(&settings.store, &mut violations);
+    violations
 }
 
-fn check_plugins(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_plugins(settings: &Settings, violations: &mut Vec<(&'static str, String)>) {
     let programs = &settings.plugins.programs.0;
     let servers = &settings.plugins.servers.0;
     if let Some(name) = servers.keys().find(|name| programs.contains_key(*name)) {
-        broken.push(("plugins.servers", format!("plugins.programs has {name} too; rename one")));
+        violations
+            .push(("plugins.servers", format!("plugins.programs has {name} too; rename one")));
     }
     let is_unknown = |name: &&String| !programs.contains_key(*name) && !servers.contains_key(*name);
     if let Some(name) = settings.log.plugins.iter().find(is_unknown) {
-        broken.push((
+        violations.push((
             "log.plugins",
             format!("declare {name} in plugins.programs or plugins.servers"),
         ));
     }
 }
 
-fn check_sizes(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_sizes(settings: &Settings, violations: &mut Vec<(&'static str, String)>) {
     let Settings { log, rpc, http, admission, .. } = settings;
     if (1..1 << 20).contains(&log.journal_bytes.0) {
-        broken.push(("log.journal_bytes", "must be 0B, or at least 1MiB".into()));
+        violations.push(("log.journal_bytes", "must be 0B, or at least 1MiB".into()));
     }
     let mut must_hold = |key, size: ByteSize, what: &str, held: ByteSize, overhead: ByteSize| {
         let needed = ByteSize(held.0.saturating_add(overhead.0));
         if size < needed {
-            broken.push((key, format!("must be at least {needed} to hold {what} ({held})")));
+            violations.push((key, format!("must be at least {needed} to hold {what} ({held})")));
         }
     };
     must_hold(
@@ -81,47 +82,48 @@ fn check_sizes(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
 
 /// Checks every address on which the node listens. A non-loopback address generally requires TLS, but some ports, such
 /// as gossip and DNS, have their own requirements.
-fn check_addresses(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_addresses(settings: &Settings, violations: &mut Vec<(&'static str, String)>) {
     let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
     let mut taken = BTreeMap::new();
     for (key, addr) in addresses(settings) {
         let exposed = match key {
             _ if addr.ip().is_loopback() || *insecure_listen => None,
-            "gossip.addr" => gossip.key.is_none().then(|| gossip_from_outside(addr)),
-            "dns.addr" => (!dns.insecure_listen).then(|| dns_from_outside(addr)),
-            _ => (!tls.is_on()).then(|| reachable_from_outside(addr)),
+            "gossip.addr" => gossip.key.is_none().then(|| exposed_gossip_message(addr)),
+            "dns.addr" => (!dns.insecure_listen).then(|| exposed_dns_message(addr)),
+            _ => (!tls.is_on()).then(|| exposed_port_message(addr)),
         };
-        broken.extend(exposed.map(|needed| (key, needed)));
+        violations.extend(exposed.map(|needed| (key, needed)));
         if let Some(other) = taken.insert(addr, key)
             && addr.port() != 0
         {
             let other = if other == key { "the address of two listeners" } else { other };
-            broken.push((key, format!("{other} is the same; each needs a port of its own")));
+            violations.push((key, format!("{other} is the same; each needs a port of its own")));
         }
     }
     if settings.kafka.addr == KafkaAddr::Auto && dns.addr == Some(KafkaAddr::DEFAULT) {
-        broken.push(("dns.addr", "kafka.addr is the same; each needs a port of its own".into()));
+        violations
+            .push(("dns.addr", "kafka.addr is the same; each needs a port of its own".into()));
     }
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if let Some(name) = settings.http.host_names.iter().find(|name| !name.chars().all(is_of_name)) {
         let needed = "write each name in full, as in duramen.example.net, without http:// and port";
-        broken.push(("http.host_names", format!("{name:?} is not a host name: {needed}")));
+        violations.push(("http.host_names", format!("{name:?} is not a host name: {needed}")));
     }
     if dns.addr.is_some() && dns.upstream == dns.addr {
-        broken.push(("dns.upstream", "it is dns.addr: the node would query itself".into()));
+        violations.push(("dns.upstream", "it is dns.addr: the node would query itself".into()));
     }
 }
 
-fn check_cluster(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_cluster(settings: &Settings, violations: &mut Vec<(&'static str, String)>) {
     let Settings { gossip, cluster, .. } = settings;
     if cluster.election_ticks <= cluster.heartbeat_ticks {
         let needed =
             format!("must be more than cluster.heartbeat_ticks ({})", cluster.heartbeat_ticks);
-        broken.push(("cluster.election_ticks", needed));
+        violations.push(("cluster.election_ticks", needed));
     }
     if gossip.multicast.is_some_and(|group| !group.ip().is_multicast() || group.port() == 0) {
         let group = "must be a multicast group with a port, such as 239.255.84.0:8402";
-        broken.push(("gossip.multicast", group.into()));
+        violations.push(("gossip.multicast", group.into()));
     }
     let is_group =
         |addr: SocketAddr| addr.is_ipv4() && addr.ip().is_multicast() && addr.port() != 0;
@@ -129,19 +131,20 @@ fn check_cluster(settings: &Settings, broken: &mut Vec<(&'static str, String)>) 
     {
         let group = "must be an IPv4 multicast group with a port, such as 239.255.84.0:8403, and \
                      differ from gossip.multicast";
-        broken.push(("gossip.multicast_rounds", group.into()));
+        violations.push(("gossip.multicast_rounds", group.into()));
     }
     if !cluster.founders.is_empty() && !gossip.joins() {
         let needed =
             "needs gossip.join or gossip.multicast, so that the initial nodes can find each other";
-        broken.push(("cluster.founders", needed.into()));
+        violations.push(("cluster.founders", needed.into()));
     }
     if gossip.advertise.is_some_and(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
-        broken.push(("gossip.advertise", "must be an address that other nodes can reach".into()));
+        violations
+            .push(("gossip.advertise", "must be an address that other nodes can reach".into()));
     }
 }
 
-fn check_certificates(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_certificates(settings: &Settings, violations: &mut Vec<(&'static str, String)>) {
     let tls = &settings.tls;
     let own = [
         ("tls.ca_file", &tls.ca_file),
@@ -152,14 +155,14 @@ fn check_certificates(settings: &Settings, broken: &mut Vec<(&'static str, Strin
         for (key, _) in own.into_iter().filter(|(_, file)| file.is_none()) {
             let needed = "TLS needs tls.ca_file, tls.cert_file and tls.key_file, or tls.dir with \
                           all of them (duramen tls init)";
-            broken.push((key, needed.into()));
+            violations.push((key, needed.into()));
         }
     }
     if tls.cert_file.is_some() != tls.key_file.is_some() && tls.dir.is_some() {
-        broken.push(("tls.key_file", "a certificate requires its key: set both".into()));
+        violations.push(("tls.key_file", "a certificate requires its key: set both".into()));
     }
     if tls.peer_cert_file.is_some() != tls.peer_key_file.is_some() {
-        broken.push(("tls.peer_key_file", "a certificate requires its key: set both".into()));
+        violations.push(("tls.peer_key_file", "a certificate requires its key: set both".into()));
     }
     if tls.client_certificates == ClientCertificates::Optional {
         let needed = match (tls.is_on(), settings.access.enabled) {
@@ -170,7 +173,7 @@ fn check_certificates(settings: &Settings, broken: &mut Vec<(&'static str, Strin
             ),
             (true, true) => None,
         };
-        broken.extend(needed.map(|needed| ("tls.client_certificates", needed.into())));
+        violations.extend(needed.map(|needed| ("tls.client_certificates", needed.into())));
     }
     if !tls.is_on() {
         let other = [
@@ -179,31 +182,32 @@ fn check_certificates(settings: &Settings, broken: &mut Vec<(&'static str, Strin
             ("tls.peer_cert_file", &tls.peer_cert_file),
         ];
         for (key, _) in other.into_iter().filter(|(_, file)| file.is_some()) {
-            broken.push((key, "it would protect nothing without tls.dir or tls.cert_file".into()));
+            violations
+                .push((key, "it would protect nothing without tls.dir or tls.cert_file".into()));
         }
     }
 }
 
-fn check_access(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_access(settings: &Settings, violations: &mut Vec<(&'static str, String)>) {
     let access = &settings.access;
     if access.model_file.is_some() != access.policy_file.is_some() {
         let (key, other) = match access.model_file {
             Some(_) => ("access.model_file", "access.policy_file"),
             None => ("access.policy_file", "access.model_file"),
         };
-        broken.push((key, format!("requires {other}: set both, or neither")));
+        violations.push((key, format!("requires {other}: set both, or neither")));
     }
     // Reject an invalid name in `access.admins`, or the operator would wrongly believe that it grants access.
-    if let Some(nobody) = access.admins.iter().find(|subject| !is_subject(subject)) {
+    if let Some(invalid_name) = access.admins.iter().find(|subject| !is_subject(subject)) {
         let needed = format!(
-            "{nobody:?} is not a valid client name: list each client individually, without * and \
+            "{invalid_name:?} is not a valid client name: list each client individually, without * and \
              role:NAME"
         );
-        broken.push(("access.admins", needed));
+        violations.push(("access.admins", needed));
     }
 }
 
-fn dns_from_outside(address: SocketAddr) -> String {
+fn exposed_dns_message(address: SocketAddr) -> String {
     format!(
         "other machines can reach {}, and DNS is neither encrypted nor authenticated; use a loopback address \
          such as 127.0.0.1:{}, or allow it with dns.insecure_listen",
@@ -212,7 +216,7 @@ fn dns_from_outside(address: SocketAddr) -> String {
     )
 }
 
-fn gossip_from_outside(address: SocketAddr) -> String {
+fn exposed_gossip_message(address: SocketAddr) -> String {
     format!(
         "other machines can reach {}, and without gossip.key anyone there can pose as a node; \
          set a key (openssl rand -base64 32), or allow it with --insecure-listen",
@@ -220,7 +224,7 @@ fn gossip_from_outside(address: SocketAddr) -> String {
     )
 }
 
-fn reachable_from_outside(address: SocketAddr) -> String {
+fn exposed_port_message(address: SocketAddr) -> String {
     format!(
         "other machines can reach {}, and nothing on it is encrypted or authenticated; make \
          certificates (duramen tls init, --tls-dir), use a loopback address such as 127.0.0.1:{}, \

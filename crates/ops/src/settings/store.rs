@@ -36,18 +36,19 @@ impl StoreSettings {
     }
 }
 
-/// Validates the store settings, and adds any violations to `broken`.
-pub(super) fn check_store(store: &StoreSettings, broken: &mut Vec<(&'static str, String)>) {
+/// Validates the store settings, and adds any violations to `violations`.
+pub(super) fn check_store(store: &StoreSettings, violations: &mut Vec<(&'static str, String)>) {
     let has_bucket = store.url.as_ref().is_some_and(|url| !url.is_directory());
     if !has_bucket && *store != (StoreSettings { url: store.url.clone(), ..Default::default() }) {
         let rule = "the other settings of section store need s3://BUCKET/PREFIX here";
-        broken.push(("store.url", rule.into()));
+        violations.push(("store.url", rule.into()));
     }
     if store.access_key_id.is_some() && store.access_key_id_file.is_some() {
-        broken.push(("store.access_key_id_file", "store.access_key_id is set too".into()));
+        violations.push(("store.access_key_id_file", "store.access_key_id is set too".into()));
     }
     if store.secret_access_key.is_some() && store.secret_access_key_file.is_some() {
-        broken.push(("store.secret_access_key_file", "store.secret_access_key is set too".into()));
+        violations
+            .push(("store.secret_access_key_file", "store.secret_access_key is set too".into()));
     }
 }
 

@@ -348,14 +348,14 @@ fn a_file_may_be_yaml_with_the_same_keys_and_the_same_faults() {
 }
 
 /// The file that proglog's Helm chart writes for its second pod, except for the addresses.
-const OF_THE_BOOK: &str = "data-dir: /var/run/proglog/data\nrpc-port: 8500\n\
+const PROGLOG_CONFIG: &str = "data-dir: /var/run/proglog/data\nrpc-port: 8500\n\
     bind-addr: \"127.0.0.1:8501\"\nnode-name: proglog-1\nbootstrap: false\n\
     start-join-addrs:\n  - proglog-0.proglog.default.svc.cluster.local:8401\n\
     server-tls-cert-file: \"\"\nacl-model-file:\n";
 
 #[test]
 fn the_books_configuration_starts_a_node() {
-    let loaded = yaml(OF_THE_BOOK).merge_and_validate().unwrap();
+    let loaded = yaml(PROGLOG_CONFIG).merge_and_validate().unwrap();
     let Settings { data_dir, node, rpc, gossip, .. } = &loaded.settings;
     assert_eq!(data_dir, &PathBuf::from("/var/run/proglog/data"));
     assert_eq!(node.name.as_deref(), Some("proglog-1"));
@@ -364,7 +364,7 @@ fn the_books_configuration_starts_a_node() {
     assert_eq!(gossip.join[0].as_str(), "proglog-0.proglog.default.svc.cluster.local:8401");
     assert_eq!(loaded.origin("rpc.addr").to_string(), "node.yaml:2");
     assert!(loaded.warnings.is_empty());
-    let both = yaml(&OF_THE_BOOK.replace("bootstrap: false", "bootstrap: true"));
+    let both = yaml(&PROGLOG_CONFIG.replace("bootstrap: false", "bootstrap: true"));
     let warnings = both.merge_and_validate().unwrap().warnings;
     assert!(warnings[0].starts_with("node.yaml:5: bootstrap is true"), "{warnings:?}");
 }

@@ -17,7 +17,7 @@ pub(super) struct TelemetryFiles {
 
 struct SizeLimitedFile {
     file: File,
-    left: u64,
+    remaining_bytes: u64,
 }
 
 impl TelemetryFiles {
@@ -28,7 +28,7 @@ impl TelemetryFiles {
             let made =
                 tempfile::Builder::new().prefix(prefix).suffix(".log").tempfile_in(directory)?;
             let (file, _) = made.keep()?;
-            Ok(SizeLimitedFile { file, left: FILE_BYTES_MAX })
+            Ok(SizeLimitedFile { file, remaining_bytes: FILE_BYTES_MAX })
         };
         Ok(Self { metrics: create("metrics-")?, traces: create("traces-")? })
     }
@@ -67,11 +67,11 @@ impl TelemetryFiles {
 impl SizeLimitedFile {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let len = lines.len() as u64;
-        if len > self.left {
+        if len > self.remaining_bytes {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the debug file is full"));
         }
         self.file.write_all(lines)?;
-        self.left -= len;
+        self.remaining_bytes -= len;
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use duramen_model::Clock;
 use duramen_observe::metrics::{Metrics, MetricsSource};
 use duramen_observe::{SpanRecord, SpanSink};
 use files::TelemetryFiles;
-use otlp::Collector;
+use otlp::OtlpClient;
 use slog::{Logger, debug, warn};
 use std::fmt;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ const BATCH_MAX: usize = 512;
 /// The maximum time that a span waits for its batch to fill.
 const BATCH_WAIT: Duration = Duration::from_millis(200);
 /// The timeout of one export.
-const EXPORT_MAX: Duration = Duration::from_secs(5);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The export destinations, and the name of this instance.
 #[derive(Debug, Clone)]
@@ -79,7 +79,7 @@ pub enum TelemetryError {
 /// A running exporter. Dropping it stops the exporter without waiting.
 pub struct Telemetry {
     spans: Arc<SpanQueue>,
-    measure: Arc<OnceLock<Arc<dyn MetricsSource>>>,
+    metrics_source: Arc<OnceLock<Arc<dyn MetricsSource>>>,
     stop: watch::Sender<bool>,
     done: watch::Receiver<bool>,
 }
@@ -103,18 +103,18 @@ impl Telemetry {
             })?),
         };
         let collector = options.otlp_endpoint.as_ref().map(|endpoint| {
-            Collector::new(endpoint, &options.instance, clock.wall().0.unsigned_abs() * 1_000_000)
+            OtlpClient::new(endpoint, &options.instance, clock.wall().0.unsigned_abs() * 1_000_000)
         });
         let (spans, queue) = mpsc::channel(QUEUE_MAX);
         let (stop, stopping) = watch::channel(false);
         let (finished, done) = watch::channel(false);
-        let measure = Arc::<OnceLock<Arc<dyn MetricsSource>>>::default();
-        let exporter = Exporter {
+        let metrics_source = Arc::<OnceLock<Arc<dyn MetricsSource>>>::default();
+        let exporter = TelemetryExporter {
             queue,
             files,
             collector,
             counts: Arc::clone(&counts),
-            measure: Arc::clone(&measure),
+            metrics_source: Arc::clone(&metrics_source),
             clock,
             logger,
         };
@@ -125,7 +125,7 @@ impl Telemetry {
         };
         let thread = std::thread::Builder::new().name("duramen-telemetry".into());
         thread.spawn(body).map_err(|source| TelemetryError::Thread { source })?;
-        Ok(Self { spans: Arc::new(SpanQueue { spans, counts }), measure, stop, done })
+        Ok(Self { spans: Arc::new(SpanQueue { spans, counts }), metrics_source, stop, done })
     }
 
     /// Returns the sink that queues spans for export. It does not keep the exporter alive.
@@ -134,16 +134,16 @@ impl Telemetry {
     }
 
     /// Sets the source of the exported metrics. Calls after the first have no effect.
-    pub fn set_metrics_source(&self, measure: Arc<dyn MetricsSource>) {
-        self.measure.get_or_init(|| measure);
+    pub fn set_metrics_source(&self, metrics_source: Arc<dyn MetricsSource>) {
+        self.metrics_source.get_or_init(|| metrics_source);
     }
 
-    /// Exports the queued spans and all metrics one last time, and stops the exporter. Waits up to `patience` for that.
-    pub async fn shutdown(&self, patience: Duration) {
+    /// Exports the queued spans and all metrics one last time, and stops the exporter. Waits up to `wait_max` for that.
+    pub async fn shutdown(&self, wait_max: Duration) {
         self.stop.send_replace(true);
         let mut done = self.done.clone();
         // Ignore the result. There is nothing left to do if the exporter thread has died or the timeout has expired.
-        let _ = timeout(patience, done.wait_for(|done| *done)).await;
+        let _ = timeout(wait_max, done.wait_for(|done| *done)).await;
     }
 }
 
@@ -173,17 +173,17 @@ impl fmt::Debug for Telemetry {
     }
 }
 
-struct Exporter {
+struct TelemetryExporter {
     queue: mpsc::Receiver<SpanRecord>,
     files: Option<TelemetryFiles>,
-    collector: Option<Collector>,
+    collector: Option<OtlpClient>,
     counts: Arc<Metrics>,
-    measure: Arc<OnceLock<Arc<dyn MetricsSource>>>,
+    metrics_source: Arc<OnceLock<Arc<dyn MetricsSource>>>,
     clock: Arc<dyn Clock>,
     logger: Logger,
 }
 
-impl Exporter {
+impl TelemetryExporter {
     fn run(mut self, interval: Duration, stop: watch::Receiver<bool>) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         match runtime {
@@ -213,17 +213,17 @@ impl Exporter {
             }
         }
         self.queue.close();
-        let mut is_taken = true;
+        let mut is_accepted = true;
         while self.queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
             // During shutdown, stop exporting after the first failure.
-            if is_taken {
-                is_taken = self.export_spans(&mut batch).await;
+            if is_accepted {
+                is_accepted = self.export_spans(&mut batch).await;
             } else {
                 self.counts.spans_dropped.add(batch.len() as u64);
                 batch.clear();
             }
         }
-        if is_taken {
+        if is_accepted {
             self.export_metrics().await;
         }
     }
@@ -243,24 +243,24 @@ impl Exporter {
     async fn export_spans(&mut self, batch: &mut Vec<SpanRecord>) -> bool {
         let spans = std::mem::take(batch);
         let count = spans.len() as u64;
-        let mut is_taken = false;
+        let mut is_accepted = false;
         if let Some(files) = &mut self.files {
             let written = files.write_spans(&spans);
-            is_taken |= self.record_outcome("debug file", written);
+            is_accepted |= self.record_outcome("debug file", written);
         }
         if let Some(collector) = &mut self.collector {
-            let exported = collector.export_spans(spans, EXPORT_MAX).await;
-            is_taken |= self.record_outcome("collector", exported);
+            let exported = collector.export_spans(spans, EXPORT_TIMEOUT).await;
+            is_accepted |= self.record_outcome("collector", exported);
         }
         let counter =
-            if is_taken { &self.counts.spans_exported } else { &self.counts.spans_dropped };
+            if is_accepted { &self.counts.spans_exported } else { &self.counts.spans_dropped };
         counter.add(count);
-        is_taken
+        is_accepted
     }
 
     async fn export_metrics(&mut self) {
-        let Some(measure) = self.measure.get() else { return };
-        let snapshot = measure.snapshot();
+        let Some(metrics_source) = self.metrics_source.get() else { return };
+        let snapshot = metrics_source.snapshot();
         let wall_ms = self.clock.wall().0.unsigned_abs();
         if let Some(files) = &mut self.files {
             let written = files.write_metrics(&snapshot, wall_ms);
@@ -268,7 +268,7 @@ impl Exporter {
         }
         if let Some(collector) = &mut self.collector {
             let exported =
-                collector.export_metrics(&snapshot, wall_ms * 1_000_000, EXPORT_MAX).await;
+                collector.export_metrics(&snapshot, wall_ms * 1_000_000, EXPORT_TIMEOUT).await;
             self.record_outcome("collector", exported);
         }
     }

@@ -25,21 +25,21 @@ const ERROR: i32 = 2;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CollectorError {
     #[error("no connection to {endpoint}: {cause}")]
-    Away { endpoint: String, cause: String },
+    Unreachable { endpoint: String, cause: String },
     #[error("{endpoint} refused: {cause}")]
     Refused { endpoint: String, cause: String },
     #[error("{endpoint} did not respond within {after:?}")]
-    Late { endpoint: String, after: Duration },
+    Timeout { endpoint: String, after: Duration },
 }
 
-pub(super) struct Collector {
+pub(super) struct OtlpClient {
     endpoint: String,
     resource: Resource,
     /// The start time of the cumulative metrics.
     start_ns: u64,
 }
 
-impl Collector {
+impl OtlpClient {
     pub fn new(endpoint: &str, instance: &str, start_ns: u64) -> Self {
         let attributes = [
             ("service.name", "duramen"),
@@ -106,7 +106,7 @@ impl Collector {
 
     fn unreachable_error(&self, error: &dyn std::error::Error) -> CollectorError {
         let cause = duramen_model::with_causes(error);
-        CollectorError::Away { endpoint: self.endpoint.clone(), cause }
+        CollectorError::Unreachable { endpoint: self.endpoint.clone(), cause }
     }
 
     fn rejection_error(&self, cause: &str) -> CollectorError {
@@ -114,7 +114,7 @@ impl Collector {
     }
 
     fn timeout_error(&self, after: Duration) -> CollectorError {
-        CollectorError::Late { endpoint: self.endpoint.clone(), after }
+        CollectorError::Timeout { endpoint: self.endpoint.clone(), after }
     }
 }
 

@@ -1,35 +1,41 @@
 //! Avro's schema resolution rules, which determine whether a reader's schema can read all data of a writer's schema.
 
 use super::logical::AvroLogicalType;
-use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId, unqualified};
+use super::{AvroField, AvroSchema, AvroType, AvroTypeKind, TypeId, unqualified};
 use crate::Error;
-use crate::limits::{OBSTACLES_MAX, SchemaWorkBudget};
+use crate::limits::{INCOMPATIBILITIES_MAX, SchemaWorkBudget};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A reader type and a writer type to compare, with the names of the record and field in which they occur.
 type ReaderWriterPair<'s> = (TypeId, TypeId, Option<(&'s str, &'s str)>);
 
-struct Comparison<'s> {
+struct AvroCompatibilityCheck<'s> {
     reader: &'s AvroSchema,
     writer: &'s AvroSchema,
-    open: Vec<ReaderWriterPair<'s>>,
+    pending: Vec<ReaderWriterPair<'s>>,
     budget: &'s mut SchemaWorkBudget,
-    found: &'s mut Vec<Error>,
+    incompatibilities: &'s mut Vec<Error>,
 }
 
 impl AvroSchema {
-    /// Adds to `found` the incompatibilities that prevent this schema from reading data of `writer`.
+    /// Adds to `incompatibilities` the incompatibilities that prevent this schema from reading data of `writer`.
     pub fn compare(
         &self,
         writer: &Self,
         budget: &mut SchemaWorkBudget,
-        found: &mut Vec<Error>,
+        incompatibilities: &mut Vec<Error>,
     ) -> Result<(), Error> {
         let open = vec![(self.root, writer.root, None)];
-        let mut comparison = Comparison { reader: self, writer, open, budget, found };
+        let mut comparison = AvroCompatibilityCheck {
+            reader: self,
+            writer,
+            pending: open,
+            budget,
+            incompatibilities,
+        };
         let mut seen = BTreeSet::new();
-        while comparison.found.len() < OBSTACLES_MAX
-            && let Some(pair) = comparison.open.pop()
+        while comparison.incompatibilities.len() < INCOMPATIBILITIES_MAX
+            && let Some(pair) = comparison.pending.pop()
         {
             comparison.budget.spend(1)?;
             if seen.insert((pair.0, pair.1)) {
@@ -40,13 +46,13 @@ impl AvroSchema {
     }
 }
 
-impl<'s> Comparison<'s> {
-    fn report(&mut self, place: Option<(&str, &str)>, reason: String) {
-        let (record, field) = place.unwrap_or_default();
-        self.found.push(Error::new(reason).within(field).within(unqualified(record)));
+impl<'s> AvroCompatibilityCheck<'s> {
+    fn report(&mut self, location: Option<(&str, &str)>, reason: String) {
+        let (record, field) = location.unwrap_or_default();
+        self.incompatibilities.push(Error::new(reason).within(field).within(unqualified(record)));
     }
 
-    fn step(&mut self, (reads, wrote, place): ReaderWriterPair<'s>) -> Result<(), Error> {
+    fn step(&mut self, (reads, wrote, location): ReaderWriterPair<'s>) -> Result<(), Error> {
         let reader = &self.reader.types[reads];
         let writer = &self.writer.types[wrote];
         self.budget.spend(reader.aliases.len())?;
@@ -54,7 +60,7 @@ impl<'s> Comparison<'s> {
             (_, AvroTypeKind::Union(union)) => {
                 let branches = &union.branches;
                 self.budget.spend(branches.len())?;
-                self.open.extend(branches.iter().rev().map(|branch| (reads, *branch, place)));
+                self.pending.extend(branches.iter().rev().map(|branch| (reads, *branch, location)));
             }
             (AvroTypeKind::Union(union), _) => {
                 let branches = &union.branches;
@@ -62,16 +68,16 @@ impl<'s> Comparison<'s> {
                 self.budget.spend(all().map(|(_, of)| 1 + of.aliases.len()).sum())?;
                 let exact = all().find(|(_, of)| of.name == writer.name);
                 match exact.or_else(|| all().find(|(_, of)| matches(of, writer))) {
-                    Some((branch, _)) => self.open.push((branch, wrote, place)),
+                    Some((branch, _)) => self.pending.push((branch, wrote, location)),
                     None => self.report(
-                        place,
+                        location,
                         format!("the reader's union has no branch for {}", writer.name),
                     ),
                 }
             }
             _ if !matches(reader, writer) => {
                 self.report(
-                    place,
+                    location,
                     format!(
                         "{} cannot be read as {}",
                         describe_type(writer),
@@ -81,7 +87,7 @@ impl<'s> Comparison<'s> {
             }
             (AvroTypeKind::Array(reads), AvroTypeKind::Array(wrote))
             | (AvroTypeKind::Map(reads), AvroTypeKind::Map(wrote)) => {
-                self.open.push((*reads, *wrote, place));
+                self.pending.push((*reads, *wrote, location));
             }
             (AvroTypeKind::Record(reads), AvroTypeKind::Record(wrote)) => {
                 self.fields(&reader.name, reads, wrote)?
@@ -95,7 +101,7 @@ impl<'s> Comparison<'s> {
                 if let Some(symbol) = written.iter().find(|symbol| !known.contains(symbol)) {
                     let name = &reader.name;
                     self.report(
-                        place,
+                        location,
                         format!("the reader's enum {name} has neither {symbol} nor a default"),
                     );
                 }
@@ -108,20 +114,20 @@ impl<'s> Comparison<'s> {
     fn fields(
         &mut self,
         record: &'s str,
-        reads: &'s [Field],
-        wrote: &'s [Field],
+        reads: &'s [AvroField],
+        wrote: &'s [AvroField],
     ) -> Result<(), Error> {
         self.budget.spend(wrote.len())?;
-        let written = BTreeMap::from_iter(wrote.iter().map(|field| (&field.name, field.of)));
-        for Field { name, aliases, of, default, .. } in reads {
+        let written = BTreeMap::from_iter(wrote.iter().map(|field| (&field.name, field.type_id)));
+        for AvroField { name, aliases, type_id: of, default, .. } in reads {
             self.budget.spend(1 + aliases.len())?;
-            let place = Some((record, name.as_str()));
+            let location = Some((record, name.as_str()));
             // Through its aliases, a reader field can match several writer fields. Avro implementations differ in which
             // one they use, so all of them must be readable.
             let sources = std::iter::once(name).chain(aliases).filter_map(|name| written.get(name));
-            let before = self.open.len();
-            self.open.extend(sources.map(|wrote| (*of, *wrote, place)));
-            if self.open.len() > before {
+            let before = self.pending.len();
+            self.pending.extend(sources.map(|wrote| (*of, *wrote, location)));
+            if self.pending.len() > before {
                 continue;
             }
             match default.as_ref().map(|value| self.reader.check_default(*of, value, self.budget)) {
@@ -129,11 +135,11 @@ impl<'s> Comparison<'s> {
                 Some(Err(error)) if error.is_limit() => return Err(error),
                 Some(Err(error)) => {
                     self.report(
-                        place,
+                        location,
                         format!("the writer lacks it, and its default is invalid: {error}"),
                     );
                 }
-                None => self.report(place, "the writer lacks it, and it has no default".into()),
+                None => self.report(location, "the writer lacks it, and it has no default".into()),
             }
         }
         Ok(())
@@ -141,7 +147,7 @@ impl<'s> Comparison<'s> {
 }
 
 /// Returns whether two non-union types match, without comparing their nested types.
-fn matches(reader: &Type, writer: &Type) -> bool {
+fn matches(reader: &AvroType, writer: &AvroType) -> bool {
     if let (
         Some(AvroLogicalType::Decimal { precision, scale }),
         Some(AvroLogicalType::Decimal { precision: digits, scale: written }),
@@ -169,7 +175,7 @@ fn matches(reader: &Type, writer: &Type) -> bool {
     }
 }
 
-fn describe_type(Type { kind, name, logical, .. }: &Type) -> String {
+fn describe_type(AvroType { kind, name, logical, .. }: &AvroType) -> String {
     match (logical, kind) {
         (Some(AvroLogicalType::Decimal { precision, scale }), _) => {
             format!("decimal({precision}, {scale})")

@@ -1,7 +1,7 @@
 //! Writes an Avro datum as JSON.
 
-use super::union::{JsonKind, Union};
-use super::{AvroSchema, AvroTypeKind, Type, TypeId};
+use super::union::{AvroUnion, JsonKind};
+use super::{AvroSchema, AvroType, AvroTypeKind, TypeId};
 use crate::Error;
 use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX, SchemaWorkBudget, deeper, too_deep};
 use apache_avro::error::Details;
@@ -33,8 +33,11 @@ impl AvroSchema {
         if !body.is_empty() {
             return Err(Error::new(format!("{} bytes follow the datum", body.len())));
         }
-        let mut printer =
-            Printer { schema: self, output: Vec::new(), budget: SchemaWorkBudget::default() };
+        let mut printer = AvroJsonPrinter {
+            schema: self,
+            output: Vec::new(),
+            budget: SchemaWorkBudget::default(),
+        };
         printer.print_value(self.root, &value, 0)?;
         printer.check_size()?;
         String::from_utf8(printer.output).map_err(Error::new)
@@ -43,7 +46,7 @@ impl AvroSchema {
 
 /// Prints an Avro value as JSON. It writes text instead of building a JSON tree, because it must inspect a union
 /// value's printed text to decide whether that value needs a `{"NAME": …}` wrapper.
-struct Printer<'s> {
+struct AvroJsonPrinter<'s> {
     schema: &'s AvroSchema,
     output: Vec<u8>,
     /// The budget for test-encoding union values to find out whether they are ambiguous. Once it is used up, every
@@ -51,7 +54,7 @@ struct Printer<'s> {
     budget: SchemaWorkBudget,
 }
 
-impl Printer<'_> {
+impl AvroJsonPrinter<'_> {
     fn check_size(&self) -> Result<(), Error> {
         if self.output.len() > DECODED_BYTES_MAX {
             return Err(Error::limit(format!("its JSON has more than {DECODED_BYTES_MAX} bytes")));
@@ -65,8 +68,8 @@ impl Printer<'_> {
 
     fn print_value(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
         self.check_size()?;
-        let of = &self.schema.types[id];
-        match (value, &of.kind) {
+        let avro_type = &self.schema.types[id];
+        match (value, &avro_type.kind) {
             (Value::Array(items), AvroTypeKind::Array(item_type)) => {
                 let depth = deeper(depth)?;
                 self.output.push(b'[');
@@ -86,13 +89,13 @@ impl Printer<'_> {
             (Value::Record(values), AvroTypeKind::Record(fields)) => {
                 let pairs = fields.iter().zip(values);
                 let entries =
-                    pairs.map(|(field, (_, value))| (field.name.as_str(), field.of, value));
+                    pairs.map(|(field, (_, value))| (field.name.as_str(), field.type_id, value));
                 self.object(entries, depth)
             }
             (Value::Union(position, value), AvroTypeKind::Union(union)) => {
                 self.branch(union, *position as usize, value, depth)
             }
-            _ => self.scalar(of, value),
+            _ => self.scalar(avro_type, value),
         }
     }
 
@@ -103,24 +106,24 @@ impl Printer<'_> {
     ) -> Result<(), Error> {
         let depth = deeper(depth)?;
         self.output.push(b'{');
-        for (index, (key, of, value)) in entries.enumerate() {
+        for (index, (key, avro_type, value)) in entries.enumerate() {
             if index > 0 {
                 self.output.push(b',');
             }
             self.json(key)?;
             self.output.push(b':');
-            self.print_value(of, value, depth)?;
+            self.print_value(avro_type, value, depth)?;
         }
         self.output.push(b'}');
         Ok(())
     }
 
-    fn scalar(&mut self, of: &Type, value: &Value) -> Result<(), Error> {
-        match (value, &of.kind) {
+    fn scalar(&mut self, avro_type: &AvroType, value: &Value) -> Result<(), Error> {
+        match (value, &avro_type.kind) {
             (Value::Null, _) => self.json(()),
             (Value::Boolean(value), _) => self.json(value),
-            (Value::Int(number), _) => self.integer(of, (*number).into()),
-            (Value::Long(number), _) => self.integer(of, *number),
+            (Value::Int(number), _) => self.integer(avro_type, (*number).into()),
+            (Value::Long(number), _) => self.integer(avro_type, *number),
             (Value::Float(number), _) if number.is_finite() => self.json(number),
             (Value::Double(number), _) if number.is_finite() => self.json(number),
             (Value::Float(number), _) => self.json(not_finite((*number).into())),
@@ -130,15 +133,15 @@ impl Printer<'_> {
                 self.json(&symbols[*index as usize])
             }
             (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => {
-                let text = of.logical.and_then(|logical| logical.bytes_text(bytes));
+                let text = avro_type.logical.and_then(|logical| logical.bytes_text(bytes));
                 self.json(text.unwrap_or_else(|| STANDARD.encode(bytes)))
             }
             _ => Err(Error::new("the datum's type does not match its schema")),
         }
     }
 
-    fn integer(&mut self, of: &Type, number: i64) -> Result<(), Error> {
-        match of.logical.and_then(|logical| logical.time_text(number)) {
+    fn integer(&mut self, avro_type: &AvroType, number: i64) -> Result<(), Error> {
+        match avro_type.logical.and_then(|logical| logical.time_text(number)) {
             Some(text) => self.json(text),
             None => self.json(number),
         }
@@ -146,7 +149,7 @@ impl Printer<'_> {
 
     fn branch(
         &mut self,
-        union: &Union,
+        union: &AvroUnion,
         position: usize,
         value: &Value,
         depth: usize,
@@ -164,7 +167,13 @@ impl Printer<'_> {
     /// Returns whether a union value, printed at `self.output[start..]`, needs a `{"NAME": …}` wrapper to identify its
     /// branch. It does if it is an object and the union has several records or maps, or if encoding the unwrapped JSON
     /// would yield a different branch or value.
-    fn needs_name(&mut self, union: &Union, position: usize, value: &Value, start: usize) -> bool {
+    fn needs_name(
+        &mut self,
+        union: &AvroUnion,
+        position: usize,
+        value: &Value,
+        start: usize,
+    ) -> bool {
         let printed = &self.output[start..];
         let has_rival = |kind| union.candidates(kind).first() != Some(&position);
         let is_doubtful = match printed.first() {
@@ -181,8 +190,8 @@ impl Printer<'_> {
 }
 
 /// Returns the field name of a record with exactly one field, or the key of a map with exactly one entry.
-fn only_key<'v>(of: &'v Type, value: &'v Value) -> Option<&'v str> {
-    match (&of.kind, value) {
+fn only_key<'v>(avro_type: &'v AvroType, value: &'v Value) -> Option<&'v str> {
+    match (&avro_type.kind, value) {
         (AvroTypeKind::Record(fields), _) if fields.len() == 1 => Some(&fields[0].name),
         (_, Value::Map(entries)) if entries.len() == 1 => entries.keys().next().map(String::as_str),
         _ => None,

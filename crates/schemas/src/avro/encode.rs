@@ -2,8 +2,8 @@
 //! field.
 
 use super::logical::AvroLogicalType;
-use super::union::{SymbolIndex, Union};
-use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId};
+use super::union::{AvroUnion, SymbolIndex};
+use super::{AvroField, AvroSchema, AvroType, AvroTypeKind, TypeId};
 use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, text};
 use base64::Engine;
@@ -19,12 +19,12 @@ const EXACT_DIGITS_MAX: usize = 15;
 const EXACT_FLOAT_LIMIT: f64 = (1_u64 << 53) as f64;
 /// The work budget that is charged for each union branch that a value fails to match. Most of that work is formatting
 /// the error.
-const MISFIT_STEPS: usize = 4;
+const BRANCH_MISMATCH_STEPS: usize = 4;
 /// The maximum number of symbols or branches that an error lists.
 const LISTED_MAX: usize = 100;
 
-struct Writer<'w> {
-    types: &'w [Type],
+struct AvroEncoder<'w> {
+    types: &'w [AvroType],
     symbols: &'w SymbolIndex,
     output: &'w mut Vec<u8>,
     budget: &'w mut SchemaWorkBudget,
@@ -48,8 +48,8 @@ impl AvroSchema {
         &'w self,
         output: &'w mut Vec<u8>,
         budget: &'w mut SchemaWorkBudget,
-    ) -> Writer<'w> {
-        Writer {
+    ) -> AvroEncoder<'w> {
+        AvroEncoder {
             types: &self.types,
             symbols: &self.symbols,
             output,
@@ -70,7 +70,7 @@ impl AvroSchema {
         value: &Value,
         budget: &mut SchemaWorkBudget,
     ) -> Result<(), Error> {
-        Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }
+        AvroEncoder { is_default: true, ..self.writer(&mut Vec::new(), budget) }
             .write_value(of, value, 0)
     }
 
@@ -78,7 +78,7 @@ impl AvroSchema {
     /// encoded as a different branch or value. Returns true if the budget is too small to find out.
     pub(super) fn is_misread(
         &self,
-        union: &Union,
+        union: &AvroUnion,
         position: usize,
         json: &[u8],
         budget: &mut SchemaWorkBudget,
@@ -100,7 +100,7 @@ impl AvroSchema {
         };
         let field_types = roots.iter().filter_map(|root| match &self.types[*root].kind {
             AvroTypeKind::Record(fields) => {
-                fields.iter().find(|it| it.name == name).map(|it| it.of)
+                fields.iter().find(|it| it.name == name).map(|it| it.type_id)
             }
             AvroTypeKind::Map(values) => Some(*values),
             _ => None,
@@ -113,7 +113,7 @@ impl AvroSchema {
     }
 }
 
-impl Writer<'_> {
+impl AvroEncoder<'_> {
     fn long(&mut self, number: i64) {
         prost::encoding::encode_varint(((number << 1) ^ (number >> 63)) as u64, self.output);
     }
@@ -158,11 +158,16 @@ impl Writer<'_> {
         }
     }
 
-    fn scalar(&mut self, of: &Type, value: &Value) -> Result<(), Error> {
-        let logical = if self.is_default { None } else { of.logical };
-        let wrong =
-            || Error::new(format!("expected {}, found {}", of.name, text::describe_value(value)));
-        match (&of.kind, value) {
+    fn scalar(&mut self, avro_type: &AvroType, value: &Value) -> Result<(), Error> {
+        let logical = if self.is_default { None } else { avro_type.logical };
+        let wrong = || {
+            Error::new(format!(
+                "expected {}, found {}",
+                avro_type.name,
+                text::describe_value(value)
+            ))
+        };
+        match (&avro_type.kind, value) {
             (AvroTypeKind::Null, Value::Null) => {}
             (AvroTypeKind::Boolean, Value::Bool(value)) => self.output.push((*value).into()),
             (AvroTypeKind::String, Value::String(text)) => self.bytes(text.as_bytes())?,
@@ -171,7 +176,7 @@ impl Writer<'_> {
                     Some((logical, text)) => logical.time_number(text)?,
                     None => self.integer(value).ok_or_else(wrong)?,
                 };
-                if of.kind == AvroTypeKind::Int && i32::try_from(number).is_err() {
+                if avro_type.kind == AvroTypeKind::Int && i32::try_from(number).is_err() {
                     return Err(wrong());
                 }
                 self.long(number);
@@ -253,7 +258,7 @@ impl Writer<'_> {
 
     fn record(
         &mut self,
-        fields: &[Field],
+        fields: &[AvroField],
         given: &Map<String, Value>,
         depth: usize,
     ) -> Result<(), Error> {
@@ -264,7 +269,7 @@ impl Writer<'_> {
             let error = Error::new("the schema has no such field");
             return Err(error.within(unknown.map_or("", String::as_str)));
         }
-        for Field { name, of, default, .. } in fields {
+        for AvroField { name, type_id: of, default, .. } in fields {
             let written = match (given.get(name), default) {
                 (Some(value), _) => self.write_value(*of, value, depth),
                 (None, Some(default)) => {
@@ -285,7 +290,12 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn union(&mut self, union: &Union, value: &Value, depth: usize) -> Result<BranchChoice, Error> {
+    fn union(
+        &mut self,
+        union: &AvroUnion,
+        value: &Value,
+        depth: usize,
+    ) -> Result<BranchChoice, Error> {
         if self.is_strict || self.is_default {
             return self.first_fitting_branch(union, value, depth);
         }
@@ -302,7 +312,7 @@ impl Writer<'_> {
     /// Otherwise the first branch that fits is used.
     fn first_fitting_branch(
         &mut self,
-        union: &Union,
+        union: &AvroUnion,
         value: &Value,
         depth: usize,
     ) -> Result<BranchChoice, Error> {
@@ -342,7 +352,7 @@ impl Writer<'_> {
     /// left unchanged and the inner error gives the reason. The outer error means that a limit was exceeded.
     fn try_branch(
         &mut self,
-        union: &Union,
+        union: &AvroUnion,
         position: usize,
         value: &Value,
         depth: usize,
@@ -354,7 +364,7 @@ impl Writer<'_> {
             Err(error) if error.is_limit() => Err(error),
             Err(misfit) => {
                 self.output.truncate(start);
-                self.budget.spend(MISFIT_STEPS)?;
+                self.budget.spend(BRANCH_MISMATCH_STEPS)?;
                 Ok(Err(misfit))
             }
         }
@@ -365,7 +375,7 @@ fn only_member(value: &Value) -> Option<(&String, &Value)> {
     value.as_object().filter(|object| object.len() == 1)?.iter().next()
 }
 
-fn no_branch_fits(union: &Union, value: &Value, types: &[Type]) -> Error {
+fn no_branch_fits(union: &AvroUnion, value: &Value, types: &[AvroType]) -> Error {
     let names = union.branches.iter().map(|id| &types[*id].name);
     let mut not_null = names.clone().filter(|name| *name != "null");
     let found = text::describe_value(value);

@@ -3,14 +3,14 @@
 //! sends the schema as that library prints it. The form also ignores where each type is defined, so a schema with
 //! references matches the same schema with those references inlined.
 
-use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId};
+use super::{AvroField, AvroSchema, AvroType, AvroTypeKind, TypeId};
 use crate::text;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl AvroSchema {
     pub fn lookup_form(&self, normalize: bool) -> String {
-        let mut writer = FormWriter {
+        let mut writer = LookupFormWriter {
             types: &self.types,
             normalize,
             seen: BTreeSet::new(),
@@ -26,8 +26,8 @@ impl AvroSchema {
     }
 }
 
-struct FormWriter<'t> {
-    types: &'t [Type],
+struct LookupFormWriter<'t> {
+    types: &'t [AvroType],
     normalize: bool,
     /// The named types that the schema uses.
     seen: BTreeSet<TypeId>,
@@ -35,7 +35,7 @@ struct FormWriter<'t> {
     pending: Vec<TypeId>,
 }
 
-impl FormWriter<'_> {
+impl LookupFormWriter<'_> {
     /// Returns the form of a type at a place where it is used. A named type is represented only by its name.
     fn usage(&mut self, id: TypeId) -> Value {
         let of = &self.types[id];
@@ -58,21 +58,25 @@ impl FormWriter<'_> {
         Value::Array(vec![of.name.as_str().into(), parts, attributes.into()])
     }
 
-    fn definition(&mut self, of: &Type) -> Value {
-        let content = match &of.kind {
+    fn definition(&mut self, avro_type: &AvroType) -> Value {
+        let content = match &avro_type.kind {
             AvroTypeKind::Record(fields) => fields.iter().map(|field| self.field(field)).collect(),
             AvroTypeKind::Enum { symbols, .. } => json!(symbols),
             AvroTypeKind::Fixed(size) => json!(size),
             _ => Value::Null,
         };
-        let mut attributes = without_null_doc(&of.attributes);
+        let mut attributes = without_null_doc(&avro_type.attributes);
         if self.normalize {
             attributes.retain(|key, value| key != "doc" || value != "");
         }
-        Value::Array(vec![content, json!(BTreeSet::from_iter(&of.aliases)), attributes.into()])
+        Value::Array(vec![
+            content,
+            json!(BTreeSet::from_iter(&avro_type.aliases)),
+            attributes.into(),
+        ])
     }
 
-    fn field(&mut self, field: &Field) -> Value {
+    fn field(&mut self, field: &AvroField) -> Value {
         let mut attributes = without_null_doc(&field.attributes);
         if let Some(Value::String(order)) = attributes.remove("order")
             && !order.eq_ignore_ascii_case("ascending")
@@ -80,12 +84,12 @@ impl FormWriter<'_> {
             attributes.insert("order".into(), order.to_ascii_lowercase().into());
         }
         if let Some(default) = &field.default {
-            attributes.insert("default".into(), self.default_value(field.of, default));
+            attributes.insert("default".into(), self.default_value(field.type_id, default));
         }
         let aliases = json!(BTreeSet::from_iter(&field.aliases));
         Value::Array(vec![
             field.name.as_str().into(),
-            self.usage(field.of),
+            self.usage(field.type_id),
             aliases,
             attributes.into(),
         ])

@@ -20,7 +20,7 @@ use crate::{Error, Import, ParsedSchemaBody, Schema, TopLevelTypes, text};
 use logical::AvroLogicalType;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use union::{JsonKind, SymbolIndex, Union};
+use union::{AvroUnion, JsonKind, SymbolIndex};
 
 /// The maximum number of field copies that a schema may cause in `apache-avro`. The limit bounds memory use, because
 /// the library copies each field once for every enclosing record.
@@ -30,7 +30,7 @@ const COPIES_MAX: u64 = 500_000;
 type TypeId = usize;
 
 #[derive(Debug)]
-struct Type {
+struct AvroType {
     kind: AvroTypeKind,
     /// The full name of a record, enum or fixed, or otherwise the type's keyword, such as `int` or `array`.
     name: String,
@@ -53,17 +53,17 @@ enum AvroTypeKind {
     String,
     Array(TypeId),
     Map(TypeId),
-    Union(Box<Union>),
-    Record(Vec<Field>),
+    Union(Box<AvroUnion>),
+    Record(Vec<AvroField>),
     Enum { symbols: Vec<String>, has_default: bool },
     Fixed(usize),
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Field {
+struct AvroField {
     name: String,
     aliases: Vec<String>,
-    of: TypeId,
+    type_id: TypeId,
     default: Option<Value>,
     /// All other keys, such as `doc` and `order`.
     attributes: Map<String, Value>,
@@ -71,7 +71,7 @@ struct Field {
 
 #[derive(Debug)]
 pub struct AvroSchema {
-    types: Vec<Type>,
+    types: Vec<AvroType>,
     /// The id of the first type that this schema defines itself. Types with lower ids come from referenced schemas.
     first_own: TypeId,
     root: TypeId,
@@ -80,7 +80,7 @@ pub struct AvroSchema {
 }
 
 pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
-    let mut parser = parse::Parser::default();
+    let mut parser = parse::AvroSchemaParser::default();
     let mut seen = BTreeSet::new();
     for Import { name, text } in imports.iter().filter(|import| seen.insert(&import.text)) {
         parser.schema(&without_comments(text)).map_err(|error| error.of_reference(name))?;
@@ -93,9 +93,9 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let mut reduction = SchemaReducer {
         types: &types,
         defined: BTreeSet::new(),
-        budget: SchemaWorkBudget::of(COPIES_MAX),
+        budget: SchemaWorkBudget::with_steps(COPIES_MAX),
     };
-    let structure = apache_avro::Schema::parse(reduction.of(root, 0)?).map_err(Error::new)?;
+    let structure = apache_avro::Schema::parse(reduction.reduce(root, 0)?).map_err(Error::new)?;
     let symbols = SymbolIndex::new(&types);
     let parsed =
         ParsedSchemaBody::Avro(Box::new(AvroSchema { types, first_own, root, symbols, structure }));
@@ -150,14 +150,14 @@ fn unqualified(name: &str) -> &str {
 /// Reduces a schema to the bare structure that `apache-avro` needs. Names are replaced with generated ones, because
 /// schemas stored in Confluent's registry can have names that the library rejects.
 struct SchemaReducer<'t> {
-    types: &'t [Type],
+    types: &'t [AvroType],
     defined: BTreeSet<TypeId>,
     budget: SchemaWorkBudget,
 }
 
 impl SchemaReducer<'_> {
-    fn of(&mut self, id: TypeId, depth: usize) -> Result<Value, Error> {
-        let Type { kind, name, .. } = &self.types[id];
+    fn reduce(&mut self, id: TypeId, depth: usize) -> Result<Value, Error> {
+        let AvroType { kind, name, .. } = &self.types[id];
         let depth = deeper(depth)?;
         self.budget.spend(depth)?;
         let own = || format!("type{id}");
@@ -168,34 +168,34 @@ impl SchemaReducer<'_> {
                 own().into()
             }
             AvroTypeKind::Array(items) => {
-                object(json!({"type": "array"}), "items", self.of(*items, depth)?)
+                object(json!({"type": "array"}), "items", self.reduce(*items, depth)?)
             }
             AvroTypeKind::Map(values) => {
-                object(json!({"type": "map"}), "values", self.of(*values, depth)?)
+                object(json!({"type": "map"}), "values", self.reduce(*values, depth)?)
             }
             AvroTypeKind::Union(union) => {
                 let branches = &union.branches;
-                if let Some(twice) = first_duplicate(branches.iter()) {
-                    let name = &self.types[*twice].name;
+                if let Some(duplicate) = first_duplicate(branches.iter()) {
+                    let name = &self.types[*duplicate].name;
                     return Err(Error::new(format!("a union has the duplicate branch {name}")));
                 }
-                branches.iter().map(|one| self.of(*one, depth)).collect::<Result<_, _>>()?
+                branches.iter().map(|one| self.reduce(*one, depth)).collect::<Result<_, _>>()?
             }
             AvroTypeKind::Record(fields) => {
-                if let Some(twice) = first_duplicate(fields.iter().map(|field| &field.name)) {
-                    return Err(Error::new(format!("{name} has the duplicate field {twice}")));
+                if let Some(duplicate) = first_duplicate(fields.iter().map(|field| &field.name)) {
+                    return Err(Error::new(format!("{name} has the duplicate field {duplicate}")));
                 }
                 let mut reduced = Vec::with_capacity(fields.len());
                 for (index, field) in fields.iter().enumerate() {
-                    let of = self.of(field.of, depth)?;
+                    let of = self.reduce(field.type_id, depth)?;
                     reduced.push(object(json!({"name": format!("f{index}")}), "type", of));
                 }
                 object(json!({"type": "record", "name": own()}), "fields", reduced.into())
             }
             AvroTypeKind::Enum { symbols, .. } => {
                 self.budget.spend(depth * symbols.len() / 4)?;
-                if let Some(twice) = first_duplicate(symbols.iter()) {
-                    return Err(Error::new(format!("{name} has the duplicate symbol {twice}")));
+                if let Some(duplicate) = first_duplicate(symbols.iter()) {
+                    return Err(Error::new(format!("{name} has the duplicate symbol {duplicate}")));
                 }
                 let numbered = (0..symbols.len()).map(|index| format!("s{index}")).collect();
                 object(json!({"type": "enum", "name": own()}), "symbols", numbered)

@@ -2,14 +2,14 @@
 //! registry stores hashes of that form, so the form must never change between releases.
 
 use super::logical::AvroLogicalType;
-use super::union::Union;
-use super::{AvroTypeKind, Field, Type, TypeId};
+use super::union::AvroUnion;
+use super::{AvroField, AvroType, AvroTypeKind, TypeId};
 use crate::limits::deeper;
 use crate::{Error, text};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-type Object = Map<String, Value>;
+type JsonObject = Map<String, Value>;
 
 /// The JSON keys that describe the structure of a type. Its other keys are kept as attributes.
 const TYPE_KEYS: [&str; 9] =
@@ -18,8 +18,8 @@ const TYPE_KEYS: [&str; 9] =
 const FIELD_KEYS: [&str; 4] = ["type", "name", "aliases", "default"];
 
 #[derive(Default)]
-pub struct Parser {
-    pub types: Vec<Type>,
+pub struct AvroSchemaParser {
+    pub types: Vec<AvroType>,
     named: BTreeMap<String, TypeId>,
 }
 
@@ -30,7 +30,7 @@ struct NamespaceScope<'n> {
     depth: usize,
 }
 
-impl Parser {
+impl AvroSchemaParser {
     /// Parses a schema, which may use the types of schemas that this parser has parsed before.
     pub fn schema(&mut self, source: &str) -> Result<(TypeId, Value), Error> {
         let mut value = text::value_of(source.as_bytes())?;
@@ -38,12 +38,12 @@ impl Parser {
     }
 
     fn add(&mut self, kind: AvroTypeKind, name: &str) -> TypeId {
-        self.types.push(Type {
+        self.types.push(AvroType {
             kind,
             name: name.into(),
             aliases: Vec::new(),
             logical: None,
-            attributes: Object::new(),
+            attributes: JsonObject::new(),
         });
         self.types.len() - 1
     }
@@ -59,7 +59,7 @@ impl Parser {
             Value::Array(branches) => {
                 let branches = branches.iter_mut().map(|branch| self.parse_type(branch, scope));
                 let branches = branches.collect::<Result<_, _>>()?;
-                let union = Union::new(branches, &self.types);
+                let union = AvroUnion::new(branches, &self.types);
                 Ok(self.add(AvroTypeKind::Union(Box::new(union)), "union"))
             }
             Value::Object(object) => {
@@ -86,7 +86,11 @@ impl Parser {
         Ok(id)
     }
 
-    fn complex(&mut self, object: &mut Object, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
+    fn complex(
+        &mut self,
+        object: &mut JsonObject,
+        scope: NamespaceScope<'_>,
+    ) -> Result<TypeId, Error> {
         let first_new = self.types.len();
         let id = match required(object, "type")?.as_str() {
             Some("record" | "error") => self.record(object, scope)?,
@@ -121,7 +125,7 @@ impl Parser {
     fn define(
         &mut self,
         kind: AvroTypeKind,
-        object: &mut Object,
+        object: &mut JsonObject,
         scope: NamespaceScope<'_>,
     ) -> Result<TypeId, Error> {
         let namespace = object.remove("namespace");
@@ -138,7 +142,11 @@ impl Parser {
         Ok(id)
     }
 
-    fn record(&mut self, object: &mut Object, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
+    fn record(
+        &mut self,
+        object: &mut JsonObject,
+        scope: NamespaceScope<'_>,
+    ) -> Result<TypeId, Error> {
         let id = self.define(AvroTypeKind::Record(Vec::new()), object, scope)?;
         let namespace = namespace_of(&self.types[id].name).to_owned();
         let scope = NamespaceScope { namespace: &namespace, ..scope };
@@ -153,14 +161,14 @@ impl Parser {
             let aliases = take_aliases(field, "")?;
             let default = field.get("default").cloned();
             let attributes = attributes(field, &FIELD_KEYS);
-            fields.push(Field { name, aliases, of, default, attributes });
+            fields.push(AvroField { name, aliases, type_id: of, default, attributes });
         }
         self.types[id].kind = AvroTypeKind::Record(fields);
         Ok(id)
     }
 }
 
-fn attributes(object: &Object, structural_keys: &[&str]) -> Object {
+fn attributes(object: &JsonObject, structural_keys: &[&str]) -> JsonObject {
     let others = object.iter().filter(|(key, _)| !structural_keys.contains(&key.as_str()));
     others.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
@@ -198,11 +206,11 @@ fn primitive(name: &str) -> Option<AvroTypeKind> {
     })
 }
 
-fn required<'o>(object: &'o mut Object, key: &str) -> Result<&'o mut Value, Error> {
+fn required<'o>(object: &'o mut JsonObject, key: &str) -> Result<&'o mut Value, Error> {
     object.get_mut(key).ok_or_else(|| Error::new(format!("\"{key}\" is missing")))
 }
 
-fn name_in(object: &mut Object) -> Result<String, Error> {
+fn name_in(object: &mut JsonObject) -> Result<String, Error> {
     let name = required(object, "name")?.as_str().map(str::to_owned);
     name.ok_or_else(|| Error::new("\"name\" must be a string"))
 }
@@ -215,7 +223,7 @@ fn strings(value: &Value, key: &str) -> Result<Vec<String>, Error> {
 }
 
 /// Fully qualifies and sorts the aliases in `object`, and returns them.
-fn take_aliases(object: &mut Object, namespace: &str) -> Result<Vec<String>, Error> {
+fn take_aliases(object: &mut JsonObject, namespace: &str) -> Result<Vec<String>, Error> {
     let Some(given) = object.remove("aliases") else { return Ok(Vec::new()) };
     let aliases = strings(&given, "aliases")?.into_iter().map(|it| qualified(&it, namespace));
     let mut aliases = aliases.collect::<Result<Vec<_>, _>>()?;
@@ -224,7 +232,7 @@ fn take_aliases(object: &mut Object, namespace: &str) -> Result<Vec<String>, Err
     Ok(aliases)
 }
 
-fn enumeration(object: &mut Object) -> Result<AvroTypeKind, Error> {
+fn enumeration(object: &mut JsonObject) -> Result<AvroTypeKind, Error> {
     let symbols = strings(required(object, "symbols")?, "symbols")?;
     let default = object.get("default");
     if let Some(default) = default.filter(|it| !symbols.iter().any(|symbol| *it == symbol)) {

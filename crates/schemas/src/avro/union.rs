@@ -1,7 +1,7 @@
 //! The branches of a union, indexed so that decoding and encoding a value do not visit all of them.
 
 use super::logical::AvroLogicalType;
-use super::{AvroTypeKind, Type, TypeId, unqualified};
+use super::{AvroType, AvroTypeKind, TypeId, unqualified};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,10 +16,10 @@ const ENUMS_PER_SEARCH: usize = 8;
 pub struct SymbolIndex(BTreeMap<String, Vec<TypeId>>);
 
 impl SymbolIndex {
-    pub fn new(types: &[Type]) -> Self {
+    pub fn new(types: &[AvroType]) -> Self {
         let mut enums = BTreeMap::<String, Vec<TypeId>>::new();
-        for (id, of) in types.iter().enumerate() {
-            let AvroTypeKind::Enum { symbols, .. } = &of.kind else { continue };
+        for (id, avro_type) in types.iter().enumerate() {
+            let AvroTypeKind::Enum { symbols, .. } = &avro_type.kind else { continue };
             for symbol in symbols {
                 enums.entry(symbol.clone()).or_default().push(id);
             }
@@ -30,7 +30,7 @@ impl SymbolIndex {
 
 /// The branches of a union, with lookup indexes that hold positions in `branches`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Union {
+pub struct AvroUnion {
     pub branches: Vec<TypeId>,
     by_name: Vec<usize>,
     by_unqualified_name: Vec<usize>,
@@ -66,18 +66,18 @@ impl JsonKind {
     }
 
     /// Returns whether some value of this kind can be encoded as the type.
-    pub fn can_be(self, of: &Type) -> bool {
-        match &of.kind {
+    pub fn can_be(self, avro_type: &AvroType) -> bool {
+        match &avro_type.kind {
             AvroTypeKind::Null => self == Self::Null,
             AvroTypeKind::Boolean => self == Self::Boolean,
             AvroTypeKind::Int | AvroTypeKind::Long => {
-                self == Self::Number || self == Self::String && of.logical.is_some()
+                self == Self::Number || self == Self::String && avro_type.logical.is_some()
             }
             AvroTypeKind::Float | AvroTypeKind::Double => {
                 matches!(self, Self::Number | Self::String)
             }
             AvroTypeKind::Bytes | AvroTypeKind::Fixed(_) => {
-                let is_decimal = matches!(of.logical, Some(AvroLogicalType::Decimal { .. }));
+                let is_decimal = matches!(avro_type.logical, Some(AvroLogicalType::Decimal { .. }));
                 self == Self::String || self == Self::Number && is_decimal
             }
             AvroTypeKind::String | AvroTypeKind::Enum { .. } => self == Self::String,
@@ -88,8 +88,8 @@ impl JsonKind {
     }
 }
 
-impl Union {
-    pub fn new(branches: Vec<TypeId>, types: &[Type]) -> Self {
+impl AvroUnion {
+    pub fn new(branches: Vec<TypeId>, types: &[AvroType]) -> Self {
         let type_at = |position: usize| &types[branches[position]];
         let positions = Vec::from_iter(0..branches.len());
         let mut by_name = positions.clone();
@@ -118,7 +118,7 @@ impl Union {
     pub fn candidates_for(
         &self,
         value: &Value,
-        types: &[Type],
+        types: &[AvroType],
         symbols: &SymbolIndex,
     ) -> Cow<'_, [usize]> {
         let all = self.candidates(JsonKind::of(value));
@@ -145,7 +145,7 @@ impl Union {
     }
 
     /// Returns the position of the branch that the key of `{"NAME": value}` names.
-    pub fn position_of(&self, key: &str, types: &[Type]) -> Option<usize> {
+    pub fn position_of(&self, key: &str, types: &[AvroType]) -> Option<usize> {
         let name_at = |position: &usize| types[self.branches[*position]].name.as_str();
         if let Some(name) = key.strip_prefix('.') {
             let first = self.by_name.partition_point(|it| name_at(it) < name);
@@ -161,7 +161,7 @@ impl Union {
 
     /// Returns the `NAME` that selects the branch at `position` in `{"NAME": value}`. Two branches can share a name,
     /// because a record may be called `map` or `array` like the built-in type. The second one then gets a leading dot.
-    pub fn key_of(&self, position: usize, types: &[Type]) -> String {
+    pub fn key_of(&self, position: usize, types: &[AvroType]) -> String {
         let name = &types[self.branches[position]].name;
         if self.position_of(name, types) == Some(position) {
             name.clone()
@@ -173,8 +173,8 @@ impl Union {
 
 /// Returns the priority of a type as a union branch. Branches are tried by ascending rank, and then by position. Types
 /// that store a value exactly as it is written come first.
-fn rank(of: &Type) -> u8 {
-    match of.kind {
+fn rank(avro_type: &AvroType) -> u8 {
+    match avro_type.kind {
         AvroTypeKind::String | AvroTypeKind::Int | AvroTypeKind::Long => 0,
         AvroTypeKind::Float | AvroTypeKind::Bytes => 2,
         _ => 1,

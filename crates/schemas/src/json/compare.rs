@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 /// permits. Only values whose JSON type is in `types` are considered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CompatibilityClaim {
-    reads: SubschemaId,
-    wrote: SubschemaId,
+    reader: SubschemaId,
+    writer: SubschemaId,
     types: JsonTypeSet,
     /// Whether the two schemas have swapped roles, as they do for `not`.
     is_reversed: bool,
@@ -24,15 +24,15 @@ struct CompatibilityClaim {
 impl CompatibilityClaim {
     /// Returns the claim for a nested value, such as a property or an item.
     fn nested_claim(self, reads: SubschemaId, wrote: SubschemaId) -> Self {
-        Self { reads, wrote, types: ALL_TYPES, ..self }
+        Self { reader: reads, writer: wrote, types: ALL_TYPES, ..self }
     }
 
     fn reversed(self) -> Self {
-        Self { reads: self.wrote, wrote: self.reads, is_reversed: !self.is_reversed, ..self }
+        Self { reader: self.writer, writer: self.reader, is_reversed: !self.is_reversed, ..self }
     }
 }
 
-struct Comparison<'s> {
+struct JsonCompatibilityCheck<'s> {
     /// The reader's schema and the writer's schema, in that order.
     schemas: [&'s CompiledJsonSchema; 2],
     /// The claims that are proven or currently being proven. A claim that comes up again is assumed to hold, so that
@@ -40,7 +40,7 @@ struct Comparison<'s> {
     assumed: BTreeSet<CompatibilityClaim>,
     /// The assumed claims in insertion order. When a claim fails, all later claims are retracted too, because they may
     /// rely on it.
-    trail: Vec<CompatibilityClaim>,
+    assumption_order: Vec<CompatibilityClaim>,
     budget: &'s mut SchemaWorkBudget,
     depth: usize,
 }
@@ -51,21 +51,28 @@ impl CompiledJsonSchema {
     /// Checks that this schema accepts all values of `writer`. Returns the first incompatibility as the error.
     pub fn compare(&self, writer: &Self, budget: &mut SchemaWorkBudget) -> ProofResult {
         let claim = CompatibilityClaim {
-            reads: self.root,
-            wrote: writer.root,
+            reader: self.root,
+            writer: writer.root,
             types: ALL_TYPES,
             is_reversed: false,
         };
         let (assumed, trail) = Default::default();
-        Comparison { schemas: [self, writer], assumed, trail, budget, depth: 0 }.prove(claim)
+        JsonCompatibilityCheck {
+            schemas: [self, writer],
+            assumed,
+            assumption_order: trail,
+            budget,
+            depth: 0,
+        }
+        .prove(claim)
     }
 
     /// Follows subschemas that consist only of a reference, and returns the subschema at the end of the chain.
     fn target(&self, mut id: SubschemaId) -> SubschemaId {
         for _ in 0..DEPTH_MAX {
-            match self.all[id].all_of[..] {
+            match self.subschemas[id].all_of[..] {
                 [only]
-                    if self.all[id]
+                    if self.subschemas[id]
                         == CompiledSubschema {
                             all_of: vec![only],
                             ..CompiledSubschema::default()
@@ -82,14 +89,14 @@ impl CompiledJsonSchema {
 
 /// Separates an incompatibility (the inner error) from an exceeded limit (the outer error), which aborts the
 /// comparison.
-fn attempt(shown: ProofResult) -> Result<ProofResult, Error> {
-    match shown {
+fn attempt(proof: ProofResult) -> Result<ProofResult, Error> {
+    match proof {
         Err(error) if error.is_limit() => Err(error),
-        shown => Ok(shown),
+        proof => Ok(proof),
     }
 }
 
-impl<'s> Comparison<'s> {
+impl<'s> JsonCompatibilityCheck<'s> {
     fn sides(&self, claim: CompatibilityClaim) -> (&'s CompiledJsonSchema, &'s CompiledJsonSchema) {
         (
             self.schemas[usize::from(claim.is_reversed)],
@@ -97,39 +104,42 @@ impl<'s> Comparison<'s> {
         )
     }
 
-    fn rules(&self, claim: CompatibilityClaim) -> (&'s CompiledSubschema, &'s CompiledSubschema) {
+    fn subschemas(
+        &self,
+        claim: CompatibilityClaim,
+    ) -> (&'s CompiledSubschema, &'s CompiledSubschema) {
         let (reader, writer) = self.sides(claim);
-        (&reader.all[claim.reads], &writer.all[claim.wrote])
+        (&reader.subschemas[claim.reader], &writer.subschemas[claim.writer])
     }
 
     fn prove(&mut self, claim: CompatibilityClaim) -> ProofResult {
         self.budget.spend(4)?;
         let (reader, writer) = self.sides(claim);
-        let reads = reader.target(claim.reads);
-        let wrote = writer.target(claim.wrote);
+        let reads = reader.target(claim.reader);
+        let wrote = writer.target(claim.writer);
         let claim = CompatibilityClaim {
-            reads,
-            wrote,
-            types: claim.types & writer.all[wrote].types(),
+            reader: reads,
+            writer: wrote,
+            types: claim.types & writer.subschemas[wrote].types(),
             ..claim
         };
         if claim.types == 0
-            || reader.all[reads] == CompiledSubschema::default()
+            || reader.subschemas[reads] == CompiledSubschema::default()
             || !self.assumed.insert(claim)
         {
             return Ok(());
         }
-        let before = self.trail.len();
-        self.trail.push(claim);
+        let before = self.assumption_order.len();
+        self.assumption_order.push(claim);
         self.depth = deeper(self.depth)?;
-        let shown = self.prove_by_writer(claim);
+        let proof = self.prove_by_writer(claim);
         self.depth -= 1;
-        if shown.is_err() {
-            for claim in self.trail.drain(before..) {
+        if proof.is_err() {
+            for claim in self.assumption_order.drain(before..) {
                 self.assumed.remove(&claim);
             }
         }
-        shown
+        proof
     }
 
     /// Proves compatibility by decomposing the writer's subschema. It is enough if the reader accepts all of its
@@ -137,13 +147,13 @@ impl<'s> Comparison<'s> {
     /// keywords of the two subschemas are compared.
     fn prove_by_writer(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reader, writer) = self.sides(claim);
-        let (reads, wrote) = self.rules(claim);
+        let (reads, wrote) = self.subschemas(claim);
         if let Some(values) = &wrote.values {
             let mut values = values.iter().filter(|value| type_of(value) & claim.types != 0);
             return values.try_for_each(|value| {
-                match attempt(reader.validate(claim.reads, value, self.budget, self.depth))? {
+                match attempt(reader.validate(claim.reader, value, self.budget, self.depth))? {
                     Err(error)
-                        if writer.accepts(claim.wrote, value, self.budget, self.depth)? =>
+                        if writer.accepts(claim.writer, value, self.budget, self.depth)? =>
                     {
                         Err(error)
                     }
@@ -158,15 +168,15 @@ impl<'s> Comparison<'s> {
         let mut of_branches = None;
         if !may_overlap {
             for branches in wrote.alternatives() {
-                let shown = branches
+                let proof = branches
                     .iter()
-                    .try_for_each(|id| self.prove(CompatibilityClaim { wrote: *id, ..claim }));
-                let Err(obstacle) = attempt(shown)? else { return Ok(()) };
+                    .try_for_each(|id| self.prove(CompatibilityClaim { writer: *id, ..claim }));
+                let Err(obstacle) = attempt(proof)? else { return Ok(()) };
                 of_branches.get_or_insert(obstacle);
             }
         }
         for part in &wrote.all_of {
-            if attempt(self.prove(CompatibilityClaim { wrote: *part, ..claim }))?.is_ok() {
+            if attempt(self.prove(CompatibilityClaim { writer: *part, ..claim }))?.is_ok() {
                 return Ok(());
             }
         }
@@ -182,45 +192,49 @@ impl<'s> Comparison<'s> {
 
     /// Proves compatibility by checking that the writer's values meet every constraint of the reader's subschema.
     fn prove_by_reader(&mut self, claim: CompatibilityClaim) -> ProofResult {
-        let (reads, wrote) = self.rules(claim);
+        let (reads, wrote) = self.subschemas(claim);
         self.keywords(claim)?;
         reads
             .all_of
             .iter()
-            .try_for_each(|part| self.prove(CompatibilityClaim { reads: *part, ..claim }))?;
+            .try_for_each(|part| self.prove(CompatibilityClaim { reader: *part, ..claim }))?;
         for wanted in reads.alternatives() {
-            let mut shown = attempt(self.some_branch(wanted, claim))?;
+            let mut proof = attempt(self.prove_any_branch(wanted, claim))?;
             for own in wrote.alternatives() {
-                if shown.is_ok() {
+                if proof.is_ok() {
                     break;
                 }
                 let show_branch = |id: &SubschemaId| {
-                    self.some_branch(wanted, CompatibilityClaim { wrote: *id, ..claim })
+                    self.prove_any_branch(wanted, CompatibilityClaim { writer: *id, ..claim })
                 };
-                shown = attempt(own.iter().try_for_each(show_branch))?;
+                proof = attempt(own.iter().try_for_each(show_branch))?;
             }
-            shown?;
+            proof?;
         }
         if let Some(not) = reads.not {
-            let shown = attempt(
+            let proof = attempt(
                 self.prove(claim.nested_claim(not, wrote.not.unwrap_or(NOTHING)).reversed()),
             )?;
-            shown.map_err(|_| Error::new("the reader's \"not\" rejects more than the writer's"))?;
+            proof.map_err(|_| Error::new("the reader's \"not\" rejects more than the writer's"))?;
         }
         self.compare_other_keywords(claim)
     }
 
     /// Proves that, for each JSON type in the claim, one of the reader's branches accepts all of the writer's values of
     /// that type.
-    fn some_branch(&mut self, wanted: &[SubschemaId], claim: CompatibilityClaim) -> ProofResult {
+    fn prove_any_branch(
+        &mut self,
+        wanted: &[SubschemaId],
+        claim: CompatibilityClaim,
+    ) -> ProofResult {
         let (reader, _) = self.sides(claim);
         'types: for types in (0..7).map(|bit| claim.types & (1 << bit)).filter(|types| *types != 0)
         {
             let mut obstacles = Vec::new();
             for reads in wanted.iter().copied() {
-                match attempt(self.prove(CompatibilityClaim { reads, types, ..claim }))? {
+                match attempt(self.prove(CompatibilityClaim { reader: reads, types, ..claim }))? {
                     Ok(()) => continue 'types,
-                    Err(error) if reader.all[reader.target(reads)].types() & types != 0 => {
+                    Err(error) if reader.subschemas[reader.target(reads)].types() & types != 0 => {
                         obstacles.push(error)
                     }
                     Err(_) => {}
@@ -239,26 +253,26 @@ impl<'s> Comparison<'s> {
 
     /// Checks keywords such as `if`, which must be equivalent in both schemas.
     fn compare_other_keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
-        let (reads, wrote) = self.rules(claim);
+        let (reads, wrote) = self.subschemas(claim);
         let changed = |keyword| {
             Error::new(format!(
                 "a change that involves \"{keyword}\" cannot be shown to be compatible"
             ))
         };
-        for (key @ (keyword, _), id) in &reads.others {
-            let both =
-                claim.nested_claim(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
+        for (key @ (keyword, _), id) in &reads.other_keywords {
+            let both = claim
+                .nested_claim(*id, *wrote.other_keywords.get(key).ok_or_else(|| changed(keyword))?);
             // The `unevaluated` keywords depend on all other keywords, so the whole subschemas must be equivalent.
             let whole = keyword.starts_with("unevaluated").then(|| claim.reversed());
-            let shown =
+            let proof =
                 [both, both.reversed()].into_iter().chain(whole).try_for_each(|it| self.prove(it));
-            attempt(shown)?.map_err(|_| changed(keyword))?;
+            attempt(proof)?.map_err(|_| changed(keyword))?;
         }
         Ok(())
     }
 
     fn keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
-        let (reads, wrote) = self.rules(claim);
+        let (reads, wrote) = self.subschemas(claim);
         let types = claim.types;
         if types & reads.excluded != 0 {
             let wrote = type_names(types & reads.excluded);
@@ -289,16 +303,17 @@ impl<'s> Comparison<'s> {
                 return narrower("uniqueItems");
             }
             for index in 0..=reads.prefix_items.len().max(wrote.prefix_items.len()) {
-                let shown =
-                    self.prove(claim.nested_claim(reads.of_item(index), wrote.of_item(index)));
-                shown.map_err(|error| error.within(&format!("[{index}]")))?;
+                let proof = self.prove(
+                    claim.nested_claim(reads.item_subschema(index), wrote.item_subschema(index)),
+                );
+                proof.map_err(|error| error.within(&format!("[{index}]")))?;
             }
         }
         if types & OBJECT == 0 { Ok(()) } else { self.properties(claim) }
     }
 
     fn properties(&mut self, claim: CompatibilityClaim) -> ProofResult {
-        let (reads, wrote) = self.rules(claim);
+        let (reads, wrote) = self.subschemas(claim);
         self.budget.spend(reads.required.len() + reads.dependent_required.len())?;
         let is_there =
             |name: &String| wrote.required.contains(name) || reads.defaulted.contains(name);
@@ -315,19 +330,19 @@ impl<'s> Comparison<'s> {
             );
         }
         for name in BTreeSet::from_iter(reads.properties.keys().chain(wrote.properties.keys())) {
-            let written = wrote.of_property(name, self.budget)?;
-            for read in reads.of_property(name, self.budget)? {
+            let written = wrote.property_subschemas(name, self.budget)?;
+            for read in reads.property_subschemas(name, self.budget)? {
                 // A written value satisfies all of the writer's subschemas for this property, so it is enough if the
                 // reader is compatible with any one of them.
-                let mut shown = attempt(self.prove(claim.nested_claim(read, written[0])))?;
+                let mut proof = attempt(self.prove(claim.nested_claim(read, written[0])))?;
                 for other in &written[1..] {
-                    if shown.is_err()
+                    if proof.is_err()
                         && attempt(self.prove(claim.nested_claim(read, *other)))?.is_ok()
                     {
-                        shown = Ok(());
+                        proof = Ok(());
                     }
                 }
-                shown.map_err(|error| explained(error, read, written[0]).within(name))?;
+                proof.map_err(|error| explained(error, read, written[0]).within(name))?;
             }
         }
         self.budget.spend(reads.pattern_properties.len() * wrote.pattern_properties.len())?;
@@ -339,21 +354,21 @@ impl<'s> Comparison<'s> {
             let any =
                 wrote.pattern_properties.iter().map(|it| it.1).chain([wrote.additional_properties]);
             let written = same(wrote, pattern).map_or_else(|| any.collect(), |id| vec![id]);
-            let shown =
+            let proof =
                 written.into_iter().try_for_each(|id| self.prove(claim.nested_claim(*read, id)));
-            shown.map_err(|error| error.within(&pattern.text))?;
+            proof.map_err(|error| error.within(&pattern.text))?;
         }
         for (pattern, written) in
             wrote.pattern_properties.iter().filter(|it| same(reads, &it.0).is_none())
         {
-            let shown = self.prove(claim.nested_claim(reads.additional_properties, *written));
-            shown.map_err(|error| error.within(&pattern.text))?;
+            let proof = self.prove(claim.nested_claim(reads.additional_properties, *written));
+            proof.map_err(|error| error.within(&pattern.text))?;
         }
-        let shown =
+        let proof =
             attempt(self.prove(
                 claim.nested_claim(reads.additional_properties, wrote.additional_properties),
             ))?;
-        shown.map_err(|error| {
+        proof.map_err(|error| {
             Error::new(format!("the reader's additionalProperties is narrower: {error}"))
         })
     }

@@ -50,7 +50,7 @@ const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 2
 /// A schema and all its subschemas.
 #[derive(Debug)]
 pub struct CompiledJsonSchema {
-    all: Vec<CompiledSubschema>,
+    subschemas: Vec<CompiledSubschema>,
     root: SubschemaId,
     /// The cached result of `intended_types` for the root schema: the JSON types that its records are meant to have.
     root_types: OnceLock<JsonTypeSet>,
@@ -84,7 +84,7 @@ struct CompiledSubschema {
     not: Option<SubschemaId>,
     /// The subschemas of keywords such as `if`, which must stay equivalent for two schema versions to be compatible.
     /// The map's key is the keyword, paired with the property name in the case of `dependentSchemas`.
-    others: BTreeMap<(&'static str, String), SubschemaId>,
+    other_keywords: BTreeMap<(&'static str, String), SubschemaId>,
 }
 
 /// A regular expression that is compiled when it is needed.
@@ -121,8 +121,8 @@ impl LazyRegex {
             })
         });
         let unusable = || {
-            let why = "it uses lookaround or a backreference, or is too large";
-            Error::limit(format!("the pattern {} cannot be checked: {why}", self.text))
+            let reason = "it uses lookaround or a backreference, or is too large";
+            Error::limit(format!("the pattern {} cannot be checked: {reason}", self.text))
         };
         Ok(compiled.as_ref().ok_or_else(unusable)?.is_match(text))
     }
@@ -140,11 +140,11 @@ impl CompiledSubschema {
     }
 
     fn other(&self, keyword: &'static str) -> Option<SubschemaId> {
-        self.others.get(&(keyword, String::new())).copied()
+        self.other_keywords.get(&(keyword, String::new())).copied()
     }
 
     /// Returns the subschemas that apply to a property's value. The result is never empty.
-    fn of_property(
+    fn property_subschemas(
         &self,
         name: &str,
         budget: &mut SchemaWorkBudget,
@@ -156,7 +156,7 @@ impl CompiledSubschema {
         Ok(if rules.is_empty() { vec![self.additional_properties] } else { rules })
     }
 
-    fn of_item(&self, index: usize) -> SubschemaId {
+    fn item_subschema(&self, index: usize) -> SubschemaId {
         self.prefix_items.get(index).copied().unwrap_or(self.items)
     }
 }
@@ -180,7 +180,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
             text::value_of(text.as_bytes()).map_err(|error| error.of_reference(name))?,
         ));
     }
-    let parsed = ParsedSchemaBody::Json(parse::rules(&documents::SchemaDocuments::new(&named))?);
+    let parsed = ParsedSchemaBody::Json(parse::compile(&documents::SchemaDocuments::new(&named))?);
     Ok(Schema { bytes: 0, text: text::compact(source), canonical: named[0].1.to_string(), parsed })
 }
 

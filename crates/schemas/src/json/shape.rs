@@ -29,7 +29,7 @@ impl CompiledJsonSchema {
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<JsonTypeSet, Error> {
-        let rule = &self.all[id];
+        let rule = &self.subschemas[id];
         let depth = deeper(depth)?;
         budget.spend(1 + rule.values.as_ref().map_or(0, Vec::len))?;
         let mut types = rule.types();
@@ -68,11 +68,11 @@ impl CompiledJsonSchema {
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<bool, Error> {
-        let rule = &self.all[id];
+        let rule = &self.subschemas[id];
         let depth = deeper(depth)?;
         budget.spend(1)?;
         let mut takes = rule.types() & OBJECT != 0;
-        for property in rule.of_property(name, budget)? {
+        for property in rule.property_subschemas(name, budget)? {
             takes = takes && self.accepts(property, value, budget, depth)?;
         }
         for part in &rule.all_of {

@@ -21,10 +21,10 @@ pub fn type_of(value: &Value) -> JsonTypeSet {
     }
 }
 
-/// Returns whether `number` is a multiple of `of`, within a tolerance, because decimal fractions are not exact in
+/// Returns whether `number` is a multiple of `divisor`, within a tolerance, because decimal fractions are not exact in
 /// binary.
-pub fn is_multiple(number: f64, of: f64) -> bool {
-    let times = number / of;
+pub fn is_multiple(number: f64, divisor: f64) -> bool {
+    let times = number / divisor;
     (times - times.round()).abs() <= times.abs() * 4.0 * f64::EPSILON
 }
 
@@ -57,32 +57,33 @@ impl CompiledJsonSchema {
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
-        let rule = &self.all[id];
+        let subschema = &self.subschemas[id];
         let depth = deeper(depth)?;
-        budget.spend(1 + rule.values.as_ref().map_or(0, Vec::len) / 16)?;
+        budget.spend(1 + subschema.values.as_ref().map_or(0, Vec::len) / 16)?;
         let found = || text::describe_value(value);
-        if rule.excluded & type_of(value) != 0 {
+        if subschema.excluded & type_of(value) != 0 {
             return Err(Error::new(match id {
                 NOTHING => "the schema does not permit it".into(),
-                _ => format!("expected {}, found {}", type_names(rule.types()), found()),
+                _ => format!("expected {}, found {}", type_names(subschema.types()), found()),
             }));
         }
-        if rule.values.as_ref().is_some_and(|all| !all.iter().any(|one| is_equal(one, value))) {
+        if subschema.values.as_ref().is_some_and(|all| !all.iter().any(|one| is_equal(one, value)))
+        {
             return Err(Error::new(format!("{} is not one of the permitted values", found())));
         }
-        check_bounds(rule, value, budget)?;
+        check_bounds(subschema, value, budget)?;
         match value {
-            Value::String(text) => match &rule.pattern {
+            Value::String(text) => match &subschema.pattern {
                 Some(pattern) if !pattern.matches(text, budget)? => {
                     return Err(Error::new(format!("{} does not match {}", found(), pattern.text)));
                 }
                 _ => {}
             },
-            Value::Array(items) => self.validate_items(rule, items, budget, depth)?,
-            Value::Object(_) => self.validate_properties(rule, value, budget, depth)?,
+            Value::Array(items) => self.validate_items(subschema, items, budget, depth)?,
+            Value::Object(_) => self.validate_properties(subschema, value, budget, depth)?,
             _ => {}
         }
-        self.validate_combinators(rule, value, budget, depth)
+        self.validate_combinators(subschema, value, budget, depth)
     }
 
     pub(super) fn accepts(
@@ -100,19 +101,19 @@ impl CompiledJsonSchema {
 
     fn validate_combinators(
         &self,
-        rule: &CompiledSubschema,
+        subschema: &CompiledSubschema,
         value: &Value,
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
-        rule.all_of.iter().try_for_each(|part| self.validate(*part, value, budget, depth))?;
-        for (keyword, branches) in [("anyOf", &rule.any_of), ("oneOf", &rule.one_of)] {
+        subschema.all_of.iter().try_for_each(|part| self.validate(*part, value, budget, depth))?;
+        for (keyword, branches) in [("anyOf", &subschema.any_of), ("oneOf", &subschema.one_of)] {
             let mut fitting = 0;
             for branch in branches {
                 fitting += usize::from(self.accepts(*branch, value, budget, depth)?);
             }
             let mut of_type =
-                branches.iter().filter(|id| self.all[**id].excluded & type_of(value) == 0);
+                branches.iter().filter(|id| self.subschemas[**id].excluded & type_of(value) == 0);
             if let (0, Some(only), None) = (fitting, of_type.next(), of_type.next()) {
                 return self.validate(*only, value, budget, depth);
             }
@@ -120,16 +121,21 @@ impl CompiledJsonSchema {
                 return Err(Error::new(format!("it fits {fitting} of the schemas of {keyword}")));
             }
         }
-        if rule.not.map(|not| self.accepts(not, value, budget, depth)).transpose()? == Some(true) {
+        if subschema.not.map(|not| self.accepts(not, value, budget, depth)).transpose()?
+            == Some(true)
+        {
             return Err(Error::new("it fits the schema of \"not\""));
         }
-        if let Some(condition) = rule.other("if") {
+        if let Some(condition) = subschema.other("if") {
             let branch =
                 if self.accepts(condition, value, budget, depth)? { "then" } else { "else" };
-            rule.other(branch).map(|id| self.validate(id, value, budget, depth)).transpose()?;
+            subschema
+                .other(branch)
+                .map(|id| self.validate(id, value, budget, depth))
+                .transpose()?;
         }
         let unchecked = if value.is_array() { "unevaluatedItems" } else { "unevaluatedProperties" };
-        if (value.is_array() || value.is_object()) && rule.other(unchecked).is_some() {
+        if (value.is_array() || value.is_object()) && subschema.other(unchecked).is_some() {
             return Err(Error::limit(format!(
                 "{unchecked} beside other subschemas cannot be checked"
             )));
@@ -139,7 +145,7 @@ impl CompiledJsonSchema {
 
     fn validate_items(
         &self,
-        rule: &CompiledSubschema,
+        subschema: &CompiledSubschema,
         items: &[Value],
         budget: &mut SchemaWorkBudget,
         depth: usize,
@@ -148,21 +154,21 @@ impl CompiledJsonSchema {
         let mut contained = 0.0;
         for (index, item) in items.iter().enumerate() {
             let within = |error: Error| error.within(&format!("[{index}]"));
-            self.validate(rule.of_item(index), item, budget, depth).map_err(within)?;
-            if rule.is_unique {
+            self.validate(subschema.item_subschema(index), item, budget, depth).map_err(within)?;
+            if subschema.is_unique {
                 let text = text::with_plain_integers(item).to_string();
                 budget.spend(text.len() / 16)?;
                 if !seen.insert(text) {
                     return Err(within(Error::new("it occurs twice")));
                 }
             }
-            if let Some(wanted) = rule.other("contains") {
+            if let Some(wanted) = subschema.other("contains") {
                 contained += f64::from(self.accepts(wanted, item, budget, depth)?);
             }
         }
-        let bound = |keyword, default| rule.bounds.get(keyword).copied().unwrap_or(default);
+        let bound = |keyword, default| subschema.bounds.get(keyword).copied().unwrap_or(default);
         let permitted = bound("minContains", 1.0)..=bound("maxContains", f64::INFINITY);
-        if rule.other("contains").is_some() && !permitted.contains(&contained) {
+        if subschema.other("contains").is_some() && !permitted.contains(&contained) {
             return Err(Error::new(format!("{contained} items fit the schema of \"contains\"")));
         }
         Ok(())
@@ -170,27 +176,30 @@ impl CompiledJsonSchema {
 
     fn validate_properties(
         &self,
-        rule: &CompiledSubschema,
+        subschema: &CompiledSubschema,
         value: &Value,
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
-        budget.spend(rule.required.len() + rule.dependent_required.len())?;
+        budget.spend(subschema.required.len() + subschema.dependent_required.len())?;
         let has = |name: &String| value.get(name).is_some();
-        let dependent =
-            rule.dependent_required.iter().filter(|(name, _)| has(name)).map(|(_, other)| other);
-        if let Some(missing) = rule.required.iter().chain(dependent).find(|name| !has(name)) {
+        let dependent = subschema
+            .dependent_required
+            .iter()
+            .filter(|(name, _)| has(name))
+            .map(|(_, other)| other);
+        if let Some(missing) = subschema.required.iter().chain(dependent).find(|name| !has(name)) {
             return Err(Error::new("it is required").within(missing));
         }
         for (name, property) in value.as_object().into_iter().flat_map(Map::iter) {
             let within = |error: Error| error.within(name);
-            for id in rule.of_property(name, budget)? {
+            for id in subschema.property_subschemas(name, budget)? {
                 self.validate(id, property, budget, depth).map_err(within)?;
             }
-            if let Some(names) = rule.other("propertyNames") {
+            if let Some(names) = subschema.other("propertyNames") {
                 self.validate(names, &name.as_str().into(), budget, depth).map_err(within)?;
             }
-            if let Some(id) = rule.others.get(&("dependentSchemas", name.clone())) {
+            if let Some(id) = subschema.other_keywords.get(&("dependentSchemas", name.clone())) {
                 self.validate(*id, value, budget, depth)?;
             }
         }
@@ -199,11 +208,11 @@ impl CompiledJsonSchema {
 }
 
 fn check_bounds(
-    rule: &CompiledSubschema,
+    subschema: &CompiledSubschema,
     value: &Value,
     budget: &mut SchemaWorkBudget,
 ) -> Result<(), Error> {
-    for (keyword, bound) in &rule.bounds {
+    for (keyword, bound) in &subschema.bounds {
         let measure = match (*keyword, value) {
             ("minLength" | "maxLength", Value::String(text)) => {
                 budget.spend(text.len() / 64)?;

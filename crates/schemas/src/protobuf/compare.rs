@@ -4,7 +4,7 @@
 use super::ProtobufSchema;
 use super::print::{real_oneof, type_name};
 use crate::Error;
-use crate::limits::{OBSTACLES_MAX, SchemaWorkBudget};
+use crate::limits::{INCOMPATIBILITIES_MAX, SchemaWorkBudget};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 type MessagePair = (Option<MessageDescriptor>, MessageDescriptor);
 
 impl ProtobufSchema {
-    /// Adds to `found` the incompatibilities that prevent this schema from reading records of `writer`. Imported
+    /// Adds to `incompatibilities` the incompatibilities that prevent this schema from reading records of `writer`. Imported
     /// messages are compared only if a field uses them.
     pub fn compare(
         &self,
         writer: &Self,
         budget: &mut SchemaWorkBudget,
-        found: &mut Vec<Error>,
+        incompatibilities: &mut Vec<Error>,
     ) -> Result<(), Error> {
         let reads = self.file.package_name();
         let wrote = writer.file.package_name();
@@ -27,25 +27,25 @@ impl ProtobufSchema {
                 "the writer's package is {wrote:?}, the reader's {reads:?}"
             )));
         }
-        let mut open = Vec::new();
+        let mut pending = Vec::new();
         for wrote in writer.messages().into_iter().rev() {
-            open.push((self.file.parent_pool().get_message_by_name(wrote.full_name()), wrote));
+            pending.push((self.file.parent_pool().get_message_by_name(wrote.full_name()), wrote));
         }
         let mut seen = BTreeSet::new();
-        while found.len() < OBSTACLES_MAX
-            && let Some((reads, wrote)) = open.pop()
+        while incompatibilities.len() < INCOMPATIBILITIES_MAX
+            && let Some((reads, wrote)) = pending.pop()
         {
             let name = writer.relative(wrote.full_name());
             let Some(reads) = reads else {
-                found.push(Error::new(format!("the reader lacks the message {name}")));
+                incompatibilities.push(Error::new(format!("the reader lacks the message {name}")));
                 continue;
             };
             if !seen.insert((reads.full_name().to_owned(), wrote.full_name().to_owned())) {
                 continue;
             }
             budget.spend(1 + 4 * (reads.fields().len() + wrote.fields().len()))?;
-            let obstacles = find_incompatibilities(&reads, &wrote, &mut open);
-            found.extend(obstacles.into_iter().map(|error| error.within(name)));
+            let obstacles = find_incompatibilities(&reads, &wrote, &mut pending);
+            incompatibilities.extend(obstacles.into_iter().map(|error| error.within(name)));
         }
         Ok(())
     }
@@ -54,17 +54,18 @@ impl ProtobufSchema {
 fn find_incompatibilities(
     reads: &MessageDescriptor,
     wrote: &MessageDescriptor,
-    open: &mut Vec<MessagePair>,
+    pending: &mut Vec<MessagePair>,
 ) -> Vec<Error> {
     let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
     let surviving_oneofs = surviving_oneofs(reads, wrote);
-    let mut found = Vec::new();
-    let mut report =
-        |field: &FieldDescriptor, reason: &str| found.push(Error::new(reason).within(field.name()));
+    let mut incompatibilities = Vec::new();
+    let mut report = |field: &FieldDescriptor, reason: &str| {
+        incompatibilities.push(Error::new(reason).within(field.name()))
+    };
     for written in wrote.fields() {
         match reads.get_field(written.number()) {
             Some(read) => {
-                if let Some(reason) = mismatch(&read, &written, open) {
+                if let Some(reason) = mismatch(&read, &written, pending) {
                     report(&read, &reason);
                 }
             }
@@ -98,7 +99,7 @@ fn find_incompatibilities(
             );
         }
     }
-    found
+    incompatibilities
 }
 
 /// Returns the names of the writer's oneofs that still exist in the reader's message. A oneof still exists if the
@@ -120,11 +121,11 @@ fn local_name(message: &MessageDescriptor) -> &str {
 }
 
 /// Returns the reason why a field cannot be read, if there is one. Message types that must also be compared are added
-/// to `open`.
+/// to `pending`.
 fn mismatch(
     read: &FieldDescriptor,
     written: &FieldDescriptor,
-    open: &mut Vec<MessagePair>,
+    pending: &mut Vec<MessagePair>,
 ) -> Option<String> {
     let reads = read.kind();
     let wrote = written.kind();
@@ -133,9 +134,9 @@ fn mismatch(
         && written.is_map()
     {
         // Map entry messages are named after their fields, so compare only the keys and values.
-        let keys = mismatch(&reads.map_entry_key_field(), &wrote.map_entry_key_field(), open);
+        let keys = mismatch(&reads.map_entry_key_field(), &wrote.map_entry_key_field(), pending);
         return keys.or_else(|| {
-            mismatch(&reads.map_entry_value_field(), &wrote.map_entry_value_field(), open)
+            mismatch(&reads.map_entry_value_field(), &wrote.map_entry_value_field(), pending)
         });
     }
     // Compare message names without their package, because a message may move to another package. Enum names are not
@@ -148,7 +149,7 @@ fn mismatch(
     }
     let is_delimited = matches!(reads, Kind::String | Kind::Bytes | Kind::Message(_));
     if let Some((reads, wrote)) = messages {
-        open.push((Some(reads.clone()), wrote.clone()));
+        pending.push((Some(reads.clone()), wrote.clone()));
     }
     let is_changed = !is_delimited && read.is_list() != written.is_list();
     is_changed.then(|| "a number cannot change between single and repeated".into())

@@ -36,9 +36,9 @@ impl MessageIndexes {
     fn children<'a>(
         &'a self,
         parent: &'a MessageDescriptor,
-        counting: MapEntryIndexing,
+        indexing: MapEntryIndexing,
     ) -> impl Iterator<Item = MessageDescriptor> + 'a {
-        parent.child_messages().filter(move |child| match counting {
+        parent.child_messages().filter(move |child| match indexing {
             MapEntryIndexing::Text => !self.implicit_entries.contains(child.full_name()),
             MapEntryIndexing::AllEntries => true,
             MapEntryIndexing::NoEntries => !child.is_map_entry(),
@@ -50,14 +50,14 @@ impl MessageIndexes {
     pub fn read<'b>(
         &self,
         mut body: &'b [u8],
-        counting: MapEntryIndexing,
+        indexing: MapEntryIndexing,
     ) -> Option<(MessageDescriptor, &'b [u8])> {
         // An empty path means the first message.
         let levels = read_number(&mut body)?;
         let first = if levels == 0 { 0 } else { read_number(&mut body)? };
         let mut message = self.file.messages().nth(first)?;
         for _ in 1..levels {
-            let child = self.children(&message, counting).nth(read_number(&mut body)?);
+            let child = self.children(&message, indexing).nth(read_number(&mut body)?);
             message = child.filter(|child| !child.is_map_entry())?;
         }
         Some((message, body))
@@ -84,11 +84,11 @@ impl MessageIndexes {
     }
 
     /// Lists the nested messages other than map entries, each with its index in its parent.
-    pub fn nested(&self, counting: MapEntryIndexing) -> Vec<(MessageDescriptor, usize)> {
+    pub fn nested(&self, indexing: MapEntryIndexing) -> Vec<(MessageDescriptor, usize)> {
         let mut nested = Vec::new();
         let mut parents = Vec::from_iter(self.file.messages());
         while let Some(parent) = parents.pop() {
-            for (index, child) in self.children(&parent, counting).enumerate() {
+            for (index, child) in self.children(&parent, indexing).enumerate() {
                 if !child.is_map_entry() {
                     parents.push(child.clone());
                     nested.push((child, index));
@@ -98,9 +98,9 @@ impl MessageIndexes {
         nested
     }
 
-    /// Returns whether `counting` gives any message another index than Confluent's rule does.
-    pub fn differ_with(&self, counting: MapEntryIndexing) -> bool {
-        self.nested(counting) != self.nested(MapEntryIndexing::Text)
+    /// Returns whether `indexing` gives any message another index than Confluent's rule does.
+    pub fn differ_with(&self, indexing: MapEntryIndexing) -> bool {
+        self.nested(indexing) != self.nested(MapEntryIndexing::Text)
     }
 
     /// Reorders the nested messages in the file's `FileDescriptorProto`, so that each message's position equals its

@@ -34,14 +34,14 @@ pub struct ProtobufSchema {
     /// Whether some records may come from clients that also count implicit map entries in their message indexes.
     is_ambiguous: bool,
     /// The message type that `encode` writes.
-    chosen: Option<MessageDescriptor>,
+    chosen_message: Option<MessageDescriptor>,
 }
 
 pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let printed;
     let source = match STANDARD.decode(source.trim()).ok().filter(|bytes| !bytes.is_empty()) {
         Some(descriptor) => {
-            printed = print::source(&compile(of_descriptor(&descriptor)?, imports)?);
+            printed = print::source(&compile(file_from_descriptor(&descriptor)?, imports)?);
             if printed.len() > SCHEMA_BYTES_MAX {
                 return Err(Error::limit(format!(
                     "as text it has more than {SCHEMA_BYTES_MAX} bytes"
@@ -60,7 +60,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let canonical = print::canonical(&file);
     let indexes = MessageIndexes::new(file.clone(), implicit_entries);
     let chosen = file.messages().next();
-    let protobuf = ProtobufSchema { file, indexes, is_ambiguous: false, chosen };
+    let protobuf = ProtobufSchema { file, indexes, is_ambiguous: false, chosen_message: chosen };
     Ok(Schema {
         bytes,
         text: source.into(),
@@ -69,15 +69,15 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     })
 }
 
-fn reflected(descriptor: &[u8]) -> Result<DynamicMessage, Error> {
+fn decode_descriptor(descriptor: &[u8]) -> Result<DynamicMessage, Error> {
     let read = DynamicMessage::decode(FileDescriptorProto::default().descriptor(), descriptor);
     read.map_err(|error| {
         Error::new(format!("it is neither source nor a descriptor in base64: {error}"))
     })
 }
 
-fn of_descriptor(bytes: &[u8]) -> Result<File, Error> {
-    let mut descriptor = reflected(bytes)?;
+fn file_from_descriptor(bytes: &[u8]) -> Result<File, Error> {
+    let mut descriptor = decode_descriptor(bytes)?;
     descriptor.clear_field_by_name("source_code_info");
     nesting::check_descriptor(&descriptor, 0)?;
     // The Protobuf library panics on any syntax other than `proto2` and `proto3`. An empty value is valid and means
@@ -170,7 +170,7 @@ impl ProtobufSchema {
 
     pub fn serialized(&self) -> String {
         let whole = self.file.encode_to_vec();
-        let lean = reflected(&whole).map(|mut descriptor| {
+        let lean = decode_descriptor(&whole).map(|mut descriptor| {
             descriptor.clear_field_by_name("source_code_info");
             // If this schema id is also used by clients that count map entries in message indexes, keep the compiler's
             // order of nested messages, because those clients have always received that order.
@@ -205,7 +205,7 @@ impl ProtobufSchema {
         let names =
             || Vec::from_iter(all.iter().map(|it| self.relative(it.full_name()))).join(", ");
         let unknown = || Error::new(format!("there is no message {name}, only {}", names()));
-        self.chosen = Some(found.ok_or_else(unknown)?.clone());
+        self.chosen_message = Some(found.ok_or_else(unknown)?.clone());
         Ok(())
     }
 }

@@ -20,13 +20,13 @@ pub enum DeclarationOrder {
     Sorted,
 }
 
-struct Printer {
+struct ProtoSourcePrinter {
     text: String,
     depth: usize,
     syntax: Syntax,
     order: DeclarationOrder,
     /// The full names of the map entries that are printed as messages.
-    spelled_entries: BTreeSet<String>,
+    explicit_map_entries: BTreeSet<String>,
 }
 
 /// Prints the normal form whose hash the registry stores, so the output must never change between releases. Every map
@@ -66,7 +66,13 @@ fn print(
 ) -> String {
     let proto = file.file_descriptor_proto();
     let syntax = file.syntax();
-    let mut printer = Printer { text: String::new(), depth: 0, syntax, order, spelled_entries };
+    let mut printer = ProtoSourcePrinter {
+        text: String::new(),
+        depth: 0,
+        syntax,
+        order,
+        explicit_map_entries: spelled_entries,
+    };
     printer.line(&format!(
         "syntax = \"{}\";",
         if syntax == Syntax::Proto3 { "proto3" } else { "proto2" }
@@ -87,7 +93,7 @@ fn print(
     printer.text
 }
 
-impl Printer {
+impl ProtoSourcePrinter {
     fn line(&mut self, line: &str) {
         self.text.extend(std::iter::repeat_n("  ", self.depth).chain([line, "\n"]));
     }
@@ -166,7 +172,7 @@ impl Printer {
 
     /// Returns whether a message is printed only as the `map<K, V>` field that uses it.
     fn is_implicit_entry(&self, message: &MessageDescriptor) -> bool {
-        message.is_map_entry() && !self.spelled_entries.contains(message.full_name())
+        message.is_map_entry() && !self.explicit_map_entries.contains(message.full_name())
     }
 
     fn nested_messages(&mut self, messages: impl IntoIterator<Item = MessageDescriptor>) {

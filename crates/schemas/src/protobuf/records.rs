@@ -33,14 +33,14 @@ impl ProtobufSchema {
                 "only up to {RECORD_BYTES_MAX} bytes of Protobuf are decoded"
             )));
         }
-        if let Some(readings) = self.ambiguous_candidates(body) {
-            return decode_ambiguous(readings);
+        if let Some(candidates) = self.ambiguous_candidates(body) {
+            return decode_ambiguous(candidates);
         }
         // Interpret the message indexes by Confluent's rule first. If they match no message, try the rules of the
         // clients that count map entries differently.
-        let countings =
+        let indexings =
             [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
-        let named = countings.into_iter().find_map(|counting| self.indexes.read(body, counting));
+        let named = indexings.into_iter().find_map(|indexing| self.indexes.read(body, indexing));
         let (message, bytes) = match named {
             Some(reading) => reading,
             // Assume that the record has no message indexes, as with KafkaJS's registry client, and use the first
@@ -62,7 +62,7 @@ impl ProtobufSchema {
     }
 
     pub fn encode(&self, json: &[u8], output: &mut Vec<u8>) -> Result<(), Error> {
-        let chosen = self.chosen.as_ref().ok_or_else(no_message)?;
+        let chosen = self.chosen_message.as_ref().ok_or_else(no_message)?;
         let message = from_json(chosen, json).or_else(|error| {
             let Ok(mut value) = text::value_of(json) else { return Err(error) };
             if !floats::round_largest(&mut value, &Kind::Message(chosen.clone())) {
@@ -74,9 +74,9 @@ impl ProtobufSchema {
         let start = output.len();
         self.indexes.write(chosen, output);
         message.encode(output).map_err(Error::new)?;
-        if let Some(readings) = self.ambiguous_candidates(&output[start..]) {
+        if let Some(candidates) = self.ambiguous_candidates(&output[start..]) {
             // Reject a record whose ambiguous message indexes would make it impossible to decode.
-            decode_ambiguous(readings)?;
+            decode_ambiguous(candidates)?;
         }
         Ok(())
     }
@@ -106,8 +106,8 @@ fn to_json(message: DynamicMessage) -> Result<String, Error> {
 
 /// Decodes a record whose indexes can mean two message types. Succeeds only if the record fits just one of them, or if
 /// both yield the same JSON.
-fn decode_ambiguous(readings: [CandidateMessage<'_>; 2]) -> Result<String, Error> {
-    let decoded = readings.each_ref().map(|(descriptor, bytes)| {
+fn decode_ambiguous(candidates: [CandidateMessage<'_>; 2]) -> Result<String, Error> {
+    let decoded = candidates.each_ref().map(|(descriptor, bytes)| {
         let message = DynamicMessage::decode(descriptor.clone(), *bytes).ok()?;
         let fits = message.unknown_fields().next().is_none();
         fits.then(|| to_json(message))
@@ -116,7 +116,7 @@ fn decode_ambiguous(readings: [CandidateMessage<'_>; 2]) -> Result<String, Error
         [Some(json), None] | [None, Some(json)] => json,
         [Some(first), Some(second)] if first == second => first,
         _ => {
-            let [(by_text, _), (with_entries, _)] = &readings;
+            let [(by_text, _), (with_entries, _)] = &candidates;
             Err(Error::new(format!(
                 "its message index is ambiguous: it means {} for Java and JavaScript, but {} for Python, and an \
                  earlier duramen gave this schema id to all of them; for new records, register a version that \

@@ -14,7 +14,7 @@ impl ProtobufSchema {
     }
 
     pub fn field_accepts(&self, name: &str, value: &Value) -> bool {
-        let Some(message) = &self.chosen else { return true };
+        let Some(message) = &self.chosen_message else { return true };
         if message
             .get_field_by_name(name)
             .or_else(|| message.get_field_by_json_name(name))

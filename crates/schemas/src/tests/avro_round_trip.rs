@@ -47,12 +47,12 @@ const INTEGERS: [i64; 8] =
     [0, 1, -1, 2_932_896, 2_932_897, 253_402_300_799_999, i64::MAX, i64::MIN];
 const FLOATS: [f64; 7] = [0.0, -0.0, 1.0, 0.1, 1e30, f64::NAN, f64::NEG_INFINITY];
 
-struct Generator {
+struct AvroDataGenerator {
     random: Chance,
     names: u32,
 }
 
-impl Generator {
+impl AvroDataGenerator {
     fn new(seed: u64) -> Self {
         Self { random: Chance::new(seed), names: 0 }
     }
@@ -218,7 +218,7 @@ fn encoded(schema: &Schema, json: &str) -> Result<Vec<u8>, crate::Error> {
 fn encoding_what_was_decoded_gives_the_same_values_and_branches() {
     let mut bare_lines = 0;
     for seed in 0..SEEDS {
-        let mut generator = Generator::new(seed);
+        let mut generator = AvroDataGenerator::new(seed);
         let source = generator.schema(LEVELS);
         let schema = parsed(&source);
         for _ in 0..8 {
@@ -245,7 +245,7 @@ fn encoding_what_was_decoded_gives_the_same_values_and_branches() {
 fn a_branch_is_named_only_where_the_bare_value_would_be_written_differently() {
     let mut named = 0;
     for seed in 0..SEEDS {
-        let mut generator = Generator::new(seed);
+        let mut generator = AvroDataGenerator::new(seed);
         let source = generator.union(1);
         let union = parsed(&source);
         let branches = source.as_array().unwrap();
@@ -269,7 +269,7 @@ fn a_branch_is_named_only_where_the_bare_value_would_be_written_differently() {
 #[test]
 fn comments_between_the_lines_of_a_schema_change_nothing() {
     for seed in 0..SEEDS / 5 {
-        let mut generator = Generator::new(seed);
+        let mut generator = AvroDataGenerator::new(seed);
         let source = generator.schema(LEVELS);
         let mut commented = String::new();
         for line in format!("{source:#}").lines() {

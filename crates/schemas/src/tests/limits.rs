@@ -79,7 +79,7 @@ fn chains_of_references_end() {
 
 fn comparisons_that_would_not_end_are_obstacles() {
     // Each nesting level doubles the number of branches that the comparison must try.
-    let ladder = |last: &str| {
+    let nested_schema = |last: &str| {
         let step = |n| {
             format!(
                 "'{n}':{{'anyOf':[{{'items':{{'$ref':'#/$defs/{0}'}}}},{{'items':{{'$ref':'#/$defs/{0}'}},'minItems':0}}]}}",
@@ -94,7 +94,10 @@ fn comparisons_that_would_not_end_are_obstacles() {
             ),
         )
     };
-    assert!(obstacles(&ladder("{'type':'null'}"), &ladder("{}")).contains("to be checked"));
+    assert!(
+        obstacles(&nested_schema("{'type':'null'}"), &nested_schema("{}"))
+            .contains("to be checked")
+    );
     let links = Vec::from_iter(
         (0..5_000).map(|n| format!("'{n}':{{'items':{{'$ref':'#/$defs/{}'}}}}", n + 1)),
     )

@@ -14,13 +14,13 @@ const PRIMITIVES: [&str; 8] =
 
 /// Generates random schemas. The random source `shape` determines the schema, and the optional source `change`
 /// overrides some of its choices to produce a modified version of that schema.
-struct Generator {
+struct AvroSchemaGenerator {
     shape: Chance,
     change: Option<Chance>,
     names: u32,
 }
 
-impl Generator {
+impl AvroSchemaGenerator {
     fn below(&mut self, count: u64) -> u64 {
         let usual = self.shape.below(count);
         self.change
@@ -90,7 +90,7 @@ fn another_implementation_reads_whatever_counts_as_compatible() {
     let mut rejected = 0;
     for seed in 0..SEEDS {
         let [wrote, reads] = [None, Some(Chance::new(!seed))]
-            .map(|change| Generator { shape: Chance::new(seed), change, names: 0 }.of(3));
+            .map(|change| AvroSchemaGenerator { shape: Chance::new(seed), change, names: 0 }.of(3));
         let [writer, reader] =
             [&wrote, &reads].map(|it| Schema::parse(Format::Avro, &it.to_string(), &[]).unwrap());
         let is_compatible = obstacles(&reader, &writer).is_empty();

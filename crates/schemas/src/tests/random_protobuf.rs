@@ -30,12 +30,12 @@ const OTHER_TYPES: [&str; 11] = [
     "google.protobuf.StringValue",
 ];
 
-fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
-    choices[chance.below(choices.len() as u64) as usize]
+fn pick<T: Copy>(rng: &mut Chance, choices: &[T]) -> T {
+    choices[rng.below(choices.len() as u64) as usize]
 }
 
 /// A message of a generated file, with the indexes that Confluent's rule gives it.
-struct Declaration {
+struct GeneratedMessage {
     name: String,
     indexes: Vec<u8>,
 }
@@ -44,20 +44,20 @@ struct FileGenerator {
     chance: Chance,
     is_proto3: bool,
     text: String,
-    messages: Vec<Declaration>,
+    messages: Vec<GeneratedMessage>,
 }
 
 impl FileGenerator {
     fn generate(seed: u64) -> Self {
-        let mut chance = Chance::new(seed);
-        let is_proto3 = chance.coin();
+        let mut rng = Chance::new(seed);
+        let is_proto3 = rng.coin();
         let text = format!(
             r#"syntax = "proto{}"; package p; import "google/protobuf/timestamp.proto";
             import "google/protobuf/duration.proto"; import "google/protobuf/wrappers.proto";
             enum Color {{ NONE = 0; RED = 1; BLUE = -2; }}"#,
             if is_proto3 { 3 } else { 2 }
         );
-        let mut generator = Self { chance, is_proto3, text, messages: Vec::new() };
+        let mut generator = Self { chance: rng, is_proto3, text, messages: Vec::new() };
         for index in 0..=generator.chance.below(2) as u8 {
             generator.message("p", vec![index]);
         }
@@ -67,7 +67,7 @@ impl FileGenerator {
     fn message(&mut self, scope: &str, indexes: Vec<u8>) {
         let short_name = format!("M{}", self.messages.len());
         let name = format!("{scope}.{short_name}");
-        self.messages.push(Declaration { name: name.clone(), indexes: indexes.clone() });
+        self.messages.push(GeneratedMessage { name: name.clone(), indexes: indexes.clone() });
         writeln!(self.text, "message {short_name} {{").unwrap();
         let single = if self.is_proto3 { "" } else { "optional " };
         let mut next_index = 0;
@@ -103,11 +103,11 @@ impl FileGenerator {
     }
 }
 
-fn random_message(of: &MessageDescriptor, depth: u32, chance: &mut Chance) -> DynamicMessage {
+fn random_message(of: &MessageDescriptor, depth: u32, rng: &mut Chance) -> DynamicMessage {
     let mut message = DynamicMessage::new(of.clone());
     let mut set_time = |seconds: &[i64], nanos: &[i32]| {
-        message.set_field_by_name("seconds", Value::I64(pick(chance, seconds)));
-        message.set_field_by_name("nanos", Value::I32(pick(chance, nanos)));
+        message.set_field_by_name("seconds", Value::I64(pick(rng, seconds)));
+        message.set_field_by_name("nanos", Value::I32(pick(rng, nanos)));
     };
     match of.full_name() {
         "google.protobuf.Timestamp" => {
@@ -116,8 +116,8 @@ fn random_message(of: &MessageDescriptor, depth: u32, chance: &mut Chance) -> Dy
         "google.protobuf.Duration" => set_time(&[0, -1, -315_576_000_000], &[0, -1, -500_000_000]),
         _ => {
             for field in of.fields() {
-                if depth > 0 && chance.below(4) > 0 {
-                    message.set_field(&field, random_field(&field, depth - 1, chance));
+                if depth > 0 && rng.below(4) > 0 {
+                    message.set_field(&field, random_field(&field, depth - 1, rng));
                 }
             }
         }
@@ -125,43 +125,43 @@ fn random_message(of: &MessageDescriptor, depth: u32, chance: &mut Chance) -> Dy
     message
 }
 
-fn random_field(field: &FieldDescriptor, depth: u32, chance: &mut Chance) -> Value {
-    let count = chance.below(3);
+fn random_field(field: &FieldDescriptor, depth: u32, rng: &mut Chance) -> Value {
+    let count = rng.below(3);
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
             let pairs = (0..count).map(|_| {
-                let key = random_value(&entry.map_entry_key_field().kind(), depth, chance);
-                let value = random_value(&entry.map_entry_value_field().kind(), depth, chance);
+                let key = random_value(&entry.map_entry_key_field().kind(), depth, rng);
+                let value = random_value(&entry.map_entry_value_field().kind(), depth, rng);
                 (key.into_map_key().unwrap(), value)
             });
             Value::Map(pairs.collect())
         }
         kind if field.cardinality() == Cardinality::Repeated => {
-            Value::List((0..count).map(|_| random_value(&kind, depth, chance)).collect())
+            Value::List((0..count).map(|_| random_value(&kind, depth, rng)).collect())
         }
-        kind => random_value(&kind, depth, chance),
+        kind => random_value(&kind, depth, rng),
     }
 }
 
-fn random_value(kind: &Kind, depth: u32, chance: &mut Chance) -> Value {
-    let any = chance.next_u64();
-    let bits = pick(chance, &[0, 1, u64::MAX, 1 << 31, 1 << 63, any, any]);
-    let real = (chance.fraction() - 0.5) * 1e6;
+fn random_value(kind: &Kind, depth: u32, rng: &mut Chance) -> Value {
+    let any = rng.next_u64();
+    let bits = pick(rng, &[0, 1, u64::MAX, 1 << 31, 1 << 63, any, any]);
+    let real = (rng.fraction() - 0.5) * 1e6;
     match kind {
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(bits as i32),
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(bits as i64),
         Kind::Uint32 | Kind::Fixed32 => Value::U32(bits as u32),
         Kind::Uint64 | Kind::Fixed64 => Value::U64(bits),
-        Kind::Bool => Value::Bool(chance.coin()),
+        Kind::Bool => Value::Bool(rng.coin()),
         Kind::Float => {
-            Value::F32(pick(chance, &[0.0, real as f32, 1e-45, f32::MAX, f32::MIN, f32::INFINITY]))
+            Value::F32(pick(rng, &[0.0, real as f32, 1e-45, f32::MAX, f32::MIN, f32::INFINITY]))
         }
-        Kind::Double => Value::F64(pick(chance, &[0.0, real, 5e-324, f64::MAX, f64::NEG_INFINITY])),
-        Kind::String => Value::String(pick(chance, &["", "a", "1", "größe \"\n\u{0}"]).into()),
-        Kind::Bytes => Value::Bytes(bits.to_le_bytes()[..chance.below(9) as usize].to_vec().into()),
+        Kind::Double => Value::F64(pick(rng, &[0.0, real, 5e-324, f64::MAX, f64::NEG_INFINITY])),
+        Kind::String => Value::String(pick(rng, &["", "a", "1", "größe \"\n\u{0}"]).into()),
+        Kind::Bytes => Value::Bytes(bits.to_le_bytes()[..rng.below(9) as usize].to_vec().into()),
         // Include 7 to cover a number that the enum does not define.
-        Kind::Enum(_) => Value::EnumNumber(pick(chance, &[0, 1, -2, 7])),
-        Kind::Message(of) => Value::Message(random_message(of, depth, chance)),
+        Kind::Enum(_) => Value::EnumNumber(pick(rng, &[0, 1, -2, 7])),
+        Kind::Message(of) => Value::Message(random_message(of, depth, rng)),
     }
 }
 
@@ -184,11 +184,11 @@ fn prefix_of(indexes: &[u8]) -> Vec<u8> {
 fn encoding_a_decoded_record_gives_the_same_message_and_value() {
     let mut schemas_with_message_after_map = 0;
     for seed in 0..SEEDS {
-        let FileGenerator { mut chance, text, messages, .. } = FileGenerator::generate(seed);
+        let FileGenerator { chance: mut rng, text, messages, .. } = FileGenerator::generate(seed);
         let mut schema = Schema::parse(Format::Protobuf, &text, &[]).unwrap();
         schemas_with_message_after_map += u64::from(schema.has_message_after_map());
         let file = served_file(&schema);
-        for Declaration { name, indexes } in messages {
+        for GeneratedMessage { name, indexes } in messages {
             let mut descriptor = file.messages().nth(indexes[0].into()).unwrap();
             for index in &indexes[1..] {
                 let child = descriptor.child_messages().nth((*index).into());
@@ -197,7 +197,7 @@ fn encoding_a_decoded_record_gives_the_same_message_and_value() {
             assert_eq!(descriptor.full_name(), name, "seed {seed}: {text}");
 
             let prefix = prefix_of(&indexes);
-            let written = random_message(&descriptor, 3, &mut chance).encode_to_vec();
+            let written = random_message(&descriptor, 3, &mut rng).encode_to_vec();
             let json = schema.decode(&[&prefix[..], &written].concat()).unwrap();
             schema.choose_message(&name).unwrap();
             let record = schema

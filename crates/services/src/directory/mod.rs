@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which the leader removes expired registrations.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The registrations that a node knows, as a map from key to expiry time. Clones share the map.
 #[derive(Debug, Clone, Default)]
@@ -57,14 +57,14 @@ impl Registrations {
 #[derive(Debug)]
 pub struct Directory {
     known: Registrations,
-    looked_at: Duration,
+    expiry_checked_at: Duration,
 }
 
 impl Directory {
     /// Creates the service and clears `known`, which is then rebuilt from the log.
     pub fn new(known: Registrations) -> Self {
         known.write().clear();
-        Self { known, looked_at: Duration::ZERO }
+        Self { known, expiry_checked_at: Duration::ZERO }
     }
 }
 
@@ -74,7 +74,7 @@ fn value(until: Timestamp) -> Bytes {
 
 impl Service for Directory {
     type Request = DirectoryRequest;
-    type Answer = DirectoryResult;
+    type Response = DirectoryResult;
     type Key = Box<[u8]>;
 
     fn describe(request: &DirectoryRequest) -> Option<(&'static str, &str)> {
@@ -99,18 +99,18 @@ impl Service for Directory {
         self.known.read().get(&*String::from_utf8_lossy(key)).copied().map(value)
     }
 
-    fn lead(&mut self, now: StepTime) {
-        self.looked_at = now.monotonic;
+    fn become_leader(&mut self, now: StepTime) {
+        self.expiry_checked_at = now.monotonic;
     }
 
     fn handle(
         &mut self,
         ticket: RequestTicket,
-        asked: DirectoryRequest,
+        request: DirectoryRequest,
         now: StepTime,
     ) -> ServiceStep<DirectoryResult> {
         let mut changes = Vec::new();
-        let answer = match asked {
+        let response = match request {
             DirectoryRequest::Register { service, address, ttl } => {
                 let key = format!("{service} {address}");
                 let mut known = self.known.write();
@@ -137,15 +137,15 @@ impl Service for Directory {
             }
             DirectoryRequest::List { service } => Ok(self.known.list(service.as_deref(), now.wall)),
         };
-        ServiceStep { changes, answers: vec![(ticket, answer)] }
+        ServiceStep { changes, responses: vec![(ticket, response)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
-        (!self.known.read().is_empty()).then(|| self.looked_at + LOOK_EVERY)
+        (!self.known.read().is_empty()).then(|| self.expiry_checked_at + EXPIRY_INTERVAL)
     }
 
     fn tick(&mut self, now: StepTime) -> ServiceStep<DirectoryResult> {
-        self.looked_at = now.monotonic;
+        self.expiry_checked_at = now.monotonic;
         let ended =
             self.known.write().extract_if(.., |_, until| *until <= now.wall).collect::<Vec<_>>();
         let changes = ended.into_iter().map(|(key, _)| KeyChange { key: key.into(), value: None });
@@ -182,7 +182,7 @@ mod tests {
                 follower.apply(&key, value.as_deref());
             }
         };
-        leader.lead(at(0));
+        leader.become_leader(at(0));
         assert_eq!(leader.next_tick(), None);
         follow(leader.handle(RequestTicket(1), register("web", "10.0.0.1:80", 30), at(0)));
         follow(leader.handle(RequestTicket(2), register("web", "10.0.0.2:80", 10), at(0)));
@@ -206,8 +206,8 @@ mod tests {
     fn there_is_room_for_a_limited_number_of_addresses_and_each_can_be_extended() {
         let mut leader = Directory::new(Registrations::default());
         let mut add = |host| {
-            let asked = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
-            leader.handle(RequestTicket(1), asked, at(0)).answers[0].1.is_ok()
+            let request = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
+            leader.handle(RequestTicket(1), request, at(0)).responses[0].1.is_ok()
         };
         assert!((0..ADDRESSES_MAX).all(&mut add));
         assert!(!add(ADDRESSES_MAX) && add(0));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between two cleanup rounds over all groups.
-const EVERY: Duration = Duration::from_secs(10 * 60);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The maximum number of groups that one step visits.
 const GROUPS_MAX: usize = 1_000;
 /// The number of changed records after which a cleanup step stops visiting further groups.
@@ -35,22 +35,24 @@ impl OffsetCleanup {
 
 impl GroupCoordinatorState {
     /// Cleans up the committed offsets of the next batch of groups, if a scan over all groups is due or in progress.
-    pub(super) fn clean(&mut self, turn: &mut GroupStep) {
-        if self.cleanup.next.is_none() && self.cleanup.due <= turn.now.monotonic {
-            self.cleanup =
-                OffsetCleanup { due: turn.now.monotonic + EVERY, next: Some(Bound::Unbounded) };
+    pub(super) fn clean(&mut self, step: &mut GroupStep) {
+        if self.cleanup.next.is_none() && self.cleanup.due <= step.now.monotonic {
+            self.cleanup = OffsetCleanup {
+                due: step.now.monotonic + CLEANUP_INTERVAL,
+                next: Some(Bound::Unbounded),
+            };
         }
         for _ in 0..GROUPS_MAX {
-            let room = CHANGES_MAX.saturating_sub(turn.step.changes.len());
+            let room = CHANGES_MAX.saturating_sub(step.output.changes.len());
             let Some(from) = self.cleanup.next.take_if(|_| room > 0) else { return };
             let Some((id, group)) = self.groups.range_mut((from, Bound::Unbounded)).next() else {
                 return;
             };
             let id = Arc::clone(id);
             let is_done = group.is_unreadable || {
-                group.reconcile(turn);
-                group.expire(turn);
-                group.store_topic_ids(room, turn)
+                group.reconcile(step);
+                group.expire(step);
+                group.store_topic_ids(room, step)
             };
             self.reschedule_group(&id);
             self.cleanup.next =

@@ -42,15 +42,15 @@ pub(super) struct Group {
     /// The encoded records of KIP-848 members, by member id. They are decoded when this replica becomes the
     /// coordinator.
     pub member_records: BTreeMap<String, Bytes>,
-    pub positions: BTreeMap<TopicPartition, CommittedOffsetEntry>,
+    pub offsets: BTreeMap<TopicPartition, CommittedOffsetEntry>,
     /// The catalogue version that the committed offsets were last checked against, and whether the controller had
     /// confirmed that the catalogue was current.
     pub reconciled: Option<(TopicsVersion, bool)>,
     pub phase: RebalancePhase,
     /// The ids given to members that have not joined yet, with their monotonic expiry times.
-    pub promised: BTreeMap<String, Duration>,
+    pub pending_member_ids: BTreeMap<String, Duration>,
     /// The monotonic time since which members have been joining or waiting for their assignments.
-    pub unsettled_since: Option<Duration>,
+    pub rebalancing_since: Option<Duration>,
     /// The monotonic deadline after which members that have not requested their assignment are removed.
     pub sync_due: Option<Duration>,
     /// The cause of the last rebalance.
@@ -59,7 +59,7 @@ pub(super) struct Group {
     /// Whether a newer release wrote one of the group's records. Such a group is left untouched.
     pub is_unreadable: bool,
     /// The monotonic time for which [`Group::tick`] is scheduled.
-    pub wakes: Option<Duration>,
+    pub next_tick_at: Option<Duration>,
 }
 
 /// The rebalance phase of a classic group.
@@ -74,7 +74,7 @@ pub(super) enum RebalancePhase {
         since: Duration,
         /// If the group was empty, the end of the initial rebalance delay, during which the group waits for further
         /// members.
-        gathers_until: Option<Duration>,
+        initial_delay_until: Option<Duration>,
     },
     /// The leader is assigning partitions.
     Completing,
@@ -101,7 +101,7 @@ impl Group {
         *self = Self {
             id: Arc::clone(&self.id),
             record: self.record.take(),
-            positions: std::mem::take(&mut self.positions),
+            offsets: std::mem::take(&mut self.offsets),
             phase: if stored.members.is_empty() {
                 RebalancePhase::Empty
             } else {
@@ -114,20 +114,20 @@ impl Group {
     }
 
     /// Stores generation, members and assignments.
-    pub fn store(&mut self, turn: &mut GroupStep) {
-        self.stored_at = turn.now.wall;
+    pub fn store(&mut self, step: &mut GroupStep) {
+        self.stored_at = step.now.wall;
         let record = stored::encode_group(self);
         self.record = Some(record.clone());
-        turn.change(stored::group_key(&self.id), Some(record));
+        step.change(stored::group_key(&self.id), Some(record));
     }
 
     /// Returns whether the group has no state, so that it need not be kept.
     pub fn has_no_state(&self) -> bool {
         self.record.is_none()
-            && self.positions.is_empty()
+            && self.offsets.is_empty()
             && self.members.is_empty()
             && self.member_records.is_empty()
-            && self.promised.is_empty()
+            && self.pending_member_ids.is_empty()
             && !self.is_unreadable
     }
 
@@ -165,10 +165,10 @@ impl Group {
     pub fn heartbeat(
         &mut self,
         by: &GroupMemberIdentity,
-        turn: &GroupStep,
+        step: &GroupStep,
     ) -> Result<GroupResponse, GroupError> {
         self.check_generation(by)?;
-        self.renew(&by.member, turn);
+        self.renew(&by.member, step);
         match self.phase {
             RebalancePhase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
             RebalancePhase::Empty | RebalancePhase::Completing | RebalancePhase::Stable => {
@@ -178,13 +178,13 @@ impl Group {
     }
 
     /// Renews a member's session.
-    pub fn renew(&mut self, member: &str, turn: &GroupStep) {
+    pub fn renew(&mut self, member: &str, step: &GroupStep) {
         if let Some(member) = self.members.get_mut(member) {
-            member.renew(turn.now.monotonic);
+            member.renew(step.now.monotonic);
         }
     }
 
-    pub fn leave(&mut self, members: Vec<LeavingMember>, turn: &mut GroupStep) -> GroupResponse {
+    pub fn leave(&mut self, members: Vec<LeavingMember>, step: &mut GroupStep) -> GroupResponse {
         let mut cause = None;
         let mut left = Vec::with_capacity(members.len());
         for LeavingMember { member, instance, reason } in members {
@@ -198,7 +198,7 @@ impl Group {
                         }
                         _ => Some(MemberExit::TimedOut),
                     };
-                    self.remove(&id, turn);
+                    self.remove(&id, step);
                     cause = Some(format_rebalance_cause(
                         format!("member {id} left"),
                         reason.as_deref(),
@@ -210,7 +210,7 @@ impl Group {
             };
             left.push(has_left);
         }
-        self.after_removal(cause, turn);
+        self.after_removal(cause, step);
         GroupResponse::Left(left)
     }
 
@@ -221,7 +221,7 @@ impl Group {
         member: String,
         instance: Option<&str>,
     ) -> Result<Option<String>, GroupError> {
-        if self.promised.remove(&member).is_some() {
+        if self.pending_member_ids.remove(&member).is_some() {
             return Ok(None);
         }
         if member.is_empty() {
@@ -232,28 +232,28 @@ impl Group {
         Ok(Some(member))
     }
 
-    fn remove(&mut self, id: &str, turn: &mut GroupStep) {
-        if let Some(waits) = self.members.remove(id).and_then(|member| member.waits) {
-            turn.respond(waits.ticket(), Err(GroupError::UnknownMember));
+    fn remove(&mut self, id: &str, step: &mut GroupStep) {
+        if let Some(waits) = self.members.remove(id).and_then(|member| member.pending_request) {
+            step.respond(waits.ticket(), Err(GroupError::UnknownMember));
         }
     }
 
     /// Starts a rebalance if members were removed, in which case `cause` is set. Otherwise tries to complete the
     /// current rebalance, which may have been waiting for a client whose unused member id was just discarded.
-    fn after_removal(&mut self, cause: Option<String>, turn: &mut GroupStep) {
+    fn after_removal(&mut self, cause: Option<String>, step: &mut GroupStep) {
         match cause {
-            Some(cause) => self.rebalance(cause, turn),
-            None => self.try_complete(turn),
+            Some(cause) => self.rebalance(cause, step),
+            None => self.try_complete(step),
         }
     }
 
     /// Removes members that have timed out, and completes a rebalance that has waited long enough.
-    pub fn tick(&mut self, turn: &mut GroupStep) {
+    pub fn tick(&mut self, step: &mut GroupStep) {
         if self.consumers.is_some() {
-            return self.tick_consumers(turn);
+            return self.tick_consumers(step);
         }
-        let now = turn.now.monotonic;
-        self.promised.retain(|_, until| *until > now);
+        let now = step.now.monotonic;
+        self.pending_member_ids.retain(|_, until| *until > now);
         let is_late = self.sync_due.is_some_and(|due| due <= now);
         if is_late {
             self.sync_due = None;
@@ -265,12 +265,12 @@ impl Group {
         let gone: Vec<String> = gone.map(|(id, _)| id.clone()).collect();
         for id in &gone {
             self.last_exit = Some(MemberExit::TimedOut);
-            self.remove(id, turn);
+            self.remove(id, step);
         }
         let cause = gone.first().map(|id| {
             format!("member {id} sent no heartbeat in time, or did not request its assignment")
         });
-        self.after_removal(cause, turn);
+        self.after_removal(cause, step);
     }
 
     /// Returns the time at which [`Group::tick`] is next needed.
@@ -282,7 +282,7 @@ impl Group {
             return consumers.next_due();
         }
         let sessions = self.members.values().filter_map(ClassicMemberState::removed_at);
-        let promised = self.promised.values().copied();
+        let promised = self.pending_member_ids.values().copied();
         sessions.chain(promised).chain(self.sync_due).chain(self.join_deadline()).min()
     }
 
@@ -296,7 +296,7 @@ impl Group {
     }
 
     pub fn to_listing(&self) -> (ListedGroup, GroupType) {
-        let last_commit = self.positions.values().map(|committed| committed.at).max();
+        let last_commit = self.offsets.values().map(|committed| committed.committed_at).max();
         if let Some(consumers) = &self.consumers {
             return (ListedGroup { last_commit, ..consumers.to_listing() }, GroupType::Consumer);
         }
@@ -335,7 +335,7 @@ impl Group {
             protocol: self.protocol.clone(),
             generation: self.generation,
             rebalanced_because: self.cause.clone(),
-            rebalances_for: self.unsettled_since.map(|since| now.saturating_sub(since)),
+            rebalances_for: self.rebalancing_since.map(|since| now.saturating_sub(since)),
             last_exit: self.last_exit,
             members: members.collect(),
         }

@@ -16,16 +16,16 @@ impl Group {
         &mut self,
         ticket: RequestTicket,
         join: JoinGroup,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<Option<GroupResponse>, GroupError> {
         self.become_classic()?;
         self.check_can_join(&join)?;
         let id = join.member.clone();
         if id.is_empty() {
-            return self.join_without_id(ticket, join, turn);
+            return self.join_without_id(ticket, join, step);
         }
-        if join.instance.is_none() && self.promised.remove(&id).is_some() {
-            self.add_to_next_generation(id, None, ticket, join, turn);
+        if join.instance.is_none() && self.pending_member_ids.remove(&id).is_some() {
+            self.add_to_next_generation(id, None, ticket, join, step);
             return Ok(None);
         }
         self.check(&id, join.instance.as_deref())?;
@@ -39,11 +39,11 @@ impl Group {
             RebalancePhase::Stable => is_unchanged && id != self.leader,
         };
         if is_repeated {
-            self.renew(&id, turn);
+            self.renew(&id, step);
             return Ok(Some(GroupResponse::Joined(self.join_response(&id))));
         }
         let earlier = self.members.remove(&id);
-        self.add_to_next_generation(id, earlier, ticket, join, turn);
+        self.add_to_next_generation(id, earlier, ticket, join, step);
         Ok(None)
     }
 
@@ -71,24 +71,25 @@ impl Group {
         &mut self,
         ticket: RequestTicket,
         join: JoinGroup,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<Option<GroupResponse>, GroupError> {
         let name = join.instance.as_ref().unwrap_or(&join.client);
         let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
-        let random = uuid::Builder::from_random_bytes(turn.fresh.to_be_bytes()).into_uuid();
+        let random =
+            uuid::Builder::from_random_bytes(step.member_id_entropy.to_be_bytes()).into_uuid();
         let id = format!("{name}-{random}");
         if let Some(old) = self.member_of(join.instance.as_deref()).cloned() {
-            return Ok(self.replace_static_member(&old, id, ticket, join, turn));
+            return Ok(self.replace_static_member(&old, id, ticket, join, step));
         }
-        if self.members.len() + self.promised.len() >= MEMBERS_MAX {
+        if self.members.len() + self.pending_member_ids.len() >= MEMBERS_MAX {
             return Err(GroupError::GroupFull);
         }
         if join.needs_id_first && join.instance.is_none() {
-            let until = turn.now.monotonic + join.session_timeout;
-            self.promised.insert(id.clone(), until);
+            let until = step.now.monotonic + join.session_timeout;
+            self.pending_member_ids.insert(id.clone(), until);
             return Err(GroupError::MemberIdRequired { member: id });
         }
-        self.add_to_next_generation(id, None, ticket, join, turn);
+        self.add_to_next_generation(id, None, ticket, join, step);
         Ok(None)
     }
 
@@ -99,33 +100,33 @@ impl Group {
         id: String,
         ticket: RequestTicket,
         join: JoinGroup,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Option<GroupResponse> {
         let mut earlier = self.members.remove(old)?;
-        if let Some(waits) = earlier.waits.take() {
-            turn.respond(waits.ticket(), Err(GroupError::FencedInstance));
+        if let Some(waits) = earlier.pending_request.take() {
+            step.respond(waits.ticket(), Err(GroupError::FencedInstance));
         }
         let was_leader = self.leader == old;
         if was_leader {
             self.leader.clone_from(&id);
         }
         if self.phase != RebalancePhase::Stable {
-            self.add_to_next_generation(id, Some(earlier), ticket, join, turn);
+            self.add_to_next_generation(id, Some(earlier), ticket, join, step);
             return None;
         }
         let may_skip_assignment = join.may_skip_assignment;
         let mut member = ClassicMemberState {
             assignment: earlier.assignment.clone(),
-            ..ClassicMemberState::new(join.clone(), turn.joiner.clone())
+            ..ClassicMemberState::new(join.clone(), step.joiner.clone())
         };
         member.has_synced = true;
-        member.renew(turn.now.monotonic);
+        member.renew(step.now.monotonic);
         self.members.insert(id.clone(), member);
         if self.chosen_protocol() != self.protocol {
-            self.add_to_next_generation(id, Some(earlier), ticket, join, turn);
+            self.add_to_next_generation(id, Some(earlier), ticket, join, step);
             return None;
         }
-        self.store(turn);
+        self.store(step);
         let mut joined = self.join_response(&id);
         if was_leader && may_skip_assignment {
             joined.skips_assignment = true;
@@ -145,26 +146,26 @@ impl Group {
         earlier: Option<ClassicMemberState>,
         ticket: RequestTicket,
         join: JoinGroup,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) {
         let is_new = earlier.is_none();
         let what = if is_new { "joined" } else { "joined again" };
         let cause = format_rebalance_cause(format!("member {id} {what}"), join.reason.as_deref());
         self.protocol_type.clone_from(&join.protocol_type);
-        let mut member = ClassicMemberState::new(join, turn.joiner.clone());
+        let mut member = ClassicMemberState::new(join, step.joiner.clone());
         if let Some(earlier) = earlier {
             member.assignment = earlier.assignment;
-            if let Some(waits) = earlier.waits {
-                turn.respond(waits.ticket(), Err(GroupError::RebalanceInProgress));
+            if let Some(waits) = earlier.pending_request {
+                step.respond(waits.ticket(), Err(GroupError::RebalanceInProgress));
             }
         }
-        member.waits = Some(PendingMemberRequest::ToJoin(ticket));
+        member.pending_request = Some(PendingMemberRequest::ToJoin(ticket));
         self.members.insert(id, member);
-        if let RebalancePhase::Preparing { gathers_until: Some(until), .. } = &mut self.phase
+        if let RebalancePhase::Preparing { initial_delay_until: Some(until), .. } = &mut self.phase
             && is_new
         {
-            *until = turn.now.monotonic + turn.options.gather;
+            *until = step.now.monotonic + step.options.initial_rebalance_delay;
         }
-        self.rebalance(cause, turn);
+        self.rebalance(cause, step);
     }
 }

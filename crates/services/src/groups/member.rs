@@ -27,7 +27,7 @@ pub(super) struct ClassicMemberState {
     /// The monotonic time at which the session expires unless it is renewed.
     pub expires: Duration,
     /// The member's pending request. The session does not expire while there is one.
-    pub waits: Option<PendingMemberRequest>,
+    pub pending_request: Option<PendingMemberRequest>,
     /// Whether the member has requested its assignment for this generation.
     pub has_synced: bool,
 }
@@ -38,7 +38,7 @@ pub(super) struct Subscription {
     /// The topic names, sorted and deduplicated.
     pub topics: Vec<TopicName>,
     /// Whether all of the member's metadata could be parsed. If not, the member may read topics that are not listed.
-    pub is_whole: bool,
+    pub is_fully_parsed: bool,
 }
 
 impl Subscription {
@@ -50,7 +50,7 @@ impl Subscription {
         }
         topics.sort_unstable();
         topics.dedup();
-        Self { topics, is_whole }
+        Self { topics, is_fully_parsed: is_whole }
     }
 }
 
@@ -85,7 +85,7 @@ impl ClassicMemberState {
             protocols: join.protocols,
             assignment: Payload::default(),
             expires: Duration::ZERO,
-            waits: None,
+            pending_request: None,
             has_synced: false,
         }
     }
@@ -97,7 +97,7 @@ impl ClassicMemberState {
 
     /// Returns the time since the session was last renewed, or zero while the member waits for a response.
     pub fn silent_for(&self, now: Duration) -> Duration {
-        match self.waits {
+        match self.pending_request {
             Some(_) => Duration::ZERO,
             None => (now + self.session_timeout).saturating_sub(self.expires),
         }
@@ -105,12 +105,12 @@ impl ClassicMemberState {
 
     /// Returns the time at which the member is removed, or `None` while it waits for a response.
     pub fn removed_at(&self) -> Option<Duration> {
-        self.waits.is_none().then_some(self.expires)
+        self.pending_request.is_none().then_some(self.expires)
     }
 
     /// Returns whether the member has joined the next generation.
     pub fn has_joined(&self) -> bool {
-        matches!(self.waits, Some(PendingMemberRequest::ToJoin(_)))
+        matches!(self.pending_request, Some(PendingMemberRequest::ToJoin(_)))
     }
 
     pub fn supports(&self, protocol: &str) -> bool {
@@ -134,10 +134,10 @@ pub(super) fn bytes_of(protocols: &[AssignmentProtocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }
 
-/// Returns the rebalance timeout to use for a member that requested `asked`. Zero means that the client gave no
+/// Returns the rebalance timeout to use for a member that requested `requested`. Zero means that the client gave no
 /// timeout. It is replaced by a default, because the member would otherwise be removed before its next request.
-pub(super) fn rebalance_timeout(asked: Duration) -> Duration {
-    if asked.is_zero() { SESSION_TIMEOUT_MIN } else { asked }
+pub(super) fn rebalance_timeout(requested: Duration) -> Duration {
+    if requested.is_zero() { SESSION_TIMEOUT_MIN } else { requested }
 }
 
 /// Validates the parts of a join request that do not depend on the group's state.

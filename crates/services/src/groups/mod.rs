@@ -39,7 +39,7 @@ pub use restored::{RestoredRecordCorrection, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
 pub use topics::{TopicLookup, TopicsVersion};
-pub use turn::Options;
+pub use turn::GroupCoordinatorOptions;
 
 use super::fold::{RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
@@ -129,14 +129,14 @@ pub enum GroupCoordinatorResponse {
 /// All groups on one partition of the internal topic.
 #[derive(Debug)]
 pub struct GroupCoordinatorState {
-    options: Options,
+    options: GroupCoordinatorOptions,
     topics: Arc<dyn TopicLookup>,
     /// A snapshot of `topics`, created once a group needs it.
     topic_list: Option<Arc<TopicList>>,
     /// Whether this node's catalogue has been confirmed as current since this replica became the leader. The
     /// confirmation arrives as a [`GroupCoordinatorRequest::CleanUp`].
     are_topics_confirmed: bool,
-    chance: Chance,
+    rng: Chance,
     groups: BTreeMap<Arc<str>, Group>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
@@ -154,7 +154,7 @@ impl GroupCoordinatorState {
     /// Creates a coordinator without groups. Member ids are generated from `seed`, so every coordinator needs a
     /// different seed to keep them unique. Each rebalance is counted in `rebalances`.
     pub fn new(
-        options: Options,
+        options: GroupCoordinatorOptions,
         topics: Arc<dyn TopicLookup>,
         seed: u64,
         rebalances: Arc<Counter>,
@@ -164,7 +164,7 @@ impl GroupCoordinatorState {
             topics,
             topic_list: None,
             are_topics_confirmed: false,
-            chance: Chance::new(seed),
+            rng: Chance::new(seed),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
             cleanup: OffsetCleanup::default(),
@@ -176,7 +176,7 @@ impl GroupCoordinatorState {
     }
 
     fn begin_step(&mut self, now: StepTime) -> GroupStep {
-        let fresh = u128::from(self.chance.next_u64()) << 64 | u128::from(self.chance.next_u64());
+        let fresh = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
         let topics = Arc::clone(&self.topics);
         if let Some(new) = self.topic_list.as_ref().and_then(|known| topics.list(known)) {
             self.topic_list = Some(Arc::new(new));
@@ -188,16 +188,16 @@ impl GroupCoordinatorState {
             topics,
             are_topics_confirmed: self.are_topics_confirmed,
             joiner: None,
-            fresh,
+            member_id_entropy: fresh,
             generations: 0,
             changed_bytes: 0,
-            step: ServiceStep::default(),
+            output: ServiceStep::default(),
         }
     }
 
-    fn finish(&self, turn: GroupStep) -> ServiceStep<GroupCoordinatorResponse> {
-        self.rebalances.add(turn.generations);
-        turn.step
+    fn finish(&self, step: GroupStep) -> ServiceStep<GroupCoordinatorResponse> {
+        self.rebalances.add(step.generations);
+        step.output
     }
 
     fn handle_group_request(
@@ -206,41 +206,41 @@ impl GroupCoordinatorState {
         id: &str,
         request: GroupRequest,
         by: &CallerPermissions,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) {
         if self.shares.has(id) {
-            let answer = self.handle_classic_for_share(id, request, by.as_deref(), turn);
-            return turn.respond(ticket, answer);
+            let response = self.handle_classic_for_share(id, request, by.as_deref(), step);
+            return step.respond(ticket, response);
         }
-        let answer = match self.groups.get_mut(id) {
+        let response = match self.groups.get_mut(id) {
             Some(group) => {
-                dispatch_group_request(group, &mut self.pending, ticket, request, by, turn)
+                dispatch_group_request(group, &mut self.pending, ticket, request, by, step)
             }
             None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
                 Err(GroupError::InvalidGroupId)
             }
             None => {
                 let mut group = Group::new(id);
-                let answer = dispatch_group_request(
+                let response = dispatch_group_request(
                     &mut group,
                     &mut self.pending,
                     ticket,
                     request,
                     by,
-                    turn,
+                    step,
                 );
                 if self.groups.len() >= GROUPS_MAX && !group.has_no_state() {
                     // Discard the new group's changes and responses.
-                    turn.step = ServiceStep::default();
+                    step.output = ServiceStep::default();
                     Err(GroupError::TooManyGroups)
                 } else {
                     self.groups.insert(Arc::clone(&group.id), group);
-                    answer
+                    response
                 }
             }
         };
-        if let Some(answer) = answer.transpose() {
-            turn.respond(ticket, answer);
+        if let Some(response) = response.transpose() {
+            step.respond(ticket, response);
         }
         self.reschedule_group(id);
     }
@@ -249,13 +249,13 @@ impl GroupCoordinatorState {
     fn reschedule_group(&mut self, id: &str) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let due = group.next_due();
-        if due != group.wakes {
+        if due != group.next_tick_at {
             let at = |due: Duration| (due, Arc::clone(&group.id));
-            if let Some(before) = group.wakes {
+            if let Some(before) = group.next_tick_at {
                 self.timers.remove(&at(before));
             }
             self.timers.extend(due.map(at));
-            group.wakes = due;
+            group.next_tick_at = due;
         }
         if group.has_no_state() {
             self.groups.remove(id);
@@ -270,7 +270,7 @@ fn dispatch_group_request(
     ticket: RequestTicket,
     request: GroupRequest,
     by: &CallerPermissions,
-    turn: &mut GroupStep,
+    step: &mut GroupStep,
 ) -> Result<Option<GroupResponse>, GroupError> {
     if group.is_unreadable {
         return Err(GroupError::Newer);
@@ -278,24 +278,24 @@ fn dispatch_group_request(
     if let GroupRequest::Join(join) = &request {
         member::check(join)?;
     }
-    group.reconcile(turn);
+    group.reconcile(step);
     if let Some(client) = by {
-        turn.joiner = group.authorize(&request, &**client)?;
+        step.joiner = group.authorize(&request, &**client)?;
     }
     match request {
-        GroupRequest::Join(join) => return group.join(ticket, *join, turn),
-        GroupRequest::Sync(sync) => return group.sync(ticket, sync, turn),
-        GroupRequest::Heartbeat(by) => group.heartbeat(&by, turn),
-        GroupRequest::Leave(members) => Ok(group.remove_members(members, turn)),
-        GroupRequest::Commit(commit) => group.commit(commit, turn),
+        GroupRequest::Join(join) => return group.join(ticket, *join, step),
+        GroupRequest::Sync(sync) => return group.sync(ticket, sync, step),
+        GroupRequest::Heartbeat(by) => group.heartbeat(&by, step),
+        GroupRequest::Leave(members) => Ok(group.remove_members(members, step)),
+        GroupRequest::Commit(commit) => group.commit(commit, step),
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
         GroupRequest::Describe if group.has_no_state() => Err(GroupError::UnknownGroup),
         GroupRequest::Describe => {
-            Ok(GroupResponse::Described(group.to_description(turn.now.monotonic)))
+            Ok(GroupResponse::Described(group.to_description(step.now.monotonic)))
         }
-        GroupRequest::Delete => pending.delete_group(group, by, turn),
+        GroupRequest::Delete => pending.delete_group(group, by, step),
         GroupRequest::DeletePositions(partitions) => {
-            pending.delete_offsets(group, partitions, turn)
+            pending.delete_offsets(group, partitions, step)
         }
     }
     .map(Some)
@@ -303,7 +303,7 @@ fn dispatch_group_request(
 
 impl Service for GroupCoordinatorState {
     type Request = GroupCoordinatorRequest;
-    type Answer = GroupCoordinatorResponse;
+    type Response = GroupCoordinatorResponse;
     type Key = Box<[u8]>;
 
     fn describe(request: &GroupCoordinatorRequest) -> Option<(&'static str, &str)> {
@@ -319,7 +319,7 @@ impl Service for GroupCoordinatorState {
         let id = match &read {
             Ok(
                 GroupRecordKey::Group(id)
-                | GroupRecordKey::Position(id, _)
+                | GroupRecordKey::Offset(id, _)
                 | GroupRecordKey::Member(id, _),
             ) => id.as_str(),
             Err(_) => "",
@@ -331,18 +331,18 @@ impl Service for GroupCoordinatorState {
                 group.record = value.map(Bytes::copy_from_slice);
                 true
             }
-            (Ok(GroupRecordKey::Position(_, partition)), Some(value)) => {
+            (Ok(GroupRecordKey::Offset(_, partition)), Some(value)) => {
                 match stored::read_offset(value) {
                     Ok(committed) => {
                         let group = self.groups.entry(id.into()).or_insert_with(group);
-                        group.positions.insert(partition.clone(), committed);
+                        group.offsets.insert(partition.clone(), committed);
                         true
                     }
                     Err(_) => false,
                 }
             }
-            (Ok(GroupRecordKey::Position(_, partition)), None) => {
-                self.groups.get_mut(id).and_then(|group| group.positions.remove(partition));
+            (Ok(GroupRecordKey::Offset(_, partition)), None) => {
+                self.groups.get_mut(id).and_then(|group| group.offsets.remove(partition));
                 true
             }
             (Ok(GroupRecordKey::Member(_, member)), _) => {
@@ -371,14 +371,14 @@ impl Service for GroupCoordinatorState {
             GroupRecordKey::Member(id, member) => {
                 self.groups.get(id.as_str())?.member_record(&member)
             }
-            GroupRecordKey::Position(id, partition) => {
+            GroupRecordKey::Offset(id, partition) => {
                 let group = self.groups.get(id.as_str())?;
-                group.positions.get(&partition).map(stored::encode_offset)
+                group.offsets.get(&partition).map(stored::encode_offset)
             }
         }
     }
 
-    fn lead(&mut self, now: StepTime) {
+    fn become_leader(&mut self, now: StepTime) {
         let now = now.monotonic;
         self.timers.clear();
         self.are_topics_confirmed = false;
@@ -390,7 +390,7 @@ impl Service for GroupCoordinatorState {
             }
         }
         for key in self.unreadable.keys() {
-            if let Ok(GroupRecordKey::Group(id) | GroupRecordKey::Position(id, _)) =
+            if let Ok(GroupRecordKey::Group(id) | GroupRecordKey::Offset(id, _)) =
                 stored::read_key(key)
             {
                 let group =
@@ -418,48 +418,50 @@ impl Service for GroupCoordinatorState {
         {
             self.topic_list.get_or_insert_default();
         }
-        let mut turn = self.begin_step(now);
+        let mut step = self.begin_step(now);
         match request {
             GroupCoordinatorRequest::Consumer { group, request, by } => {
-                let answer =
-                    self.handle_consumer_request(&group, request, by.as_deref(), &mut turn);
-                turn.step.answers.push((ticket, GroupCoordinatorResponse::Consumer(answer)));
+                let response =
+                    self.handle_consumer_request(&group, request, by.as_deref(), &mut step);
+                step.output.responses.push((ticket, GroupCoordinatorResponse::Consumer(response)));
             }
             GroupCoordinatorRequest::Group { group, request, by } => {
-                self.handle_group_request(ticket, &group, request, &by, &mut turn)
+                self.handle_group_request(ticket, &group, request, &by, &mut step)
             }
             GroupCoordinatorRequest::Share(group, request, by) => {
-                let answer = self.handle_share_request(&group, request, by.as_deref(), &mut turn);
-                turn.step.answers.push((ticket, GroupCoordinatorResponse::Share(answer)));
+                let response = self.handle_share_request(&group, request, by.as_deref(), &mut step);
+                step.output.responses.push((ticket, GroupCoordinatorResponse::Share(response)));
             }
             GroupCoordinatorRequest::Relayed(group, request) => {
-                let answer =
-                    self.handle_relayed_request(ticket, &group, request, &mut turn).transpose();
-                turn.step.answers.extend(
-                    answer.map(|answer| (ticket, GroupCoordinatorResponse::Relayed(answer))),
+                let response =
+                    self.handle_relayed_request(ticket, &group, request, &mut step).transpose();
+                step.output.responses.extend(
+                    response.map(|response| (ticket, GroupCoordinatorResponse::Relayed(response))),
                 );
             }
             GroupCoordinatorRequest::Transactional(group, request, by) => {
-                let answer = self.handle_transactional_request(&group, request, &by, &mut turn);
-                turn.step.answers.push((ticket, GroupCoordinatorResponse::Transactional(answer)));
+                let response = self.handle_transactional_request(&group, request, &by, &mut step);
+                step.output
+                    .responses
+                    .push((ticket, GroupCoordinatorResponse::Transactional(response)));
             }
-            GroupCoordinatorRequest::Restore(group, positions) => {
-                let answer = self.restore(&group, positions, &mut turn);
-                turn.respond(ticket, answer.map(|()| GroupResponse::Done));
+            GroupCoordinatorRequest::Restore(group, offsets) => {
+                let response = self.restore(&group, offsets, &mut step);
+                step.respond(ticket, response.map(|()| GroupResponse::Done));
             }
             GroupCoordinatorRequest::List => {
                 let listed = self.groups.values().map(Group::to_listing);
                 let listed = listed.chain(self.shares.listings()).collect();
-                turn.step.answers.push((ticket, GroupCoordinatorResponse::Groups(listed)));
+                step.output.responses.push((ticket, GroupCoordinatorResponse::Groups(listed)));
             }
             GroupCoordinatorRequest::CleanUp => {
                 self.are_topics_confirmed = true;
                 self.cleanup.due = now.monotonic;
                 self.shares.reconcile_soon();
-                turn.step.answers.push((ticket, GroupCoordinatorResponse::CleaningUp));
+                step.output.responses.push((ticket, GroupCoordinatorResponse::CleaningUp));
             }
         }
-        self.finish(turn)
+        self.finish(step)
     }
 
     fn next_tick(&self) -> Option<Duration> {
@@ -473,26 +475,26 @@ impl Service for GroupCoordinatorState {
     }
 
     fn tick(&mut self, now: StepTime) -> ServiceStep<GroupCoordinatorResponse> {
-        let mut turn = self.begin_step(now);
+        let mut step = self.begin_step(now);
         for _ in 0..TICKED_MAX {
             let due = self.timers.first().filter(|(due, _)| *due <= now.monotonic);
             let Some(id) = due.map(|(_, id)| Arc::clone(id)) else { break };
             if let Some(group) = self.groups.get_mut(&id) {
-                group.tick(&mut turn);
+                group.tick(&mut step);
             }
             self.reschedule_group(&id);
         }
-        self.clean(&mut turn);
-        self.pending.tick(&mut turn);
-        self.shares.tick(&mut turn);
-        self.finish(turn)
+        self.clean(&mut step);
+        self.pending.tick(&mut step);
+        self.shares.tick(&mut step);
+        self.finish(step)
     }
 
     /// Skips leadership confirmation for share group responses that carry neither records nor acknowledgements. Such a
     /// response contains nothing that could be stale. Confirming it would be wasteful, because idle members fetch twice
     /// a second.
-    fn is_hint(answer: &GroupCoordinatorResponse) -> bool {
-        match answer {
+    fn is_hint(response: &GroupCoordinatorResponse) -> bool {
+        match response {
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)) => true,
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Exchanged(exchanged))) => {
                 exchanged

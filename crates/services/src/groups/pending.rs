@@ -3,7 +3,7 @@
 //! while, so that a delayed offset commit is rejected instead of creating pending offsets that no marker will resolve.
 
 use super::group::Group;
-use super::permission::check_all;
+use super::permission::check_consume_all;
 use super::positions::CommittedOffsetEntry;
 use super::turn::GroupStep;
 use super::{GroupCoordinatorState, stored};
@@ -66,14 +66,14 @@ impl PendingTransactionOffsets {
             self.ended.insert(key, (number, at));
             return Some(());
         }
-        let mut positions = OffsetsByPartition::new();
+        let mut offsets = OffsetsByPartition::new();
         while !rest.is_empty() {
             let partition = rest.try_get_u32().ok()?;
             let topic = TopicName::new(std::str::from_utf8(field(&mut rest)?).ok()?).ok()?;
             let committed = stored::read_offset(field(&mut rest)?).ok()?;
-            positions.insert(TopicPartition { topic, partition }, committed);
+            offsets.insert(TopicPartition { topic, partition }, committed);
         }
-        self.open.insert(key, (number, positions));
+        self.open.insert(key, (number, offsets));
         Some(())
     }
 
@@ -87,10 +87,10 @@ impl PendingTransactionOffsets {
             let value = [&[VERSION, 0][..], &number.to_be_bytes(), &at.0.to_be_bytes()];
             return Some(value.concat().into());
         }
-        let (number, positions) = self.open.get(key)?;
+        let (number, offsets) = self.open.get(key)?;
         let mut value = vec![VERSION, 1];
         value.put_u32(*number);
-        for (at, committed) in positions {
+        for (at, committed) in offsets {
             value.put_u32(at.partition);
             for field in [at.topic.as_str().as_bytes(), &stored::encode_offset(committed)] {
                 value.put_u32(field.len() as u32);
@@ -100,10 +100,10 @@ impl PendingTransactionOffsets {
         Some(value.into())
     }
 
-    fn store(&self, key: &GroupProducerKey, turn: &mut GroupStep) {
+    fn store(&self, key: &GroupProducerKey, step: &mut GroupStep) {
         let group = key.0.as_bytes();
         let producer = key.1.to_be_bytes();
-        turn.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
+        step.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
     }
 
     /// Whether a marker has ended the transaction with this number.
@@ -129,16 +129,16 @@ impl PendingTransactionOffsets {
         &mut self,
         group: &mut Group,
         by: &CallerPermissions,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<GroupResponse, GroupError> {
         let held = self.partitions(&group.id);
         if let Some(client) = by {
-            check_all(held.iter().map(|at| &at.topic), &**client)?;
+            check_consume_all(held.iter().map(|at| &at.topic), &**client)?;
         }
         if held.is_empty() || !group.has_no_state() {
-            group.delete(turn)?;
+            group.delete(step)?;
         }
-        self.remove_offsets(&group.id, |_| true, turn);
+        self.remove_offsets(&group.id, |_| true, step);
         Ok(GroupResponse::Done)
     }
 
@@ -147,7 +147,7 @@ impl PendingTransactionOffsets {
         &mut self,
         group: &mut Group,
         partitions: Vec<TopicPartition>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<GroupResponse, GroupError> {
         if group.has_no_state() && self.partitions(&group.id).is_empty() {
             return Err(GroupError::UnknownGroup);
@@ -155,8 +155,8 @@ impl PendingTransactionOffsets {
         let read = group.topics_read().ok_or(GroupError::NonEmptyGroup)?;
         let (kept, removed): (BTreeSet<_>, BTreeSet<_>) =
             partitions.into_iter().partition(|at| read.contains(&at.topic));
-        group.remove_offsets(|at, _| removed.contains(at), turn);
-        self.remove_offsets(&group.id, |at| removed.contains(at), turn);
+        group.remove_offsets(|at, _| removed.contains(at), step);
+        self.remove_offsets(&group.id, |at| removed.contains(at), step);
         Ok(GroupResponse::Kept(kept.into_iter().map(|at| at.topic).collect()))
     }
 
@@ -165,7 +165,7 @@ impl PendingTransactionOffsets {
         &mut self,
         id: &str,
         is_removed: impl Fn(&TopicPartition) -> bool,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) {
         let mut changed = Vec::new();
         for (key, (_, all)) in self.open.range_mut((id.into(), i64::MIN)..=(id.into(), i64::MAX)) {
@@ -174,7 +174,7 @@ impl PendingTransactionOffsets {
                 changed.push(key.clone());
             }
         }
-        changed.iter().for_each(|key| self.store(key, turn));
+        changed.iter().for_each(|key| self.store(key, step));
     }
 
     pub fn next_due(&self) -> Option<Duration> {
@@ -182,20 +182,20 @@ impl PendingTransactionOffsets {
     }
 
     /// Removes a batch of expired entries of ended transactions, if a scan is due.
-    pub fn tick(&mut self, turn: &mut GroupStep) {
-        if turn.now.monotonic < self.expiry_due {
+    pub fn tick(&mut self, step: &mut GroupStep) {
+        if step.now.monotonic < self.expiry_due {
             return;
         }
-        let oldest = Timestamp(turn.now.wall.0.saturating_sub(ENDED_KEPT_MS));
+        let oldest = Timestamp(step.now.wall.0.saturating_sub(ENDED_KEPT_MS));
         let old = self.ended.iter().filter(|(_, (_, at))| *at <= oldest);
         let old: Vec<GroupProducerKey> =
             old.take(EXPIRED_MAX).map(|(key, _)| key.clone()).collect();
         if old.len() < EXPIRED_MAX {
-            self.expiry_due = turn.now.monotonic + EXPIRY_INTERVAL;
+            self.expiry_due = step.now.monotonic + EXPIRY_INTERVAL;
         }
         for key in old {
             self.ended.remove(&key);
-            self.store(&key, turn);
+            self.store(&key, step);
         }
     }
 }
@@ -218,7 +218,7 @@ impl GroupCoordinatorState {
         id: &str,
         request: TxnOffsetsRequest,
         by: &CallerPermissions,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<Vec<TopicPartition>, GroupError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
@@ -236,11 +236,11 @@ impl GroupCoordinatorState {
             TxnOffsetsRequest::Commit { .. } if self.shares.has(id) => {
                 Err(GroupError::UnknownGroup)
             }
-            TxnOffsetsRequest::Commit { producer_id, number, commit } => {
-                self.add_pending_offsets((id.into(), producer_id), number, commit, by, turn)
+            TxnOffsetsRequest::Commit { producer_id, transaction_number: number, commit } => {
+                self.add_pending_offsets((id.into(), producer_id), number, commit, by, step)
             }
             TxnOffsetsRequest::Mark(marker) => {
-                self.apply_marker((id.into(), marker.producer_id), marker, turn);
+                self.apply_marker((id.into(), marker.producer_id), marker, step);
                 Ok(())
             }
         };
@@ -254,7 +254,7 @@ impl GroupCoordinatorState {
         number: u32,
         commit: CommitOffsets,
         by: &CallerPermissions,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<(), GroupError> {
         let pending = &mut self.pending;
         let id = key.0.as_str();
@@ -265,14 +265,14 @@ impl GroupCoordinatorState {
             return Err(GroupError::TooManyGroups);
         }
         let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
-        group.reconcile(turn);
+        group.reconcile(step);
         if let Some(client) = by {
             group.authorize(&GroupRequest::Commit(commit.clone()), &**client)?;
         }
         // Check group membership only if the commit names a member. Otherwise only the producer's transactional id
         // provides fencing.
         if commit.by.is_some() {
-            match group.check_committer(&commit, turn) {
+            match group.check_committer(&commit, step) {
                 // Accept the commit during a rebalance too. The member's generation is still current, and the
                 // partition's next owner waits for the transaction marker before it reads the offset.
                 Ok(()) | Err(GroupError::RebalanceInProgress) => {}
@@ -285,45 +285,48 @@ impl GroupCoordinatorState {
             return Err(GroupError::Loading);
         }
         let open = pending.open.get(&key).filter(|(open, _)| *open == number);
-        let mut positions = open.map(|(_, positions)| positions.clone()).unwrap_or_default();
-        for (at, position) in commit.positions {
+        let mut offsets = open.map(|(_, offsets)| offsets.clone()).unwrap_or_default();
+        for (at, position) in commit.offsets {
             // Skip the offset if its topic was deleted after the front end looked it up.
-            let topic @ Some(_) = turn.topics.number(&at.topic) else { continue };
-            let committed =
-                CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic: true };
-            positions.insert(at, committed);
+            let topic @ Some(_) = step.topics.id_of(&at.topic) else { continue };
+            let committed = CommittedOffsetEntry {
+                committed: position,
+                committed_at: step.now.wall,
+                topic,
+                stores_topic: true,
+            };
+            offsets.insert(at, committed);
         }
-        let all = positions.iter().map(|(at, known)| (at.clone(), known.position.clone()));
+        let all = offsets.iter().map(|(at, known)| (at.clone(), known.committed.clone()));
         group.check_offset_limit(&all.collect::<Vec<_>>())?;
         pending.ended.remove(&key);
-        pending.open.insert(key.clone(), (number, positions));
-        pending.store(&key, turn);
+        pending.open.insert(key.clone(), (number, offsets));
+        pending.store(&key, step);
         Ok(())
     }
 
-    fn apply_marker(&mut self, key: GroupProducerKey, marker: Marker, turn: &mut GroupStep) {
+    fn apply_marker(&mut self, key: GroupProducerKey, marker: Marker, step: &mut GroupStep) {
         if self.pending.has_ended(&key, marker.number) {
             return;
         }
         let open = self.pending.open.remove(&key);
-        if let Some((_, positions)) =
-            open.filter(|open| marker.is_commit && open.0 == marker.number)
+        if let Some((_, offsets)) = open.filter(|open| marker.is_commit && open.0 == marker.number)
         {
             let id = key.0.as_str();
             let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
             // A topic may have been deleted during the transaction, so make the group's next request check its offsets
             // against the catalogue again.
             group.reconciled = None;
-            for (at, committed) in positions {
-                if group.positions.get(&at).is_some_and(|known| known.topic > committed.topic) {
+            for (at, committed) in offsets {
+                if group.offsets.get(&at).is_some_and(|known| known.topic > committed.topic) {
                     continue;
                 }
-                let committed = CommittedOffsetEntry { at: turn.now.wall, ..committed };
-                turn.change(stored::offset_key(id, &at), Some(stored::encode_offset(&committed)));
-                group.positions.insert(at, committed);
+                let committed = CommittedOffsetEntry { committed_at: step.now.wall, ..committed };
+                step.change(stored::offset_key(id, &at), Some(stored::encode_offset(&committed)));
+                group.offsets.insert(at, committed);
             }
         }
-        self.pending.ended.insert(key.clone(), (marker.number, turn.now.wall));
-        self.pending.store(&key, turn);
+        self.pending.ended.insert(key.clone(), (marker.number, step.now.wall));
+        self.pending.store(&key, step);
     }
 }

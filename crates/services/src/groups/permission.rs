@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub(super) struct MemberPrincipal {
     name: String,
     /// The subscribed topics that the client was permitted to consume.
-    reads: Vec<TopicName>,
+    readable_topics: Vec<TopicName>,
 }
 
 impl Group {
@@ -42,14 +42,16 @@ impl Group {
                 self.check_members(self.members.get(&by.member), client)?
             }
             GroupRequest::Commit(commit) => {
-                check_all(commit.positions.iter().map(|(at, _)| &at.topic), client)?;
+                check_consume_all(commit.offsets.iter().map(|(at, _)| &at.topic), client)?;
                 let member = commit.by.as_ref().and_then(|by| self.members.get(&by.member));
                 self.check_members(member, client)?;
             }
             GroupRequest::DeletePositions(all) => {
-                check_all(all.iter().map(|at| &at.topic), client)?
+                check_consume_all(all.iter().map(|at| &at.topic), client)?
             }
-            GroupRequest::Delete => check_all(self.positions.keys().map(|at| &at.topic), client)?,
+            GroupRequest::Delete => {
+                check_consume_all(self.offsets.keys().map(|at| &at.topic), client)?
+            }
         }
         Ok(None)
     }
@@ -71,10 +73,12 @@ impl Group {
         // Skip duplicates to save checks, because all members usually have the same owner and subscription.
         all.dedup();
         all.into_iter().try_for_each(|(owner, subscribed)| match owner {
-            Some(owner) if owner.name != client.name() => check_all(&owner.reads, client),
-            Some(_) => check_own(subscribed, client),
+            Some(owner) if owner.name != client.name() => {
+                check_consume_all(&owner.readable_topics, client)
+            }
+            Some(_) => check_own_subscription(subscribed, client),
             // The member joined before this node became the coordinator, so its owner is unknown.
-            None => check_one(subscribed, client),
+            None => check_consume_any(subscribed, client),
         })
     }
 
@@ -95,19 +99,19 @@ fn authorize_join(
     let is_consumer = join.protocol_type == PROTOCOL_TYPE;
     let subscribed =
         if is_consumer { Subscription::of(&join.protocols).topics } else { Vec::new() };
-    check_own(&subscribed, client)?;
+    check_own_subscription(&subscribed, client)?;
     let mut reads = Vec::new();
     for topic in subscribed {
         if client.may_consume(&topic)? {
             reads.push(topic);
         }
     }
-    Ok(MemberPrincipal { name: client.name().to_owned(), reads })
+    Ok(MemberPrincipal { name: client.name().to_owned(), readable_topics: reads })
 }
 
 /// Checks that the client may consume all of `topics`. If `topics` is empty, the client must be permitted to consume
 /// some topic.
-pub(super) fn check_all<'t>(
+pub(super) fn check_consume_all<'t>(
     topics: impl IntoIterator<Item = &'t TopicName>,
     client: &dyn Permissions,
 ) -> Result<(), GroupError> {
@@ -118,16 +122,22 @@ pub(super) fn check_all<'t>(
     topics.into_iter().try_for_each(|topic| client.check_consume(Some(topic)))
 }
 
-/// Like [`check_one`], but for the client's own subscription. A denial is reported as a lack of permission for the
+/// Like [`check_consume_any`], but for the client's own subscription. A denial is reported as a lack of permission for the
 /// topics rather than for the group.
-pub(super) fn check_own(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
-    let checked = check_one(topics, client);
+pub(super) fn check_own_subscription(
+    topics: &[TopicName],
+    client: &dyn Permissions,
+) -> Result<(), GroupError> {
+    let checked = check_consume_any(topics, client);
     if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }
 }
 
 /// Checks that the client may consume at least one of `topics`. If `topics` is empty, the client must be permitted to
 /// consume some topic.
-pub(super) fn check_one(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
+pub(super) fn check_consume_any(
+    topics: &[TopicName],
+    client: &dyn Permissions,
+) -> Result<(), GroupError> {
     for topic in topics {
         if client.may_consume(topic)? {
             return Ok(());

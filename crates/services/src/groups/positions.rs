@@ -18,8 +18,8 @@ const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
 /// A stored committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CommittedOffsetEntry {
-    pub position: CommittedOffset,
-    pub at: Timestamp,
+    pub committed: CommittedOffset,
+    pub committed_at: Timestamp,
     /// The id of the offset's topic. Older records do not store it, so for them it is `None` until
     /// [`Group::reconcile`] fills it in.
     pub topic: Option<TopicId>,
@@ -31,43 +31,47 @@ impl Group {
     pub fn commit(
         &mut self,
         commit: CommitOffsets,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<GroupResponse, GroupError> {
-        self.check_committer(&commit, turn)?;
+        self.check_committer(&commit, step)?;
         let has_members = self.has_members();
-        self.check_offset_limit(&commit.positions)?;
-        let stores_topic = turn.topics.version().stores_numbers;
-        let recent = Timestamp(turn.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
-        for (partition, position) in commit.positions {
+        self.check_offset_limit(&commit.offsets)?;
+        let stores_topic = step.topics.version().stores_topic_ids;
+        let recent = Timestamp(step.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
+        for (partition, position) in commit.offsets {
             // Consumers commit every few seconds even if their offsets are unchanged, so skip the write in that case.
-            let known = self.positions.get(&partition).filter(|known| known.at > recent);
-            if has_members && known.is_some_and(|known| known.position == position) {
+            let known = self.offsets.get(&partition).filter(|known| known.committed_at > recent);
+            if has_members && known.is_some_and(|known| known.committed == position) {
                 continue;
             }
             // Skip the offset if its topic was deleted after the front end looked it up.
-            let topic @ Some(_) = turn.topics.number(&partition.topic) else { continue };
-            let committed =
-                CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic };
+            let topic @ Some(_) = step.topics.id_of(&partition.topic) else { continue };
+            let committed = CommittedOffsetEntry {
+                committed: position,
+                committed_at: step.now.wall,
+                topic,
+                stores_topic,
+            };
             let key = stored::offset_key(&self.id, &partition);
-            turn.change(key, Some(stored::encode_offset(&committed)));
-            self.positions.insert(partition, committed);
+            step.change(key, Some(stored::encode_offset(&committed)));
+            self.offsets.insert(partition, committed);
         }
         Ok(GroupResponse::Done)
     }
 
     pub fn check_offset_limit(
         &self,
-        positions: &[(TopicPartition, CommittedOffset)],
+        offsets: &[(TopicPartition, CommittedOffset)],
     ) -> Result<(), GroupError> {
-        if positions.iter().any(|(_, position)| position.text.len() > POSITION_TEXT_BYTES_MAX) {
+        if offsets.iter().any(|(_, position)| position.text.len() > POSITION_TEXT_BYTES_MAX) {
             return Err(GroupError::PositionTextTooLong);
         }
-        let is_new = |at: &TopicPartition| !self.positions.contains_key(at);
-        let new = positions.iter().filter(|(partition, _)| is_new(partition)).count();
-        let sizes = positions.iter().map(|(partition, position)| {
+        let is_new = |at: &TopicPartition| !self.offsets.contains_key(at);
+        let new = offsets.iter().filter(|(partition, _)| is_new(partition)).count();
+        let sizes = offsets.iter().map(|(partition, position)| {
             self.id.len() + partition.topic.as_str().len() + position.text.len()
         });
-        if new > 0 && self.positions.len() + new > POSITIONS_MAX
+        if new > 0 && self.offsets.len() + new > POSITIONS_MAX
             || sizes.sum::<usize>() > COMMIT_BYTES_MAX
         {
             return Err(GroupError::TooManyPositions);
@@ -80,13 +84,13 @@ impl Group {
     pub fn check_committer(
         &mut self,
         commit: &CommitOffsets,
-        turn: &GroupStep,
+        step: &GroupStep,
     ) -> Result<(), GroupError> {
         let Some(by) = &commit.by else {
             return if self.has_members() { Err(GroupError::UnknownMember) } else { Ok(()) };
         };
         if let Some(consumers) = &self.consumers {
-            return consumers.check_commit(by, &commit.positions).map_err(|error| match error {
+            return consumers.check_commit(by, &commit.offsets).map_err(|error| match error {
                 ConsumerError::Group(error) => error,
                 _ => GroupError::IllegalGeneration,
             });
@@ -95,15 +99,15 @@ impl Group {
         if self.phase == RebalancePhase::Completing {
             return Err(GroupError::RebalanceInProgress);
         }
-        self.renew(&by.member, turn);
+        self.renew(&by.member, step);
         Ok(())
     }
 
     pub fn fetch(&self, partitions: Option<Vec<TopicPartition>>) -> GroupResponse {
         let position = |partition: &TopicPartition| {
-            self.positions.get(partition).map(|committed| committed.position.clone())
+            self.offsets.get(partition).map(|committed| committed.committed.clone())
         };
-        let partitions = partitions.unwrap_or_else(|| self.positions.keys().cloned().collect());
+        let partitions = partitions.unwrap_or_else(|| self.offsets.keys().cloned().collect());
         let found = partitions.into_iter().map(|partition| {
             let position = position(&partition);
             (partition, position)
@@ -112,10 +116,10 @@ impl Group {
     }
 
     /// Deletes the group and all its stored records. The group must have no members.
-    pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupResponse, GroupError> {
+    pub fn delete(&mut self, step: &mut GroupStep) -> Result<GroupResponse, GroupError> {
         self.check_empty()?;
-        self.remove_offsets(|_, _| true, turn);
-        self.remove_record(turn);
+        self.remove_offsets(|_, _| true, step);
+        self.remove_record(step);
         Ok(GroupResponse::Done)
     }
 
@@ -126,7 +130,7 @@ impl Group {
         }
         let is_of_consumers = self.protocol_type == consumer::PROTOCOL_TYPE;
         let is_known =
-            self.members.values().all(|one| is_of_consumers && one.subscription.is_whole);
+            self.members.values().all(|one| is_of_consumers && one.subscription.is_fully_parsed);
         is_known.then(|| self.subscribed_topics().into_iter().cloned().collect())
     }
 
@@ -143,47 +147,48 @@ impl Group {
     /// Removes expired offsets, which are those last committed before the retention period. While the group has
     /// members, only the offsets of topics that no member reads can expire. Once the group has been empty for the whole
     /// period, any offset can expire, and the group itself is removed when it has no offsets left.
-    pub fn expire(&mut self, turn: &mut GroupStep) {
-        let retention = i64::try_from(turn.options.retention.as_millis()).unwrap_or(i64::MAX);
-        let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
+    pub fn expire(&mut self, step: &mut GroupStep) {
+        let retention = i64::try_from(step.options.retention.as_millis()).unwrap_or(i64::MAX);
+        let oldest = Timestamp(step.now.wall.0.saturating_sub(retention));
         if self.has_members() {
             let is_stable = self.phase == RebalancePhase::Stable || self.consumers.is_some();
             if is_stable && let Some(read) = self.topics_read() {
                 // Never expire an offset in the old record format, which has no topic id. Such records were not
                 // rewritten when the same offset was committed again, so their timestamp may predate the last commit.
-                let is_old =
-                    |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;
-                self.remove_offsets(|at, known| is_old(known) && !read.contains(&at.topic), turn);
+                let is_old = |known: &CommittedOffsetEntry| {
+                    known.stores_topic && known.committed_at <= oldest
+                };
+                self.remove_offsets(|at, known| is_old(known) && !read.contains(&at.topic), step);
             }
             return;
         }
         if self.record.is_none() || self.stored_at <= oldest {
-            self.remove_offsets(|_, committed| committed.at <= oldest, turn);
+            self.remove_offsets(|_, committed| committed.committed_at <= oldest, step);
         }
-        if self.positions.is_empty() {
-            self.remove_record(turn);
+        if self.offsets.is_empty() {
+            self.remove_record(step);
         }
     }
 
     pub fn remove_offsets(
         &mut self,
         is_removed: impl Fn(&TopicPartition, &CommittedOffsetEntry) -> bool,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) {
         let id = &self.id;
-        self.positions.retain(|partition, committed| {
+        self.offsets.retain(|partition, committed| {
             let is_removed = is_removed(partition, committed);
             if is_removed {
-                turn.change(stored::offset_key(id, partition), None);
+                step.change(stored::offset_key(id, partition), None);
             }
             !is_removed
         });
     }
 
-    fn remove_record(&mut self, turn: &mut GroupStep) {
+    fn remove_record(&mut self, step: &mut GroupStep) {
         self.consumers = None;
         if self.record.take().is_some() {
-            turn.change(stored::group_key(&self.id), None);
+            step.change(stored::group_key(&self.id), None);
         }
     }
 }

@@ -15,29 +15,32 @@ use std::time::Duration;
 impl Group {
     /// Starts a rebalance, which requires all members to rejoin. If the group is already waiting for members to join,
     /// that rebalance continues instead.
-    pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
-        let since = turn.now.monotonic;
+    pub fn rebalance(&mut self, cause: String, step: &mut GroupStep) {
+        let since = step.now.monotonic;
         if !matches!(self.phase, RebalancePhase::Preparing { .. }) {
-            let gathers_until =
-                (self.phase == RebalancePhase::Empty).then(|| since + turn.options.gather);
-            self.phase = RebalancePhase::Preparing { since, gathers_until };
-            self.unsettled_since.get_or_insert(since);
+            let gathers_until = (self.phase == RebalancePhase::Empty)
+                .then(|| since + step.options.initial_rebalance_delay);
+            self.phase = RebalancePhase::Preparing { since, initial_delay_until: gathers_until };
+            self.rebalancing_since.get_or_insert(since);
             self.cause = cause;
             self.sync_due = None;
             for member in self.members.values_mut() {
-                if let Some(PendingMemberRequest::ToSync(ticket)) = member.waits {
-                    member.waits = None;
+                if let Some(PendingMemberRequest::ToSync(ticket)) = member.pending_request {
+                    member.pending_request = None;
                     member.renew(since);
-                    turn.respond(ticket, Err(GroupError::RebalanceInProgress));
+                    step.respond(ticket, Err(GroupError::RebalanceInProgress));
                 }
             }
         }
-        self.try_complete(turn);
+        self.try_complete(step);
     }
 
     /// Returns the time at which the next generation begins even if members are missing.
     pub fn join_deadline(&self) -> Option<Duration> {
-        let RebalancePhase::Preparing { since, gathers_until } = self.phase else { return None };
+        let RebalancePhase::Preparing { since, initial_delay_until: gathers_until } = self.phase
+        else {
+            return None;
+        };
         // If all members are static and none has rejoined, the wait restarts each time it expires. A minimum duration
         // keeps a tiny rebalance timeout from causing a busy loop.
         let is_absent =
@@ -57,18 +60,21 @@ impl Group {
     }
 
     /// Begins the next generation if all members have joined, or if the join deadline has passed.
-    pub fn try_complete(&mut self, turn: &mut GroupStep) {
-        let RebalancePhase::Preparing { gathers_until, .. } = self.phase else { return };
-        let has_all =
-            self.promised.is_empty() && self.members.values().all(ClassicMemberState::has_joined);
-        let is_over = self.join_deadline().is_some_and(|end| end <= turn.now.monotonic);
+    pub fn try_complete(&mut self, step: &mut GroupStep) {
+        let RebalancePhase::Preparing { initial_delay_until: gathers_until, .. } = self.phase
+        else {
+            return;
+        };
+        let has_all = self.pending_member_ids.is_empty()
+            && self.members.values().all(ClassicMemberState::has_joined);
+        let is_over = self.join_deadline().is_some_and(|end| end <= step.now.monotonic);
         if is_over || (has_all && gathers_until.is_none()) {
-            self.next_generation(turn);
+            self.next_generation(step);
         }
     }
 
     /// Begins the next generation. Members that have not rejoined are removed, unless they are static members.
-    fn next_generation(&mut self, turn: &mut GroupStep) {
+    fn next_generation(&mut self, step: &mut GroupStep) {
         let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
         if self.members.len() < members_before {
@@ -76,45 +82,45 @@ impl Group {
         }
         let joined = self.members.iter().find(|(_, member)| member.has_joined());
         let Some(first) = joined.map(|(id, _)| id.clone()) else {
-            return self.handle_empty_rebalance(turn);
+            return self.handle_empty_rebalance(step);
         };
         self.generation = self.generation.checked_add(1).unwrap_or(1);
-        turn.generations += 1;
+        step.generations += 1;
         self.protocol = self.chosen_protocol();
         if !self.members.get(&self.leader).is_some_and(ClassicMemberState::has_joined) {
             self.leader = first;
         }
         self.phase = RebalancePhase::Completing;
-        self.sync_due = Some(turn.now.monotonic + self.rebalance_timeout());
+        self.sync_due = Some(step.now.monotonic + self.rebalance_timeout());
         let mut waiting = Vec::new();
         for (id, member) in &mut self.members {
-            let waits = member.waits.take();
+            let waits = member.pending_request.take();
             // Expect no `SyncGroup` from a static member that has not rejoined. Only its session timeout removes it.
             member.has_synced = waits.is_none();
             if let Some(waits) = waits {
-                member.renew(turn.now.monotonic);
+                member.renew(step.now.monotonic);
                 waiting.push((id.clone(), waits.ticket()));
             }
         }
         for (id, ticket) in waiting {
-            turn.respond(ticket, Ok(GroupResponse::Joined(self.join_response(&id))));
+            step.respond(ticket, Ok(GroupResponse::Joined(self.join_response(&id))));
         }
     }
 
     /// Handles a rebalance that no member joined. If static members remain, the group waits until one of them returns,
     /// or until all their sessions have expired.
-    fn handle_empty_rebalance(&mut self, turn: &mut GroupStep) {
+    fn handle_empty_rebalance(&mut self, step: &mut GroupStep) {
         if !self.members.is_empty() {
             self.phase =
-                RebalancePhase::Preparing { since: turn.now.monotonic, gathers_until: None };
+                RebalancePhase::Preparing { since: step.now.monotonic, initial_delay_until: None };
             return;
         }
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.phase = RebalancePhase::Empty;
-        self.unsettled_since = None;
+        self.rebalancing_since = None;
         self.protocol.clear();
         self.leader.clear();
-        self.store(turn);
+        self.store(step);
     }
 
     /// Returns the protocol that most members prefer, among those that all members support.
@@ -157,7 +163,7 @@ impl Group {
         &mut self,
         ticket: RequestTicket,
         sync: SyncGroup,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<Option<GroupResponse>, GroupError> {
         let SyncGroup { by, protocol_type, protocol, assignments } = sync;
         self.check_generation(&by)?;
@@ -171,7 +177,7 @@ impl Group {
             self.assign(assignments)?;
         }
         let member = self.members.get_mut(&by.member).ok_or(GroupError::UnknownMember)?;
-        member.renew(turn.now.monotonic);
+        member.renew(step.now.monotonic);
         match self.phase {
             RebalancePhase::Empty => Err(GroupError::UnknownMember),
             RebalancePhase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
@@ -181,11 +187,13 @@ impl Group {
             }
             RebalancePhase::Completing => {
                 member.has_synced = true;
-                if let Some(earlier) = member.waits.replace(PendingMemberRequest::ToSync(ticket)) {
-                    turn.respond(earlier.ticket(), Err(GroupError::RebalanceInProgress));
+                if let Some(earlier) =
+                    member.pending_request.replace(PendingMemberRequest::ToSync(ticket))
+                {
+                    step.respond(earlier.ticket(), Err(GroupError::RebalanceInProgress));
                 }
                 if is_leader {
-                    self.stabilize(turn);
+                    self.stabilize(step);
                 }
                 Ok(None)
             }
@@ -206,19 +214,19 @@ impl Group {
     }
 
     /// Stores the assignments, and responds to the members that wait for them.
-    fn stabilize(&mut self, turn: &mut GroupStep) {
+    fn stabilize(&mut self, step: &mut GroupStep) {
         self.phase = RebalancePhase::Stable;
-        self.unsettled_since = None;
-        self.store(turn);
+        self.rebalancing_since = None;
+        self.store(step);
         let mut waiting = Vec::new();
         for (id, member) in &mut self.members {
-            if let Some(waits) = member.waits.take() {
-                member.renew(turn.now.monotonic);
+            if let Some(waits) = member.pending_request.take() {
+                member.renew(step.now.monotonic);
                 waiting.push((id.clone(), waits.ticket()));
             }
         }
         for (id, ticket) in waiting {
-            turn.respond(ticket, Ok(GroupResponse::Synced(self.sync_response(&id))));
+            step.respond(ticket, Ok(GroupResponse::Synced(self.sync_response(&id))));
         }
     }
 

@@ -41,19 +41,19 @@ pub fn correction(
         });
         return Some(RestoredRecordCorrection { value, lowered });
     }
-    let Ok(GroupRecordKey::Position(group, at)) = stored::read_key(key) else { return None };
+    let Ok(GroupRecordKey::Offset(group, at)) = stored::read_key(key) else { return None };
     let mut committed = stored::read_offset(value).ok()?;
     let (_, end) = end_of(&at.topic, at.partition)
         .filter(|(topic, _)| committed.topic.is_none_or(|own| own == *topic))?;
-    let from = committed.position.offset;
+    let from = committed.committed.offset;
     let to = i64::try_from(end.0).ok()?;
     if from > to {
-        committed.position.offset = to;
-        committed.position.leader_epoch = -1;
-    } else if now.0.saturating_sub(committed.at.0) < RENEWED_AFTER_MS {
+        committed.committed.offset = to;
+        committed.committed.leader_epoch = -1;
+    } else if now.0.saturating_sub(committed.committed_at.0) < RENEWED_AFTER_MS {
         return None;
     }
-    committed.at = now;
+    committed.committed_at = now;
     let lowered = (from > to).then_some((group, at, from, end));
     Some(RestoredRecordCorrection { value: Some(stored::encode_offset(&committed)), lowered })
 }
@@ -72,7 +72,12 @@ mod tests {
         let value = |offset, at, topic| {
             let position = CommittedOffset { offset, leader_epoch: -1, text: "text".into() };
             let topic = Some(TopicId(topic));
-            stored::encode_offset(&CommittedOffsetEntry { position, at, topic, stores_topic: true })
+            stored::encode_offset(&CommittedOffsetEntry {
+                committed: position,
+                committed_at: at,
+                topic,
+                stores_topic: true,
+            })
         };
         let corrected = |key: &[u8], value: Bytes| {
             correction(key, &value, &|_, _| Some((TopicId(2), Offset(5))), now)

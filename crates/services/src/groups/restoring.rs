@@ -24,27 +24,39 @@ pub struct StoredGroupOffset {
     pub group: String,
     /// Whether the group is a share group, in which case the offset is that of its first unsettled record.
     pub is_share: bool,
-    pub at: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The id of the topic. Older records have none.
     pub topic: Option<TopicId>,
-    pub position: CommittedOffset,
+    pub committed: CommittedOffset,
 }
 
 impl StoredGroupOffset {
     /// Decodes a record. Returns `None` if the record does not hold a committed offset.
     pub fn read(key: &[u8], value: &[u8]) -> Option<Self> {
-        if let Ok(GroupRecordKey::Position(group, at)) = stored::read_key(key) {
-            let CommittedOffsetEntry { position, topic, .. } = stored::read_offset(value).ok()?;
-            return Some(Self { group, is_share: false, at, topic, position });
+        if let Ok(GroupRecordKey::Offset(group, at)) = stored::read_key(key) {
+            let CommittedOffsetEntry { committed: position, topic, .. } =
+                stored::read_offset(value).ok()?;
+            return Some(Self {
+                group,
+                is_share: false,
+                topic_partition: at,
+                topic,
+                committed: position,
+            });
         }
         share::stored_offset(key, value)
     }
 
     /// Returns the record that a consumer group would store if it committed this offset at time `at`.
     pub fn into_change(self, at: Timestamp) -> KeyChange {
-        let Self { position, topic, .. } = self;
-        let committed = CommittedOffsetEntry { position, at, topic, stores_topic: topic.is_some() };
-        let key = stored::offset_key(&self.group, &self.at);
+        let Self { committed: position, topic, .. } = self;
+        let committed = CommittedOffsetEntry {
+            committed: position,
+            committed_at: at,
+            topic,
+            stores_topic: topic.is_some(),
+        };
+        let key = stored::offset_key(&self.group, &self.topic_partition);
         KeyChange { key, value: Some(stored::encode_offset(&committed)) }
     }
 }
@@ -56,10 +68,10 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         restored: RestoredGroupOffsets,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<(), GroupError> {
         let (name, number) = &restored.topic;
-        if turn.topics.number(name) != Some(*number) {
+        if step.topics.id_of(name) != Some(*number) {
             return Err(GroupError::Loading);
         }
         let is_consumer_group = self.groups.contains_key(id) || self.pending.has(id);
@@ -67,7 +79,7 @@ impl GroupCoordinatorState {
             if !self.shares.has(id) && is_consumer_group {
                 return Err(GroupError::InconsistentProtocol);
             }
-            return self.restore_share(id, restored, turn);
+            return self.restore_share(id, restored, step);
         }
         if self.shares.has(id) {
             return Err(GroupError::InconsistentProtocol);
@@ -79,7 +91,7 @@ impl GroupCoordinatorState {
             return Err(GroupError::TooManyGroups);
         }
         let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
-        let outcome = group.restore_offsets(restored, turn);
+        let outcome = group.restore_offsets(restored, step);
         self.reschedule_group(id);
         outcome
     }
@@ -88,32 +100,32 @@ impl GroupCoordinatorState {
 impl Group {
     fn restore_offsets(
         &mut self,
-        RestoredGroupOffsets { topic: (name, number), positions, .. }: RestoredGroupOffsets,
-        turn: &mut GroupStep,
+        RestoredGroupOffsets { topic: (name, number), offsets, .. }: RestoredGroupOffsets,
+        step: &mut GroupStep,
     ) -> Result<(), GroupError> {
         if self.is_unreadable {
             return Err(GroupError::Newer);
         }
-        self.reconcile(turn);
+        self.reconcile(step);
         let is_new = |(at, _): &(TopicPartition, CommittedOffset)| {
-            self.positions
+            self.offsets
                 .get(at)
                 .is_none_or(|known| known.topic != Some(number) || !known.stores_topic)
         };
-        let placed = positions.into_iter().map(|(partition, position)| {
+        let placed = offsets.into_iter().map(|(partition, position)| {
             (TopicPartition { topic: name.clone(), partition }, position)
         });
         let new: Vec<_> = placed.filter(is_new).collect();
         self.check_offset_limit(&new)?;
         for (at, position) in new {
             let committed = CommittedOffsetEntry {
-                position,
-                at: turn.now.wall,
+                committed: position,
+                committed_at: step.now.wall,
                 topic: Some(number),
                 stores_topic: true,
             };
-            turn.change(stored::offset_key(&self.id, &at), Some(stored::encode_offset(&committed)));
-            self.positions.insert(at, committed);
+            step.change(stored::offset_key(&self.id, &at), Some(stored::encode_offset(&committed)));
+            self.offsets.insert(at, committed);
         }
         Ok(())
     }

@@ -14,12 +14,12 @@ use std::string::FromUtf8Error;
 use std::time::Duration;
 
 const GROUP: u8 = 1;
-const POSITION: u8 = 2;
+const OFFSET: u8 = 2;
 const MEMBER: u8 = 4;
 /// The version of group records, and of offset records without a topic id.
 const VERSION: u8 = 1;
 /// The version of offset records with a topic id.
-const NUMBERED: u8 = 2;
+const VERSION_WITH_TOPIC_ID: u8 = 2;
 
 /// The error for a record that was written by a newer release, or is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) enum GroupRecordKey {
     /// A group's generation and members.
     Group(String),
     /// One of a group's committed offsets.
-    Position(String, TopicPartition),
+    Offset(String, TopicPartition),
     /// A member of a KIP-848 consumer group. The fields are the group's name and the member's id.
     Member(String, String),
 }
@@ -56,7 +56,7 @@ pub(super) fn offset_key(group: &str, at: &TopicPartition) -> Bytes {
     let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
     let partition = at.partition.to_be_bytes();
     let topic = at.topic.as_str().as_bytes();
-    [&[POSITION, length], group.as_bytes(), &partition, topic].concat().into()
+    [&[OFFSET, length], group.as_bytes(), &partition, topic].concat().into()
 }
 
 pub(super) fn member_key(group: &str, member: &str) -> Bytes {
@@ -68,13 +68,13 @@ pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupReco
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec());
     match key {
         [GROUP, group @ ..] => Ok(GroupRecordKey::Group(text(group)?)),
-        [POSITION, length, rest @ ..] => {
+        [OFFSET, length, rest @ ..] => {
             let (group, rest) =
                 rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
             let (partition, topic) = rest.split_first_chunk().ok_or(UnreadableGroupRecord)?;
             let topic = TopicName::new(&text(topic)?).map_err(|_| UnreadableGroupRecord)?;
             let partition = u32::from_be_bytes(*partition);
-            Ok(GroupRecordKey::Position(text(group)?, TopicPartition { topic, partition }))
+            Ok(GroupRecordKey::Offset(text(group)?, TopicPartition { topic, partition }))
         }
         [MEMBER, length, rest @ ..] => {
             let (group, member) =
@@ -86,10 +86,11 @@ pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupReco
 }
 
 pub(super) fn encode_offset(committed: &CommittedOffsetEntry) -> Bytes {
-    let CommittedOffsetEntry { position, at, topic, stores_topic } = committed;
+    let CommittedOffsetEntry { committed: position, committed_at: at, topic, stores_topic } =
+        committed;
     let topic = if *stores_topic { *topic } else { None };
     let mut value = Vec::with_capacity(29 + position.text.len());
-    value.put_u8(if topic.is_some() { NUMBERED } else { VERSION });
+    value.put_u8(if topic.is_some() { VERSION_WITH_TOPIC_ID } else { VERSION });
     value.put_i64(position.offset);
     value.put_i32(position.leader_epoch);
     value.put_i64(at.0);
@@ -101,15 +102,15 @@ pub(super) fn encode_offset(committed: &CommittedOffsetEntry) -> Bytes {
 }
 
 pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, UnreadableGroupRecord> {
-    let stores_topic = value.first() == Some(&NUMBERED);
-    let version = if stores_topic { NUMBERED } else { VERSION };
-    let mut reader = Reader::new(Bytes::copy_from_slice(value), version)?;
+    let stores_topic = value.first() == Some(&VERSION_WITH_TOPIC_ID);
+    let version = if stores_topic { VERSION_WITH_TOPIC_ID } else { VERSION };
+    let mut reader = ValueReader::new(Bytes::copy_from_slice(value), version)?;
     let offset = reader.0.try_get_i64()?;
     let leader_epoch = reader.0.try_get_i32()?;
     let at = Timestamp(reader.0.try_get_i64()?);
     let position = CommittedOffset { offset, leader_epoch, text: reader.text()? };
     let topic = stores_topic.then(|| reader.0.try_get_u32().map(TopicId)).transpose()?;
-    reader.end(CommittedOffsetEntry { position, at, topic, stores_topic })
+    reader.end(CommittedOffsetEntry { committed: position, committed_at: at, topic, stores_topic })
 }
 
 pub(super) fn encode_group(group: &Group) -> Bytes {
@@ -140,7 +141,7 @@ pub(super) fn encode_group(group: &Group) -> Bytes {
 
 /// Decodes a record written by [`encode_group`]. Fields that are not stored get their default values.
 pub(super) fn read_group(value: Bytes) -> Result<Group, UnreadableGroupRecord> {
-    let mut reader = Reader::new(value, VERSION)?;
+    let mut reader = ValueReader::new(value, VERSION)?;
     let mut group = Group {
         generation: reader.0.try_get_i32()?,
         stored_at: Timestamp(reader.0.try_get_i64()?),
@@ -171,9 +172,9 @@ pub(super) fn put(value: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// A cursor over a record's value. The bytes that it returns share the value's memory.
-pub(super) struct Reader(pub Bytes);
+pub(super) struct ValueReader(pub Bytes);
 
-impl Reader {
+impl ValueReader {
     pub fn new(mut value: Bytes, version: u8) -> Result<Self, UnreadableGroupRecord> {
         if value.try_get_u8()? == version { Ok(Self(value)) } else { Err(UnreadableGroupRecord) }
     }
@@ -222,7 +223,7 @@ impl Reader {
             protocols,
             assignment,
             expires,
-            waits,
+            pending_request: waits,
             has_synced,
         })
     }

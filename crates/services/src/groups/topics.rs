@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Looks up the cluster's topics in this node's copy of the catalogue, which may be stale.
 pub trait TopicLookup: Send + Sync + fmt::Debug {
     /// Returns the id of the topic with this name.
-    fn number(&self, name: &TopicName) -> Option<TopicId>;
+    fn id_of(&self, name: &TopicName) -> Option<TopicId>;
 
     /// Returns the catalogue's version, which changes with every catalogue update that affects committed offsets.
     fn version(&self) -> TopicsVersion;
@@ -30,7 +30,7 @@ pub struct TopicsVersion {
     /// The number of deleted topics.
     pub deleted: usize,
     /// Whether all nodes can read offset records that include a topic id.
-    pub stores_numbers: bool,
+    pub stores_topic_ids: bool,
     /// Whether all nodes can read member records that include the epoch of each partition.
     pub stores_epochs: bool,
 }
@@ -40,46 +40,46 @@ impl Group {
     ///
     /// An offset that was stored without a topic id is attributed to the current topic of that name. This waits until
     /// the catalogue is confirmed as current, because a stale catalogue may lack that topic.
-    pub fn reconcile(&mut self, turn: &mut GroupStep) {
-        self.update_topic_list(turn);
-        let topics = Arc::clone(&turn.topics);
+    pub fn reconcile(&mut self, step: &mut GroupStep) {
+        self.update_topic_list(step);
+        let topics = Arc::clone(&step.topics);
         let version = topics.version();
-        let is_confirmed = turn.are_topics_confirmed;
+        let is_confirmed = step.are_topics_confirmed;
         if self.reconciled.replace((version, is_confirmed)) == Some((version, is_confirmed)) {
             return;
         }
         self.remove_offsets(
             // Keep offsets whose topic id is newer than this node's catalogue. An earlier coordinator may have known
             // topics that this node has not learned of yet.
-            |at, committed| match (committed.topic, topics.number(&at.topic)) {
+            |at, committed| match (committed.topic, topics.id_of(&at.topic)) {
                 (Some(own), Some(now)) => own < now && !is_injected(InjectedBug::PositionsByName),
                 (Some(own), None) => own <= version.newest,
                 (None, now) => is_confirmed && now.is_none(),
             },
-            turn,
+            step,
         );
         if is_confirmed {
-            for (at, committed) in &mut self.positions {
-                committed.topic = committed.topic.or_else(|| topics.number(&at.topic));
+            for (at, committed) in &mut self.offsets {
+                committed.topic = committed.topic.or_else(|| topics.id_of(&at.topic));
             }
         }
     }
 
     /// Rewrites up to `count` old offset records to include their topic id. Returns whether none are left.
-    pub fn store_topic_ids(&mut self, count: usize, turn: &mut GroupStep) -> bool {
-        if !turn.topics.version().stores_numbers {
+    pub fn store_topic_ids(&mut self, count: usize, step: &mut GroupStep) -> bool {
+        if !step.topics.version().stores_topic_ids {
             return true;
         }
-        let all = self.positions.iter_mut();
+        let all = self.offsets.iter_mut();
         let mut left = all.filter(|(_, known)| !known.stores_topic && known.topic.is_some());
         for (at, committed) in left.by_ref().take(count) {
             committed.stores_topic = true;
             // Refresh the timestamp if the group has members, so that the offset does not expire early. Older releases
             // did not refresh it when members committed the same offset again.
             if !self.members.is_empty() {
-                committed.at = turn.now.wall;
+                committed.committed_at = step.now.wall;
             }
-            turn.change(stored::offset_key(&self.id, at), Some(stored::encode_offset(committed)));
+            step.change(stored::offset_key(&self.id, at), Some(stored::encode_offset(committed)));
         }
         left.next().is_none()
     }

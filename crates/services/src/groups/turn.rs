@@ -15,20 +15,20 @@ const CHANGED_BYTES_MAX: usize = 4 << 20;
 
 /// The settings of a group coordinator.
 #[derive(Debug, Clone, Copy)]
-pub struct Options {
+pub struct GroupCoordinatorOptions {
     /// The initial rebalance delay: a group that was empty waits until no further member has joined for this long. This
     /// avoids a rebalance for each of the first members.
-    pub gather: Duration,
+    pub initial_rebalance_delay: Duration,
     /// The retention period of committed offsets in topics that no member reads.
     pub retention: Duration,
     /// The time without a heartbeat after which a member of a KIP-848 group is removed.
     pub session_timeout: Duration,
 }
 
-impl Default for Options {
+impl Default for GroupCoordinatorOptions {
     fn default() -> Self {
         Self {
-            gather: Duration::from_millis(100),
+            initial_rebalance_delay: Duration::from_millis(100),
             retention: POSITIONS_RETENTION,
             session_timeout: Duration::from_secs(45),
         }
@@ -39,7 +39,7 @@ impl Default for Options {
 #[derive(Debug)]
 pub(super) struct GroupStep {
     pub now: StepTime,
-    pub options: Options,
+    pub options: GroupCoordinatorOptions,
     pub topics: Arc<dyn TopicLookup>,
     /// A snapshot of the cluster's topics. It is empty until the coordinator has to assign partitions.
     pub topic_list: Arc<TopicList>,
@@ -48,22 +48,22 @@ pub(super) struct GroupStep {
     /// The client that sent the join request being handled.
     pub joiner: Option<MemberPrincipal>,
     /// Random bits for the id of a new member.
-    pub fresh: u128,
+    pub member_id_entropy: u128,
     /// The number of generations that began in this step.
     pub generations: u64,
-    pub step: ServiceStep<GroupCoordinatorResponse>,
+    pub output: ServiceStep<GroupCoordinatorResponse>,
     /// The total size of the values that this step has changed.
     pub changed_bytes: usize,
 }
 
 impl GroupStep {
-    pub fn respond(&mut self, ticket: RequestTicket, answer: Result<GroupResponse, GroupError>) {
-        self.step.answers.push((ticket, GroupCoordinatorResponse::Group(answer)));
+    pub fn respond(&mut self, ticket: RequestTicket, response: Result<GroupResponse, GroupError>) {
+        self.output.responses.push((ticket, GroupCoordinatorResponse::Group(response)));
     }
 
     pub fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         self.changed_bytes += value.as_ref().map_or(0, Bytes::len);
-        self.step.changes.push(KeyChange { key, value });
+        self.output.changes.push(KeyChange { key, value });
     }
 
     pub fn is_full(&self) -> bool {

@@ -12,7 +12,7 @@ const REQUEST_ERRORS_MAX: usize = 1 << 20;
 const SHARD_ERRORS_MAX: usize = 256 << 20;
 const SHORT_BYTES: usize = 100;
 /// The size of a failure in a response, excluding its error text, in bytes.
-const ANSWER_BYTES: usize = 32;
+const RESPONSE_OVERHEAD_BYTES: usize = 32;
 /// The text that replaces the middle of a truncated error.
 const GAP: &str = " … ";
 
@@ -44,7 +44,7 @@ impl DeliveryFailures {
 
     /// Returns the bytes that a message's failure adds to a response.
     pub fn response_bytes(&self, at: u32) -> usize {
-        self.get(at).map_or(0, |failure| failure.text().len() + ANSWER_BYTES)
+        self.get(at).map_or(0, |failure| failure.text().len() + RESPONSE_OVERHEAD_BYTES)
     }
 
     /// Returns the maximum length of each error text, in bytes. `errors` is the number of error texts in the request.

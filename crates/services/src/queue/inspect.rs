@@ -47,7 +47,8 @@ impl QueueShard {
         ListRequest { queue, leased, limit, from }: &ListRequest,
     ) -> QueueShardResponse {
         let state = if *leased { State::Leased } else { State::Delayed };
-        let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        let leader =
+            self.id_random_part.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
         // Slab indexes differ between leaders. With another leader's cursor, restart at the first message with the
         // cursor's time, so that messages may be listed twice but are never skipped.
         let first = (from.due, if from.leader == leader { from.place } else { 0 });

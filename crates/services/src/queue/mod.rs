@@ -65,21 +65,21 @@ pub struct QueueShard {
     /// The waiting dequeue requests, each with its message limit and lease duration.
     polls: PendingLongPolls<(usize, Duration)>,
     /// The waiting delivery preview requests, each with its message limit and number of workers.
-    looks: PendingLongPolls<(usize, usize)>,
+    preview_polls: PendingLongPolls<(usize, usize)>,
     /// The generation of the namespace's shard layout at which this queue shard was sealed. The shard rejects new
     /// messages from nodes that know only an older generation. See [`QueueShardRequest::Seal`].
-    sealed: u64,
+    sealed_generation: u64,
     recent: RecentMessageCache,
     outbox: Outbox,
     /// The random bytes that this leader puts into every message id, so that its ids differ from other leaders' ids.
-    own: [u8; 5],
+    id_random_part: [u8; 5],
     /// The counter in the last message id that this leader generated.
-    last: u32,
+    id_counter: u32,
     /// The latest ready time that was allocated to a message, in microseconds. New messages get later times, so that
     /// they stay in order even if they arrive within the same millisecond.
     last_ready: i64,
     /// The time of this shard's last activity, used to convert between wall-clock and monotonic time.
-    seen: StepTime,
+    last_step_time: StepTime,
 }
 
 fn micros(at: Timestamp) -> i64 {
@@ -100,24 +100,24 @@ impl QueueShard {
             number,
             messages: ShardMessages::default(),
             polls: PendingLongPolls::default(),
-            looks: PendingLongPolls::default(),
-            sealed: 0,
+            preview_polls: PendingLongPolls::default(),
+            sealed_generation: 0,
             recent: RecentMessageCache::default(),
             outbox: Outbox::default(),
-            own,
-            last: 0,
+            id_random_part: own,
+            id_counter: 0,
             last_ready: 0,
-            seen: StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) },
+            last_step_time: StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) },
         }
     }
 
     fn next_id(&mut self, now: i64) -> Xid {
-        self.last = self.last.wrapping_add(1);
+        self.id_counter = self.id_counter.wrapping_add(1);
         let seconds = u32::try_from(now / 1_000_000).unwrap_or_default();
         let mut id = [0; 12];
         id[..4].copy_from_slice(&seconds.to_be_bytes());
-        id[4..9].copy_from_slice(&self.own);
-        id[9..].copy_from_slice(&self.last.to_be_bytes()[1..]);
+        id[4..9].copy_from_slice(&self.id_random_part);
+        id[9..].copy_from_slice(&self.id_counter.to_be_bytes()[1..]);
         Xid(id)
     }
 
@@ -183,8 +183,8 @@ impl QueueShard {
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> Vec<ShardLeasedMessage> {
         let until = after(now, lease);
-        let places = self.messages.lease(queue, limit, now, until);
-        let leased: Vec<ShardLeasedMessage> = places
+        let indexes = self.messages.lease(queue, limit, now, until);
+        let leased: Vec<ShardLeasedMessage> = indexes
             .into_iter()
             .map(|at| {
                 let stored = self.recent.take(self.messages.get(at).id);
@@ -209,21 +209,23 @@ impl QueueShard {
         step: &mut ServiceStep<QueueShardResponse>,
     ) {
         while let Some(poll) = self.polls.first(queue) {
-            let (limit, lease) = poll.asked;
+            let (limit, lease) = poll.parameters;
             let leased = self.lease(queue, limit, lease, now, step);
             if leased.is_empty() {
                 return;
             }
             self.polls.remove(queue);
-            step.answers.push((poll.ticket, QueueShardResponse::Leased(leased)));
+            step.responses.push((poll.ticket, QueueShardResponse::Leased(leased)));
         }
-        while let Some(LongPoll { ticket, asked: (limit, _), .. }) = self.looks.first(queue) {
+        while let Some(LongPoll { ticket, parameters: (limit, _), .. }) =
+            self.preview_polls.first(queue)
+        {
             let offer = self.messages.offer(queue, limit, now);
             if offer.ranks.is_empty() {
                 return;
             }
-            self.looks.remove(queue);
-            step.answers.push((ticket, QueueShardResponse::Offered(offer)));
+            self.preview_polls.remove(queue);
+            step.responses.push((ticket, QueueShardResponse::Previewed(offer)));
         }
     }
 
@@ -263,7 +265,7 @@ impl QueueShard {
                 leased,
                 waiting_workers: self.polls.waiting_parameters(name).count()
                     + self
-                        .looks
+                        .preview_polls
                         .waiting_parameters(name)
                         .map(|(_, workers)| workers)
                         .sum::<usize>(),
@@ -307,7 +309,7 @@ impl QueueShard {
 
 impl Service for QueueShard {
     type Request = QueueShardRequest;
-    type Answer = QueueShardResponse;
+    type Response = QueueShardResponse;
     type Key = Xid;
 
     fn describe(request: &QueueShardRequest) -> Option<(&'static str, &str)> {
@@ -324,7 +326,7 @@ impl Service for QueueShard {
             return;
         };
         if key == SEAL {
-            self.sealed = u64::decode(value).unwrap_or(self.sealed);
+            self.sealed_generation = u64::decode(value).unwrap_or(self.sealed_generation);
             return;
         }
         if self.outbox.apply(key, value) {
@@ -366,8 +368,8 @@ impl Service for QueueShard {
         Some(message.encode_to_vec().into())
     }
 
-    fn lead(&mut self, now: StepTime) {
-        self.seen = now;
+    fn become_leader(&mut self, now: StepTime) {
+        self.last_step_time = now;
     }
 
     fn handle(
@@ -376,12 +378,12 @@ impl Service for QueueShard {
         request: QueueShardRequest,
         moment: StepTime,
     ) -> ServiceStep<QueueShardResponse> {
-        self.seen = moment;
+        self.last_step_time = moment;
         let now = micros(moment.wall);
         let mut step = ServiceStep::default();
         self.process_due_timers(now, &mut step);
-        let answer = match request {
-            QueueShardRequest::Enqueue(_, generation) if generation < self.sealed => {
+        let response = match request {
+            QueueShardRequest::Enqueue(_, generation) if generation < self.sealed_generation => {
                 QueueShardResponse::Enqueued(Err(QueueError::NotNow("the shard is retired".into())))
             }
             QueueShardRequest::Enqueue(messages, _) => {
@@ -390,20 +392,21 @@ impl Service for QueueShard {
             QueueShardRequest::Seal(generation) => {
                 QueueShardResponse::Sealed(self.seal(generation, &mut step))
             }
-            QueueShardRequest::Look(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
+            QueueShardRequest::Preview(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
                 let offer = self.messages.offer(&queue, limit, now);
                 if offer.ranks.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
-                    self.looks.add(&queue, LongPoll { ticket, asked: (limit, workers), until });
+                    self.preview_polls
+                        .add(&queue, LongPoll { ticket, parameters: (limit, workers), until });
                     return step;
                 }
-                QueueShardResponse::Offered(offer)
+                QueueShardResponse::Previewed(offer)
             }
             QueueShardRequest::Dequeue(LeaseMessagesRequest { queue, limit, wait, lease }) => {
                 let leased = self.lease(&queue, limit, lease, now, &mut step);
                 if leased.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
-                    self.polls.add(&queue, LongPoll { ticket, asked: (limit, lease), until });
+                    self.polls.add(&queue, LongPoll { ticket, parameters: (limit, lease), until });
                     return step;
                 }
                 QueueShardResponse::Leased(leased)
@@ -424,9 +427,9 @@ impl Service for QueueShard {
                 QueueShardResponse::Outgoing(self.outbox.next(progress.target, self.number))
             }
             QueueShardRequest::Peek(queue, limit) => {
-                let places = self.messages.peek(&queue, limit, now);
+                let indexes = self.messages.peek(&queue, limit, now);
                 QueueShardResponse::Peeked(
-                    places.into_iter().map(|at| self.describe_message(at)).collect(),
+                    indexes.into_iter().map(|at| self.describe_message(at)).collect(),
                 )
             }
             QueueShardRequest::Show(message) => self.show(&message),
@@ -438,46 +441,48 @@ impl Service for QueueShard {
                 self.sweep(&queue, sweep, cursor, now, &mut step)
             }
         };
-        step.answers.push((ticket, answer));
+        step.responses.push((ticket, response));
         step
     }
 
     fn next_tick(&self) -> Option<Duration> {
         let message = self.messages.first_timer().map(|due| {
             // Add a millisecond, because the wall clock has only millisecond resolution.
-            let left = (due - micros(self.seen.wall)).max(0) / 1_000 + 1;
-            self.seen.monotonic + Duration::from_millis(left.unsigned_abs())
+            let left = (due - micros(self.last_step_time.wall)).max(0) / 1_000 + 1;
+            self.last_step_time.monotonic + Duration::from_millis(left.unsigned_abs())
         });
-        message.into_iter().chain(self.polls.next_timeout()).chain(self.looks.next_timeout()).min()
+        message
+            .into_iter()
+            .chain(self.polls.next_timeout())
+            .chain(self.preview_polls.next_timeout())
+            .min()
     }
 
     fn tick(&mut self, moment: StepTime) -> ServiceStep<QueueShardResponse> {
-        self.seen = moment;
+        self.last_step_time = moment;
         let mut step = ServiceStep::default();
         self.process_due_timers(micros(moment.wall), &mut step);
         let ended = self.polls.take_timed_out(moment.monotonic).into_iter();
-        step.answers.extend(ended.map(|ticket| (ticket, QueueShardResponse::Leased(Vec::new()))));
-        let ended = self.looks.take_timed_out(moment.monotonic).into_iter();
-        step.answers.extend(
-            ended.map(|ticket| {
-                (ticket, QueueShardResponse::Offered(ShardDeliveryPreview::default()))
-            }),
-        );
+        step.responses.extend(ended.map(|ticket| (ticket, QueueShardResponse::Leased(Vec::new()))));
+        let ended = self.preview_polls.take_timed_out(moment.monotonic).into_iter();
+        step.responses.extend(ended.map(|ticket| {
+            (ticket, QueueShardResponse::Previewed(ShardDeliveryPreview::default()))
+        }));
         step
     }
 
-    fn is_hint(answer: &QueueShardResponse) -> bool {
-        matches!(answer, QueueShardResponse::Targets(..))
+    fn is_hint(response: &QueueShardResponse) -> bool {
+        matches!(response, QueueShardResponse::Targets(..))
     }
 
-    fn take_back(
+    fn undo_undelivered(
         &mut self,
-        answer: QueueShardResponse,
+        response: QueueShardResponse,
         moment: StepTime,
     ) -> ServiceStep<QueueShardResponse> {
         let now = micros(moment.wall);
         let mut step = ServiceStep::default();
-        if let QueueShardResponse::Leased(leased) = answer {
+        if let QueueShardResponse::Leased(leased) = response {
             let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
             self.release(ids, now, &mut step);
         }

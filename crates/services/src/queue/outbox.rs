@@ -22,12 +22,12 @@ use std::ops::Bound;
 
 /// The maximum number of job results in flight to one partition. It equals the number of batches that a partition
 /// remembers for each producer, so that every resent result is recognised as a duplicate.
-const UNDER_WAY_MAX: usize = 5;
+const IN_FLIGHT_MAX: usize = 5;
 /// The maximum number of pending results that one step discards after their target topic has been deleted.
 const DROPPED_MAX: usize = 1_000;
 /// The key prefix of the record with a partition's sequence numbers. Message ids begin with their creation time, so
 /// none can have this prefix before the year 2106.
-const NUMBERS: [u8; 4] = [0xff; 4];
+const SEQUENCE_KEY_PREFIX: [u8; 4] = [0xff; 4];
 /// The number of distinct producer sequence numbers. After the highest one, the sequence wraps to 0.
 const SEQUENCES: u64 = 1 << 31;
 /// The number of epochs that one producer id can have. When they are used up, the shard switches to another producer
@@ -73,7 +73,7 @@ pub struct OutboxProgress {
     /// The messages whose results the partition has stored.
     pub appended: Vec<Xid>,
     /// The first pending result, if the partition rejected it.
-    pub refused: Option<RejectedJobResult>,
+    pub rejected: Option<RejectedJobResult>,
     /// Whether all nodes can read sequence records in which an epoch begins at a result number other than 0.
     pub is_upgraded: bool,
 }
@@ -104,9 +104,9 @@ pub enum ResultRejectionCause {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    numbers: HashMap<ResultPartition, StoredSequenceNumbers>,
+    sequences: HashMap<ResultPartition, StoredSequenceNumbers>,
     results: BTreeMap<(ResultPartition, u64), (Xid, StoredResult)>,
-    places: HashMap<Xid, (ResultPartition, u64)>,
+    result_keys: HashMap<Xid, (ResultPartition, u64)>,
     bytes: usize,
 }
 
@@ -146,7 +146,7 @@ impl Outbox {
     }
 
     fn numbers(&self, target: ResultPartition) -> StoredSequenceNumbers {
-        self.numbers.get(&target).copied().unwrap_or_default()
+        self.sequences.get(&target).copied().unwrap_or_default()
     }
 
     fn set_numbers(
@@ -155,8 +155,8 @@ impl Outbox {
         numbers: StoredSequenceNumbers,
         changes: &mut Vec<KeyChange>,
     ) {
-        self.numbers.insert(target, numbers);
-        let mut key = BytesMut::from(&NUMBERS[..]);
+        self.sequences.insert(target, numbers);
+        let mut key = BytesMut::from(&SEQUENCE_KEY_PREFIX[..]);
         key.put_u32(target.0);
         key.put_u32(target.1);
         changes.push(KeyChange { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
@@ -166,27 +166,27 @@ impl Outbox {
     pub fn insert(&mut self, id: Xid, result: StoredResult) {
         self.remove(id);
         let place = ((result.topic, result.partition), result.number);
-        self.places.insert(id, place);
+        self.result_keys.insert(id, place);
         self.bytes += bytes(&result);
         self.results.insert(place, (id, result));
     }
 
     /// Removes a message's result. Returns false if it has none.
     pub fn remove(&mut self, id: Xid) -> bool {
-        let place = self.places.remove(&id);
+        let place = self.result_keys.remove(&id);
         let removed = place.and_then(|place| self.results.remove(&place));
         removed.inspect(|(_, result)| self.bytes -= bytes(result)).is_some()
     }
 
     /// Applies a record with a partition's sequence numbers. Returns false if the record is of another kind.
     pub fn apply(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let Some(target) = key.strip_prefix(&NUMBERS) else { return false };
+        let Some(target) = key.strip_prefix(&SEQUENCE_KEY_PREFIX) else { return false };
         let numbers = StoredSequenceNumbers::decode(value);
         if let (Ok(numbers), Some((topic, rest))) = (numbers, target.split_first_chunk())
             && let Ok(partition) = rest.try_into()
         {
             let target = (u32::from_be_bytes(*topic), u32::from_be_bytes(partition));
-            self.numbers.insert(target, numbers);
+            self.sequences.insert(target, numbers);
         }
         true
     }
@@ -209,7 +209,7 @@ impl Outbox {
     /// to build the message ids.
     pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingJobResult> {
         let StoredSequenceNumbers { epoch, first, .. } = self.numbers(target);
-        let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
+        let next = self.waiting(target).take(IN_FLIGHT_MAX).map(|(id, result)| {
             let produce = JobResultRecord {
                 topic: result.topic,
                 partition: result.partition,
@@ -232,7 +232,7 @@ impl Outbox {
         changes.extend(appended.map(|id| removal(*id)));
         let target = progress.target;
         let numbers = self.numbers(progress.target);
-        let Some(RejectedJobResult { id, epoch, cause }) = progress.refused else { return };
+        let Some(RejectedJobResult { id, epoch, cause }) = progress.rejected else { return };
         // Ignore a stale rejection. Another leader may have sent further results in the meantime, and those must keep
         // their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);

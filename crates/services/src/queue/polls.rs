@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LongPoll<A> {
     pub ticket: RequestTicket,
-    pub asked: A,
+    pub parameters: A,
     /// The monotonic time at which the request times out.
     pub until: Duration,
 }
@@ -16,13 +16,13 @@ pub(super) struct LongPoll<A> {
 #[derive(Debug, Default)]
 pub(super) struct PendingLongPolls<A> {
     by_queue: HashMap<Box<str>, BTreeMap<RequestTicket, LongPoll<A>>>,
-    ends: BTreeMap<(Duration, RequestTicket), Box<str>>,
+    deadlines: BTreeMap<(Duration, RequestTicket), Box<str>>,
 }
 
 impl<A: Copy> PendingLongPolls<A> {
     pub fn add(&mut self, queue: &str, poll: LongPoll<A>) {
         self.by_queue.entry(queue.into()).or_default().insert(poll.ticket, poll);
-        self.ends.insert((poll.until, poll.ticket), queue.into());
+        self.deadlines.insert((poll.until, poll.ticket), queue.into());
     }
 
     /// Returns the request that has waited longest on `queue`.
@@ -34,7 +34,7 @@ impl<A: Copy> PendingLongPolls<A> {
     pub fn remove(&mut self, queue: &str) {
         let Some(polls) = self.by_queue.get_mut(queue) else { return };
         if let Some((ticket, poll)) = polls.pop_first() {
-            self.ends.remove(&(poll.until, ticket));
+            self.deadlines.remove(&(poll.until, ticket));
         }
         if polls.is_empty() {
             self.by_queue.remove(queue);
@@ -43,18 +43,18 @@ impl<A: Copy> PendingLongPolls<A> {
 
     /// Returns the parameters of the requests that are waiting on a queue.
     pub fn waiting_parameters(&self, queue: &str) -> impl Iterator<Item = A> {
-        self.by_queue.get(queue).into_iter().flat_map(BTreeMap::values).map(|poll| poll.asked)
+        self.by_queue.get(queue).into_iter().flat_map(BTreeMap::values).map(|poll| poll.parameters)
     }
 
     /// Returns the time at which the next request times out.
     pub fn next_timeout(&self) -> Option<Duration> {
-        self.ends.first_key_value().map(|((until, _), _)| *until)
+        self.deadlines.first_key_value().map(|((until, _), _)| *until)
     }
 
     /// Removes and returns the requests that have timed out.
     pub fn take_timed_out(&mut self, now: Duration) -> Vec<RequestTicket> {
         let mut ended = Vec::new();
-        while let Some(entry) = self.ends.first_entry().filter(|entry| entry.key().0 <= now) {
+        while let Some(entry) = self.deadlines.first_entry().filter(|entry| entry.key().0 <= now) {
             let ((_, ticket), queue) = entry.remove_entry();
             if let Some(polls) = self.by_queue.get_mut(&queue) {
                 polls.remove(&ticket);

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 const BYTES_MAX: usize = 8 << 20;
 /// Limits the stale ids that removed messages leave behind in the eviction queue. The queue may hold this many stale
 /// ids, plus one for each cached message.
-const GONE_MAX: usize = 1_000;
+const STALE_IDS_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub struct RecentMessageCache {
@@ -25,7 +25,7 @@ impl RecentMessageCache {
         self.bytes += message.len();
         self.messages.insert(id, message);
         self.order.push_back(id);
-        while self.bytes > BYTES_MAX || self.order.len() > 2 * self.messages.len() + GONE_MAX {
+        while self.bytes > BYTES_MAX || self.order.len() > 2 * self.messages.len() + STALE_IDS_MAX {
             let Some(oldest) = self.order.pop_front() else { break };
             self.take(oldest);
         }
@@ -66,6 +66,6 @@ mod tests {
             recent.add(id(number), "x".into());
             assert!(recent.take(id(number)).is_some());
         }
-        assert!(recent.order.len() <= GONE_MAX + 2 && recent.bytes == 0);
+        assert!(recent.order.len() <= STALE_IDS_MAX + 2 && recent.bytes == 0);
     }
 }

@@ -21,9 +21,9 @@ pub enum QueueShardRequest {
     /// than the given one. This keeps a node with a stale catalogue from storing a message in a shard that no worker
     /// polls any more. The response is [`QueueShardResponse::Sealed`].
     Seal(u64),
-    /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Offered`], sent at the latest
+    /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Previewed`], sent at the latest
     /// when the wait times out.
-    Look(DeliveryPreviewRequest),
+    Preview(DeliveryPreviewRequest),
     /// Leases messages. The response is [`QueueShardResponse::Leased`], sent at the latest when the wait times out.
     Dequeue(LeaseMessagesRequest),
     /// Finishes, returns, releases or extends leased messages for workers. The response is
@@ -68,7 +68,7 @@ pub enum QueueShardResponse {
     /// Whether the shard was empty, and is therefore sealed now.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.
-    Offered(ShardDeliveryPreview),
+    Previewed(ShardDeliveryPreview),
     /// The change is stored.
     Noted,
     /// The next messages, which have not been leased.
@@ -123,7 +123,7 @@ impl QueueShardRequest {
         Some(match self {
             Self::Enqueue(..) => ("Enqueue", ""),
             Self::Seal(_) => ("Seal", ""),
-            Self::Look(_) => ("Offer", ""),
+            Self::Preview(_) => ("Offer", ""),
             Self::Dequeue(_) => ("Dequeue", ""),
             Self::Settle(_) => ("Settle", ""),
             Self::Undelivered(_) => ("Undelivered", ""),

@@ -24,8 +24,8 @@ impl QueueShard {
         let mut returned = Vec::new();
         let mut errors = Vec::new();
         let mut released = Vec::new();
-        let done =
-            settled.iter().map(|SettleMessageRequest { id, attempt, verdict, produce, error }| {
+        let done = settled.iter().map(
+            |SettleMessageRequest { id, attempt, action: verdict, produce, error }| {
                 let Some(at) = self.messages.find(id.xid) else { return false };
                 let message = self.messages.get(at);
                 let is_held = message.state == State::Leased
@@ -63,7 +63,8 @@ impl QueueShard {
                     }
                 }
                 true
-            });
+            },
+        );
         let done = done.collect();
         if !released.is_empty() {
             // A request may list a message twice. Remove duplicates, so that it is not delivered to two waiting

@@ -29,7 +29,7 @@ pub(super) const AGEING: i64 = 60_000_000;
 /// A lane's heap is pruned when it has more than this many stale entries, plus one for each message in the lane.
 const STALE_MAX: usize = 1_000;
 /// Limits the work of a status report, which scans at most this many timers, and this many lanes of each queue.
-const LOOKED_AT_MAX: usize = 10_000;
+const SCANNED_MAX: usize = 10_000;
 
 /// The in-memory state of a message, without its content. All times are in microseconds since 1970.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl Message {
 struct Queue {
     name: Arc<str>,
     lanes: HashMap<Box<str>, u32>,
-    turns: LaneRoundRobin,
+    round_robin: LaneRoundRobin,
     counts: [usize; 3],
 }
 
@@ -252,7 +252,7 @@ impl ShardMessages {
         let mut leased = Vec::new();
         let mut bytes = 0;
         while leased.len() < limit {
-            let turns = &mut self.queues[queue as usize].turns;
+            let turns = &mut self.queues[queue as usize].round_robin;
             let Some(number) = turns.first() else { break };
             let lane = &mut self.lanes[number as usize];
             let Some(next) = lane.pop(number, &self.messages, now) else {
@@ -276,7 +276,7 @@ impl ShardMessages {
     /// Returns the messages that [`ShardMessages::lease`] would take, without advancing the lanes' round-robin order.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
-        let mut turns = self.queues[*queue as usize].turns.iter();
+        let mut turns = self.queues[*queue as usize].round_robin.iter();
         let mut again = VecDeque::new();
         let mut taken = Vec::new();
         let mut bytes = 0;
@@ -304,14 +304,14 @@ impl ShardMessages {
         let Some(queue) = self.by_name.get(queue) else { return offer };
         let queue = &mut self.queues[*queue as usize];
         let mut from = 0;
-        while let Some((position, number)) = queue.turns.first_from(from) {
+        while let Some((position, number)) = queue.round_robin.first_from(from) {
             from = position + 1;
             let lane = &mut self.lanes[number as usize];
             let next: Vec<_> =
                 from_fn(|| lane.pop(number, &self.messages, now)).take(limit.max(1)).collect();
             lane.ready.extend(next.iter().copied().map(Reverse));
             if next.is_empty() {
-                queue.turns.remove(lane);
+                queue.round_robin.remove(lane);
             } else if offer.ranks.is_empty() {
                 offer.ranks = next.iter().map(|next| next.rank).collect();
                 offer.fairness_key = Some(lane.key.to_string());
@@ -399,14 +399,14 @@ impl ShardMessages {
             let Reverse(next) = self.lanes[lane as usize].ready.peek()?;
             self.messages.get(next.at as usize).map(|message| message.at)
         };
-        queue.turns.iter().take(LOOKED_AT_MAX).filter_map(next).min()
+        queue.round_robin.iter().take(SCANNED_MAX).filter_map(next).min()
     }
 
-    /// Returns, for each queue, the time at which its next delay or lease expires. Only the earliest `LOOKED_AT_MAX`
+    /// Returns, for each queue, the time at which its next delay or lease expires. Only the earliest `SCANNED_MAX`
     /// timers are considered.
     pub fn next_expiry_by_queue(&self) -> HashMap<&Arc<str>, i64> {
         let mut next = HashMap::new();
-        for (due, at) in self.timers.iter().take(LOOKED_AT_MAX) {
+        for (due, at) in self.timers.iter().take(SCANNED_MAX) {
             let message = &self.messages[*at as usize];
             if message.state != State::Ready {
                 let queue = self.lanes[message.lane as usize].queue;
@@ -432,13 +432,13 @@ impl ShardMessages {
         self.by_name.contains_key(queue)
     }
 
-    /// Returns the ready and delayed messages of `queue` whose slab indexes are within `places`.
-    pub fn waiting(&self, queue: &str, places: Range<usize>) -> impl Iterator<Item = u32> {
+    /// Returns the ready and delayed messages of `queue` whose slab indexes are within `indexes`.
+    pub fn waiting(&self, queue: &str, indexes: Range<usize>) -> impl Iterator<Item = u32> {
         let queue = self.by_name.get(queue).copied();
         let is_waiting = move |message: &Message| {
             message.state != State::Leased && Some(self.lanes[message.lane as usize].queue) == queue
         };
-        places.filter(move |at| self.messages.get(*at).is_some_and(is_waiting)).map(|at| at as u32)
+        indexes.filter(move |at| self.messages.get(*at).is_some_and(is_waiting)).map(|at| at as u32)
     }
 
     fn lane(&mut self, queue: &str, key: &str) -> u32 {
@@ -447,7 +447,7 @@ impl ShardMessages {
             None => {
                 let name: Arc<str> = queue.into();
                 let (lanes, turns, counts) = Default::default();
-                let queue = Queue { name: Arc::clone(&name), lanes, turns, counts };
+                let queue = Queue { name: Arc::clone(&name), lanes, round_robin: turns, counts };
                 let number = self.queues.insert(queue) as u32;
                 self.by_name.insert(name, number);
                 number
@@ -480,7 +480,7 @@ impl ShardMessages {
                     messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
                 });
             }
-            queue.turns.add(message.lane, lane);
+            queue.round_robin.add(message.lane, lane);
         }
     }
 
@@ -503,7 +503,7 @@ impl ShardMessages {
         let mut lane = self.lanes.remove(number as usize);
         let queue = &mut self.queues[lane.queue as usize];
         queue.lanes.remove(&lane.key);
-        queue.turns.remove(&mut lane);
+        queue.round_robin.remove(&mut lane);
         if queue.lanes.is_empty() {
             let queue = self.queues.remove(lane.queue as usize);
             self.by_name.remove(&queue.name);

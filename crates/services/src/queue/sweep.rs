@@ -9,7 +9,7 @@ use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
 /// may pass many messages that belong to other queues.
-const STEP_PLACES_MAX: usize = 200_000;
+const STEP_INDEXES_MAX: usize = 200_000;
 
 /// The point at which a purge or redrive continues. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -17,7 +17,7 @@ pub struct SweepCursor {
     /// The leader that issued the cursor. The cursor is valid only on that leader, because slab indexes differ between
     /// leaders.
     leader: [u8; 5],
-    place: usize,
+    slab_index: usize,
 }
 
 impl QueueShard {
@@ -30,8 +30,8 @@ impl QueueShard {
         if is_empty {
             // Store the seal record even if the shard is already sealed. Committing a record proves that this replica
             // still leads, and therefore that the shard really is empty.
-            self.sealed = self.sealed.max(generation);
-            step.changes.push(seal(self.sealed));
+            self.sealed_generation = self.sealed_generation.max(generation);
+            step.changes.push(seal(self.sealed_generation));
         }
         is_empty
     }
@@ -46,9 +46,9 @@ impl QueueShard {
         now: i64,
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> QueueShardResponse {
-        let from = if cursor.leader == self.own { cursor.place } else { 0 };
+        let from = if cursor.leader == self.id_random_part { cursor.slab_index } else { 0 };
         let end = self.messages.index_bound();
-        let mut place = from + STEP_PLACES_MAX;
+        let mut place = from + STEP_INDEXES_MAX;
         let waiting = self.messages.waiting(queue, from..place.min(end));
         let waiting: Vec<u32> = waiting.take(STEP_MESSAGES_MAX).collect();
         if let Some(last) = waiting.get(STEP_MESSAGES_MAX - 1) {
@@ -65,7 +65,7 @@ impl QueueShard {
         let has_more = place < end && self.messages.has_queue(queue);
         QueueShardResponse::Swept(
             waiting.len(),
-            has_more.then_some(SweepCursor { leader: self.own, place }),
+            has_more.then_some(SweepCursor { leader: self.id_random_part, slab_index: place }),
         )
     }
 

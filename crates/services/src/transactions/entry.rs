@@ -6,8 +6,8 @@ use crate::fold::KeyChange;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
     EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX,
-    Participant, ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription,
-    TransactionError, TransactionPhase,
+    ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription, TransactionError,
+    TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Timestamp;
@@ -31,7 +31,7 @@ pub(super) struct TransactionalIdState {
     /// because until then the client may not have learned the new epoch.
     pub previous: Option<ProducerIdAndEpoch>,
     /// The producer id and epoch that the markers of the open or last transaction carry.
-    pub marked_as: ProducerIdAndEpoch,
+    pub marker_producer: ProducerIdAndEpoch,
     /// The number of the open or last transaction, counted for each producer id.
     pub number: u32,
     pub phase: TransactionPhase,
@@ -41,13 +41,13 @@ pub(super) struct TransactionalIdState {
     pub timeout: Duration,
     pub began: Timestamp,
     /// The time at which this state was last written to the log.
-    pub changed: Timestamp,
-    pub participants: BTreeSet<Participant>,
+    pub updated_at: Timestamp,
+    pub participants: BTreeSet<TransactionParticipant>,
     pub owner: String,
     pub client: String,
     pub host: String,
     /// The monotonic time at which this transactional id's timer is due. It is not stored in the log.
-    pub wakes: Option<Duration>,
+    pub timer_due: Option<Duration>,
     /// The monotonic time since which this coordinator has known that the transaction is open. Not stored.
     pub open_since: Duration,
 }
@@ -75,18 +75,18 @@ impl TransactionalIdState {
         Self {
             producer,
             previous: None,
-            marked_as: producer,
+            marker_producer: producer,
             number: 0,
             phase: TransactionPhase::Empty,
             is_replaced: false,
             timeout: Duration::ZERO,
             began: Timestamp(0),
-            changed: Timestamp(0),
+            updated_at: Timestamp(0),
             participants: BTreeSet::new(),
             owner: String::new(),
             client: String::new(),
             host: String::new(),
-            wakes: None,
+            timer_due: None,
             open_since: Duration::MAX,
         }
     }
@@ -96,7 +96,7 @@ impl TransactionalIdState {
         if is_free || self.owner == by.subject { Ok(()) } else { Err(TransactionError::NotOwner) }
     }
 
-    /// Initializes a producer. Here and in the other methods, `fresh` is the producer id to use if the current one has
+    /// Initializes a producer. Here and in the other methods, `fresh_producer_id` is the producer id to use if the current one has
     /// run out of epochs.
     pub fn init(
         &mut self,
@@ -104,7 +104,7 @@ impl TransactionalIdState {
         current: Option<ProducerIdAndEpoch>,
         is_new: bool,
         by: &TransactionCaller,
-        fresh: i64,
+        fresh_producer_id: i64,
     ) -> TransactionEffectResult {
         match current {
             _ if is_new => {}
@@ -113,7 +113,7 @@ impl TransactionalIdState {
             Some(_) if current == self.previous => return Ok(TransactionEffect::Repeated),
             Some(current) if current != self.producer => return Err(TransactionError::Fenced),
             _ if self.phase.is_ending() => return Ok(TransactionEffect::Blocked),
-            _ => self.bump_epoch(fresh),
+            _ => self.bump_epoch(fresh_producer_id),
         }
         self.is_replaced = self.phase == TransactionPhase::Open;
         self.phase =
@@ -146,13 +146,13 @@ impl TransactionalIdState {
         all.extend(participants);
         check_participants(&all)?;
         if !is_open {
-            let last = if self.marked_as.id == producer.id { self.number } else { 0 };
+            let last = if self.marker_producer.id == producer.id { self.number } else { 0 };
             if last >= NUMBER_MAX {
                 // Clients respond to this error by requesting a new epoch.
                 return Err(TransactionError::UnknownProducer);
             }
             self.number = last + 1;
-            self.marked_as = producer;
+            self.marker_producer = producer;
             self.previous = None;
             self.phase = TransactionPhase::Open;
             self.began = now;
@@ -161,7 +161,7 @@ impl TransactionalIdState {
         Ok(TransactionEffect::Changed)
     }
 
-    pub fn end(&mut self, end: EndTransaction, fresh: i64) -> TransactionEffectResult {
+    pub fn end(&mut self, end: EndTransaction, fresh_producer_id: i64) -> TransactionEffectResult {
         let EndTransaction { producer, is_commit, guard } = end;
         let outcome = match self.phase {
             TransactionPhase::Committing | TransactionPhase::Committed => Some(true),
@@ -204,7 +204,7 @@ impl TransactionalIdState {
             _ => {}
         }
         if !keeps_epoch {
-            self.bump_epoch(fresh);
+            self.bump_epoch(fresh_producer_id);
         }
         self.phase = match (self.phase == TransactionPhase::Open, is_commit) {
             (true, true) => TransactionPhase::Committing,
@@ -228,13 +228,17 @@ impl TransactionalIdState {
 
     /// Aborts the transaction without a request from its producer. If the producer later tries to continue the
     /// transaction, it is fenced.
-    pub fn abort(&mut self, number: Option<u32>, fresh: i64) -> TransactionEffectResult {
+    pub fn abort(
+        &mut self,
+        number: Option<u32>,
+        fresh_producer_id: i64,
+    ) -> TransactionEffectResult {
         match self.phase {
             _ if number.is_some_and(|number| number != self.number) => {
                 Err(TransactionError::NotOpen)
             }
             TransactionPhase::Open => {
-                self.bump_epoch(fresh);
+                self.bump_epoch(fresh_producer_id);
                 self.phase = TransactionPhase::Aborting;
                 Ok(TransactionEffect::Changed)
             }
@@ -261,7 +265,7 @@ impl TransactionalIdState {
     }
 
     fn check_producer(&self, producer: ProducerIdAndEpoch) -> Result<(), TransactionError> {
-        let known = [Some(self.producer), self.previous, Some(self.marked_as)];
+        let known = [Some(self.producer), self.previous, Some(self.marker_producer)];
         if !known.iter().flatten().any(|known| known.id == producer.id) {
             return Err(TransactionError::UnknownProducer);
         }
@@ -273,22 +277,26 @@ impl TransactionalIdState {
     }
 
     /// Increments the producer epoch. If a transaction is open, its markers will carry the new epoch. The highest
-    /// possible epoch is reserved for such markers, so a producer that reaches it gets the id `fresh` instead.
-    fn bump_epoch(&mut self, fresh: i64) {
+    /// possible epoch is reserved for such markers, so a producer that reaches it gets the id `fresh_producer_id` instead.
+    fn bump_epoch(&mut self, fresh_producer_id: i64) {
         let raised =
             ProducerIdAndEpoch { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
         if self.phase == TransactionPhase::Open {
-            self.marked_as = raised;
+            self.marker_producer = raised;
         }
-        let has_high_number = self.marked_as.id == raised.id && self.number >= NUMBER_RENEWED_FROM;
+        let has_high_number =
+            self.marker_producer.id == raised.id && self.number >= NUMBER_RENEWED_FROM;
         let is_used_up = raised.epoch == i16::MAX || has_high_number;
         self.previous = Some(self.producer);
-        self.producer =
-            if is_used_up { ProducerIdAndEpoch { id: fresh, epoch: 0 } } else { raised };
+        self.producer = if is_used_up {
+            ProducerIdAndEpoch { id: fresh_producer_id, epoch: 0 }
+        } else {
+            raised
+        };
     }
 
     fn marker(&self) -> Option<Marker> {
-        let ProducerIdAndEpoch { id: producer_id, epoch } = self.marked_as;
+        let ProducerIdAndEpoch { id: producer_id, epoch } = self.marker_producer;
         let number = self.number;
         let is_commit = self.phase == TransactionPhase::Committing;
         self.phase.is_ending().then_some(Marker { producer_id, epoch, number, is_commit })
@@ -303,7 +311,7 @@ impl TransactionalIdState {
 
     /// Updates the modification time, and returns the change that stores the entry.
     pub fn change(&mut self, id: &str, now: Timestamp) -> KeyChange {
-        self.changed = now;
+        self.updated_at = now;
         KeyChange { key: stored::key(id), value: Some(stored::encode_entry(self)) }
     }
 
@@ -317,8 +325,8 @@ impl TransactionalIdState {
         TransactionDescription {
             id: id.into(),
             phase: self.phase,
-            producer: if self.phase.is_ending() { self.marked_as } else { self.producer },
-            number: self.number,
+            producer: if self.phase.is_ending() { self.marker_producer } else { self.producer },
+            transaction_number: self.number,
             timeout: self.timeout,
             began: TransactionPhase::UNFINISHED
                 .contains(&self.phase)
@@ -331,10 +339,10 @@ impl TransactionalIdState {
     }
 }
 
-fn check_participants(all: &BTreeSet<Participant>) -> Result<(), TransactionError> {
+fn check_participants(all: &BTreeSet<TransactionParticipant>) -> Result<(), TransactionError> {
     let mut groups = 0;
     for participant in all {
-        if let Participant::Group(group) = participant {
+        if let TransactionParticipant::Group(group) = participant {
             if group.is_empty() || group.len() > GROUP_ID_BYTES_MAX {
                 return Err(TransactionError::InvalidGroup);
             }

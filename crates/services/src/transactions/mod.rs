@@ -22,8 +22,9 @@ pub use stored::reencode;
 use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::transactions::{
-    ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, TransactionCaller, TransactionDescription,
-    TransactionError, TransactionFilter, TransactionGrant, TransactionPhase, TransactionRequest,
+    ID_BYTES_MAX, IDLE_MAX, IDS_MAX, TransactionCaller, TransactionDescription, TransactionError,
+    TransactionFilter, TransactionGrant, TransactionParticipant, TransactionPhase,
+    TransactionRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
@@ -60,7 +61,7 @@ pub enum TransactionCoordinatorRequest {
     /// A request about one transactional id.
     Id(String, TransactionRequest, TransactionCaller),
     /// Reports that all participants have stored this marker.
-    Marked(Arc<str>, Marker),
+    MarkersStored(Arc<str>, Marker),
     List(TransactionFilter),
     /// Polls for overdue markers and for metrics.
     Poll,
@@ -72,11 +73,11 @@ pub enum TransactionCoordinatorResponse {
     /// The response for the client. It may be sent once the markers, if any, are delivered.
     Granted(TransactionGrant, Option<MarkerDelivery>),
     /// The request can be retried once these markers are delivered.
-    After(MarkerDelivery),
+    RetryAfterMarkers(MarkerDelivery),
     Refused(TransactionError),
     Listed(Vec<TransactionDescription>),
     Polled(Vec<MarkerDelivery>, TransactionStats),
-    /// The response to [`TransactionCoordinatorRequest::Marked`].
+    /// The response to [`TransactionCoordinatorRequest::MarkersStored`].
     Noted,
 }
 
@@ -85,7 +86,7 @@ pub enum TransactionCoordinatorResponse {
 pub struct MarkerDelivery {
     pub id: Arc<str>,
     pub marker: Marker,
-    pub participants: Vec<Participant>,
+    pub participants: Vec<TransactionParticipant>,
 }
 
 /// A summary of a coordinator's state, for metrics.
@@ -111,7 +112,7 @@ pub struct TransactionOutcomeCounters {
 /// All transactional ids on one partition of the internal topic.
 #[derive(Debug)]
 pub struct TransactionCoordinatorState {
-    chance: Chance,
+    rng: Chance,
     entries: BTreeMap<Arc<str>, TransactionalIdState>,
     /// The monotonic times at which open transactions time out, and at which the completion of finished ones is stored.
     timers: BTreeSet<(Duration, Arc<str>)>,
@@ -129,9 +130,9 @@ impl TransactionCoordinatorState {
     /// determines the producer ids that it assigns.
     pub fn new(seed: u64, outcomes: Arc<TransactionOutcomeCounters>) -> Self {
         let (entries, timers, unfinished, unreadable) = Default::default();
-        let chance = Chance::new(seed);
+        let rng = Chance::new(seed);
         let expiry_due = Duration::ZERO;
-        Self { chance, entries, timers, unfinished, expiry_due, unreadable, outcomes }
+        Self { rng, entries, timers, unfinished, expiry_due, unreadable, outcomes }
     }
 
     fn handle_id_request(
@@ -156,10 +157,11 @@ impl TransactionCoordinatorState {
             TransactionRequest::End(end) => entry.end(end, fresh),
             TransactionRequest::Abort(number) => entry.abort(number, fresh),
         }?;
-        let granted = TransactionGrant { producer: entry.producer, number: entry.number };
-        let answer = match (effect, entry.delivery(&id)) {
+        let granted =
+            TransactionGrant { producer: entry.producer, transaction_number: entry.number };
+        let response = match (effect, entry.delivery(&id)) {
             (TransactionEffect::Blocked, Some(delivery)) => {
-                TransactionCoordinatorResponse::After(delivery)
+                TransactionCoordinatorResponse::RetryAfterMarkers(delivery)
             }
             (_, delivery) => TransactionCoordinatorResponse::Granted(granted, delivery),
         };
@@ -180,7 +182,7 @@ impl TransactionCoordinatorState {
                 self.schedule_timers(&id, now, OVERDUE_AFTER);
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Looks up a transactional id, and adds it if it is unknown and `request` is a valid `Init`. Returns the id's key
@@ -218,7 +220,7 @@ impl TransactionCoordinatorState {
     /// Generates a producer id. Like the id of an idempotent producer, it has 63 random bits, so that in practice no
     /// two producers get the same id.
     fn fresh_producer_id(&mut self) -> i64 {
-        (self.chance.next_u64() >> 1).cast_signed()
+        (self.rng.next_u64() >> 1).cast_signed()
     }
 
     /// Sets the timers of a transactional id after its transaction has entered a new phase.
@@ -237,7 +239,7 @@ impl TransactionCoordinatorState {
 
     fn set_timer(&mut self, id: &Arc<str>, due: Option<Duration>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        if let Some(before) = std::mem::replace(&mut entry.wakes, due) {
+        if let Some(before) = std::mem::replace(&mut entry.timer_due, due) {
             self.timers.remove(&(before, Arc::clone(id)));
         }
         self.timers.extend(due.map(|due| (due, Arc::clone(id))));
@@ -253,7 +255,7 @@ impl TransactionCoordinatorState {
     fn list(&self, filter: &TransactionFilter, now: Timestamp) -> Vec<TransactionDescription> {
         let only = filter.id.as_deref().map_or(Bound::Unbounded, Bound::Included);
         let found = self.entries.range::<str, _>((only, only)).filter(|(_, entry)| {
-            let is_its = |id: &i64| [entry.producer.id, entry.marked_as.id].contains(id);
+            let is_its = |id: &i64| [entry.producer.id, entry.marker_producer.id].contains(id);
             (filter.phases.is_empty() || filter.phases.contains(&entry.phase))
                 && (filter.producers.is_empty() || filter.producers.iter().any(is_its))
         });
@@ -281,8 +283,8 @@ impl TransactionCoordinatorState {
         let idle_max = if self.entries.len() > IDS_MAX / 2 { CROWDED_IDLE_MAX } else { IDLE_MAX };
         let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
         let expired = self.entries.iter().filter(|(_, entry)| {
-            entry.changed <= oldest
-                && entry.wakes.is_none()
+            entry.updated_at <= oldest
+                && entry.timer_due.is_none()
                 && !TransactionPhase::UNFINISHED.contains(&entry.phase)
         });
         let expired: Vec<_> =
@@ -299,7 +301,7 @@ impl TransactionCoordinatorState {
 
 impl Service for TransactionCoordinatorState {
     type Request = TransactionCoordinatorRequest;
-    type Answer = TransactionCoordinatorResponse;
+    type Response = TransactionCoordinatorResponse;
     type Key = Box<[u8]>;
 
     /// Names the request for `duramen tap`. The transactional id is left out, because a tap needs only the permission
@@ -316,7 +318,7 @@ impl Service for TransactionCoordinatorState {
                 "CommitTransaction"
             }
             TransactionCoordinatorRequest::Id(..) => "AbortTransaction",
-            TransactionCoordinatorRequest::Marked(..) => "MarkersStored",
+            TransactionCoordinatorRequest::MarkersStored(..) => "MarkersStored",
             TransactionCoordinatorRequest::List(_) => "ListTransactions",
             TransactionCoordinatorRequest::Poll => return None,
         };
@@ -341,7 +343,7 @@ impl Service for TransactionCoordinatorState {
         entry.map(stored::encode_entry).or_else(|| self.unreadable.get(key).cloned())
     }
 
-    fn lead(&mut self, now: StepTime) {
+    fn become_leader(&mut self, now: StepTime) {
         self.expiry_due = now.monotonic;
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
@@ -361,11 +363,11 @@ impl Service for TransactionCoordinatorState {
         now: StepTime,
     ) -> ServiceStep<TransactionCoordinatorResponse> {
         let mut changes = Vec::new();
-        let answer = match request {
+        let response = match request {
             TransactionCoordinatorRequest::Id(id, request, by) => self
                 .handle_id_request(&id, request, &by, now, &mut changes)
                 .unwrap_or_else(TransactionCoordinatorResponse::Refused),
-            TransactionCoordinatorRequest::Marked(id, marker) => {
+            TransactionCoordinatorRequest::MarkersStored(id, marker) => {
                 self.on_markers_stored(&id, marker, now);
                 TransactionCoordinatorResponse::Noted
             }
@@ -374,7 +376,7 @@ impl Service for TransactionCoordinatorState {
             }
             TransactionCoordinatorRequest::Poll => self.poll(now),
         };
-        ServiceStep { changes, answers: vec![(ticket, answer)] }
+        ServiceStep { changes, responses: vec![(ticket, response)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
@@ -403,18 +405,18 @@ impl Service for TransactionCoordinatorState {
         if changes.is_empty() && self.expiry_due <= now.monotonic {
             self.expire(now, &mut changes);
         }
-        ServiceStep { changes, answers: Vec::new() }
+        ServiceStep { changes, responses: Vec::new() }
     }
 
     /// Returns whether a response may be sent without confirming leadership. This is safe for responses that only drive
     /// the delivery of transaction markers. Markers are delivered only for decisions that are committed to the log, and
     /// those remain valid under any leader.
-    fn is_hint(answer: &TransactionCoordinatorResponse) -> bool {
+    fn is_hint(response: &TransactionCoordinatorResponse) -> bool {
         matches!(
-            answer,
+            response,
             TransactionCoordinatorResponse::Polled(..)
                 | TransactionCoordinatorResponse::Noted
-                | TransactionCoordinatorResponse::After(_)
+                | TransactionCoordinatorResponse::RetryAfterMarkers(_)
         )
     }
 }

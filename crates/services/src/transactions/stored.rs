@@ -3,7 +3,7 @@
 
 use super::entry::TransactionalIdState;
 use bytes::{Buf, BufMut, Bytes};
-use duramen_api::transactions::{Participant, ProducerIdAndEpoch, TransactionPhase};
+use duramen_api::transactions::{ProducerIdAndEpoch, TransactionParticipant, TransactionPhase};
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 
@@ -25,25 +25,25 @@ pub(super) fn read_key(key: &[u8]) -> Option<&str> {
 pub(super) fn encode_entry(entry: &TransactionalIdState) -> Bytes {
     let mut value = Vec::with_capacity(128);
     value.put_slice(&[VERSION, entry.phase as u8, entry.is_replaced.into()]);
-    for producer in [entry.producer, entry.previous.unwrap_or(NO_PRODUCER), entry.marked_as] {
+    for producer in [entry.producer, entry.previous.unwrap_or(NO_PRODUCER), entry.marker_producer] {
         value.put_i64(producer.id);
         value.put_i16(producer.epoch);
     }
     value.put_u32(entry.number);
     value.put_u32(u32::try_from(entry.timeout.as_millis()).unwrap_or(u32::MAX));
     value.put_i64(entry.began.0);
-    value.put_i64(entry.changed.0);
+    value.put_i64(entry.updated_at.0);
     for text in [&entry.owner, &entry.client, &entry.host] {
         put_text(&mut value, text);
     }
     for participant in &entry.participants {
         match participant {
-            Participant::Partition(topic, partition) => {
+            TransactionParticipant::Partition(topic, partition) => {
                 value.put_u8(PARTITION);
                 value.put_u32(topic.0);
                 value.put_u32(*partition);
             }
-            Participant::Group(group) => {
+            TransactionParticipant::Group(group) => {
                 value.put_u8(GROUP);
                 put_text(&mut value, group);
             }
@@ -63,11 +63,11 @@ pub(super) fn read(value: &[u8]) -> Option<TransactionalIdState> {
         is_replaced: *is_replaced == 1,
         producer: producer(rest)?,
         previous: Some(producer(rest)?).filter(|previous| *previous != NO_PRODUCER),
-        marked_as: producer(rest)?,
+        marker_producer: producer(rest)?,
         number: rest.try_get_u32().ok()?,
         timeout: Duration::from_millis(rest.try_get_u32().ok()?.into()),
         began: Timestamp(rest.try_get_i64().ok()?),
-        changed: Timestamp(rest.try_get_i64().ok()?),
+        updated_at: Timestamp(rest.try_get_i64().ok()?),
         owner: text(rest)?,
         client: text(rest)?,
         host: text(rest)?,
@@ -75,10 +75,11 @@ pub(super) fn read(value: &[u8]) -> Option<TransactionalIdState> {
     };
     while let Ok(kind) = rest.try_get_u8() {
         entry.participants.insert(match kind {
-            PARTITION => {
-                Participant::Partition(TopicId(rest.try_get_u32().ok()?), rest.try_get_u32().ok()?)
-            }
-            GROUP => Participant::Group(text(rest)?),
+            PARTITION => TransactionParticipant::Partition(
+                TopicId(rest.try_get_u32().ok()?),
+                rest.try_get_u32().ok()?,
+            ),
+            GROUP => TransactionParticipant::Group(text(rest)?),
             _ => return None,
         });
     }

@@ -19,7 +19,7 @@ struct TransactionHarness {
     log: BTreeMap<Bytes, Bytes>,
     appends: usize,
     /// The markers that were delivered, with their participants.
-    delivered: Vec<(Marker, Vec<Participant>)>,
+    delivered: Vec<(Marker, Vec<TransactionParticipant>)>,
     seed: u64,
 }
 
@@ -49,12 +49,12 @@ impl TransactionHarness {
     fn send(&mut self, request: TransactionCoordinatorRequest) -> TransactionCoordinatorResponse {
         let mut step = self.service.handle(RequestTicket(1), request, self.moment());
         self.store(step.changes);
-        step.answers.remove(0).1
+        step.responses.remove(0).1
     }
 
     fn deliver(&mut self, delivery: MarkerDelivery) {
         self.delivered.push((delivery.marker, delivery.participants));
-        self.send(TransactionCoordinatorRequest::Marked(delivery.id, delivery.marker));
+        self.send(TransactionCoordinatorRequest::MarkersStored(delivery.id, delivery.marker));
     }
 
     /// Sends a request and delivers its markers, as the node does.
@@ -74,7 +74,9 @@ impl TransactionHarness {
                     delivery.into_iter().for_each(|delivery| self.deliver(delivery));
                     return Ok(granted);
                 }
-                TransactionCoordinatorResponse::After(delivery) => self.deliver(delivery),
+                TransactionCoordinatorResponse::RetryAfterMarkers(delivery) => {
+                    self.deliver(delivery)
+                }
                 TransactionCoordinatorResponse::Refused(error) => return Err(error),
                 other => panic!("{other:?}"),
             }
@@ -114,7 +116,7 @@ impl TransactionHarness {
         self.seed = Chance::new(self.seed).next_u64();
         self.service = TransactionCoordinatorState::new(self.seed, Arc::default());
         self.log.iter().for_each(|(key, value)| self.service.apply(key, Some(value)));
-        self.service.lead(self.moment());
+        self.service.become_leader(self.moment());
     }
 
     fn entry(&mut self) -> &mut TransactionalIdState {
@@ -131,8 +133,8 @@ fn init(current: Option<ProducerIdAndEpoch>) -> TransactionRequest {
     TransactionRequest::Init { timeout: TIMEOUT, current }
 }
 
-fn partition(number: u32) -> Participant {
-    Participant::Partition(TopicId(1), number)
+fn partition(number: u32) -> TransactionParticipant {
+    TransactionParticipant::Partition(TopicId(1), number)
 }
 
 fn enlist(producer: ProducerIdAndEpoch, number: u32, adds: bool) -> TransactionRequest {
@@ -166,7 +168,7 @@ fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated()
     );
     assert_eq!(world.ask(end(first, false, EndTransactionGuard::NewEpoch)), Err(NotOpen));
     assert_eq!(world.markers(), [(1, 1, true); 2], "the new coordinator delivers them again");
-    assert_eq!(world.ask(enlist(next.producer, 0, true)).unwrap().number, 2);
+    assert_eq!(world.ask(enlist(next.producer, 0, true)).unwrap().transaction_number, 2);
     assert_eq!(
         world.ask(end(first, true, EndTransactionGuard::NewEpoch)),
         Err(Fenced),
@@ -259,13 +261,13 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
         let old = ProducerIdAndEpoch { epoch, ..world.begin() };
         let entry = world.entry();
         entry.producer = old;
-        entry.marked_as = old;
+        entry.marker_producer = old;
         entry.number = number;
         let new = world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer;
         assert_eq!(world.markers(), [(epoch + 1, number, true)]);
         assert!(world.delivered[0].0.producer_id == old.id && new.id != old.id && new.epoch == 0);
         assert_eq!(world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer, new);
-        assert_eq!(world.ask(enlist(new, 0, true)).unwrap().number, 1);
+        assert_eq!(world.ask(enlist(new, 0, true)).unwrap().transaction_number, 1);
     }
 }
 
@@ -293,7 +295,7 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
     assert!(world.log.is_empty() && world.service.entries.is_empty());
     let producer = world.begin();
     let many = (0..=PARTITIONS_MAX as u32).map(partition).collect();
-    for participants in [many, vec![Participant::Group(String::new())]] {
+    for participants in [many, vec![TransactionParticipant::Group(String::new())]] {
         let request =
             TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
         assert!(world.ask(request).is_err());
@@ -321,22 +323,22 @@ fn idle_ids_expire_in_steps_and_leave_nothing() {
 fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
     let mut world = TransactionHarness::new(1);
     world.begin();
-    world.entry().participants.insert(Participant::Group("billing".into()));
+    world.entry().participants.insert(TransactionParticipant::Group("billing".into()));
     let key = stored::key("a");
     let value = stored::encode_entry(world.entry());
     assert_eq!(
         stored::read(&value),
         Some(TransactionalIdState {
-            wakes: None,
+            timer_due: None,
             open_since: Duration::MAX,
             ..world.entry().clone()
         })
     );
-    let mut chance = Chance::new(5);
+    let mut rng = Chance::new(5);
     for _ in 0..5_000 {
-        let mut damaged = value[..=chance.below(value.len() as u64) as usize].to_vec();
-        let at = chance.below(damaged.len() as u64) as usize;
-        damaged[at] = chance.next_u64() as u8;
+        let mut damaged = value[..=rng.below(value.len() as u64) as usize].to_vec();
+        let at = rng.below(damaged.len() as u64) as usize;
+        damaged[at] = rng.next_u64() as u8;
         let again = reencode(&damaged);
         assert_eq!(again.as_deref().and_then(stored::read), stored::read(&damaged));
     }
@@ -351,8 +353,8 @@ type Transaction = (i64, u32);
 
 /// The requests that clients have made, and the responses that they have seen.
 #[derive(Default)]
-struct History {
-    enlisted: BTreeMap<Transaction, BTreeSet<Participant>>,
+struct ClientRequestHistory {
+    enlisted: BTreeMap<Transaction, BTreeSet<TransactionParticipant>>,
     /// For each transaction, the outcome that its client requested, and whether that request succeeded.
     ends: BTreeMap<Transaction, (bool, bool)>,
     /// The commit and abort requests sent so far. The test may replay any of them at any time.
@@ -361,7 +363,7 @@ struct History {
 
 /// A simulated producer that retries each request until it gets a response. All clients share one transactional id.
 #[derive(Default, Clone, Copy)]
-struct Client {
+struct SimulatedTransactionalProducer {
     producer: Option<ProducerIdAndEpoch>,
     open: Option<u32>,
     ends_with: Option<bool>,
@@ -371,12 +373,12 @@ struct Client {
 /// `None` if the client gets no response.
 fn ask_unreliably(
     world: &mut TransactionHarness,
-    chance: &mut Chance,
+    rng: &mut Chance,
     asked: TransactionRequest,
 ) -> Option<TransactionTestResult> {
     let request =
         TransactionCoordinatorRequest::Id("a".into(), asked.clone(), TransactionCaller::default());
-    match chance.below(12) {
+    match rng.below(12) {
         0 => drop(world.service.handle(RequestTicket(1), request, world.moment())),
         1 => drop(world.send(request)),
         // The markers are left to the node's background task.
@@ -390,27 +392,27 @@ fn ask_unreliably(
     None
 }
 
-impl Client {
+impl SimulatedTransactionalProducer {
     fn step(
         &mut self,
         raises: bool,
         world: &mut TransactionHarness,
-        chance: &mut Chance,
-        seen: &mut History,
+        rng: &mut Chance,
+        seen: &mut ClientRequestHistory,
     ) {
         let Some(producer) = self.producer else {
             // Initialize a producer only rarely, because that fences the other client, which should get some work done.
-            let answer = (chance.below(8) == 0).then(|| ask_unreliably(world, chance, init(None)));
-            self.producer = answer.flatten().map(|granted| granted.unwrap().producer);
+            let response = (rng.below(8) == 0).then(|| ask_unreliably(world, rng, init(None)));
+            self.producer = response.flatten().map(|granted| granted.unwrap().producer);
             return;
         };
-        if self.open.is_some() && chance.coin() {
-            self.ends_with = self.ends_with.or(Some(chance.coin()));
+        if self.open.is_some() && rng.coin() {
+            self.ends_with = self.ends_with.or(Some(rng.coin()));
         }
         let Some((number, is_commit)) = self.open.zip(self.ends_with) else {
-            let at = chance.below(4) as u32;
-            match ask_unreliably(world, chance, enlist(producer, at, true)) {
-                Some(Ok(TransactionGrant { number, .. })) => {
+            let at = rng.below(4) as u32;
+            match ask_unreliably(world, rng, enlist(producer, at, true)) {
+                Some(Ok(TransactionGrant { transaction_number: number, .. })) => {
                     assert_eq!(*self.open.get_or_insert(number), number, "it is torn");
                     seen.enlisted.entry((producer.id, number)).or_default().insert(partition(at));
                 }
@@ -427,10 +429,10 @@ impl Client {
         };
         let request = end(producer, is_commit, guard);
         seen.sent.push(request.clone());
-        let answer = ask_unreliably(world, chance, request);
-        seen.ends.insert((producer.id, number), (is_commit, matches!(answer, Some(Ok(_)))));
-        if let Some(answer) = answer {
-            *self = Self { producer: answer.ok().map(|next| next.producer), ..Self::default() };
+        let response = ask_unreliably(world, rng, request);
+        seen.ends.insert((producer.id, number), (is_commit, matches!(response, Some(Ok(_)))));
+        if let Some(response) = response {
+            *self = Self { producer: response.ok().map(|next| next.producer), ..Self::default() };
         }
     }
 }
@@ -440,21 +442,20 @@ fn under_failovers_and_late_requests_each_transaction_ends_once_and_as_its_clien
     let mut committed = 0;
     for seed in 0..100 {
         let mut world = TransactionHarness::new(seed);
-        let mut chance = Chance::new(seed);
-        let mut seen = History::default();
-        let mut clients = [Client::default(); 2];
+        let mut rng = Chance::new(seed);
+        let mut seen = ClientRequestHistory::default();
+        let mut clients = [SimulatedTransactionalProducer::default(); 2];
         for _ in 0..300 {
-            match chance.below(20) {
-                0 => world.pass(Duration::from_secs(chance.below(45))),
+            match rng.below(20) {
+                0 => world.pass(Duration::from_secs(rng.below(45))),
                 1..4 if !seen.sent.is_empty() => {
-                    let late = seen.sent
-                        [seen.sent.len().saturating_sub(1 + chance.below(4) as usize)]
-                    .clone();
-                    ask_unreliably(&mut world, &mut chance, late);
+                    let late = seen.sent[seen.sent.len().saturating_sub(1 + rng.below(4) as usize)]
+                        .clone();
+                    ask_unreliably(&mut world, &mut rng, late);
                 }
                 turn => {
                     let which = turn as usize % 2;
-                    clients[which].step(which == 0, &mut world, &mut chance, &mut seen);
+                    clients[which].step(which == 0, &mut world, &mut rng, &mut seen);
                 }
             }
         }

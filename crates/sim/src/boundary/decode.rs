@@ -1,8 +1,8 @@
 //! Converts the raw arguments of a system call into Rust values and references, so that the simulated kernel needs no
 //! `unsafe` code.
 
-use super::syscall::Arguments;
-use crate::kernel::call::{AddressOut, Deadline, SocketCall, SystemCall};
+use super::syscall::SyscallArguments;
+use crate::kernel::call::{Deadline, SockaddrOutParams, SocketCall, SystemCall};
 use crate::kernel::net::is_simulated;
 use libc::c_int;
 use std::net::SocketAddrV4;
@@ -13,7 +13,10 @@ use std::time::Duration;
 ///
 /// # Safety
 /// The arguments must be valid for that call, and stay so for `'a`.
-pub(super) unsafe fn decode_call<'a>(number: i64, arguments: Arguments) -> Option<SystemCall<'a>> {
+pub(super) unsafe fn decode_call<'a>(
+    number: i64,
+    arguments: SyscallArguments,
+) -> Option<SystemCall<'a>> {
     let [a, b, c, d, ..] = arguments;
     // SAFETY: each pointer is used with the type and length that the call's manual page gives it.
     unsafe {
@@ -28,9 +31,11 @@ pub(super) unsafe fn decode_call<'a>(number: i64, arguments: Arguments) -> Optio
                 SystemCall::Sleep(Deadline::Monotonic(duration(c)?))
             }
             libc::SYS_getrandom => SystemCall::Random(slice_mut(a, b)),
-            libc::SYS_sched_getaffinity => SystemCall::Processors(slice_mut(c, b)),
-            libc::SYS_uname => SystemCall::Names(&mut *(a as *mut _)),
-            libc::SYS_prlimit64 => SystemCall::Limit(b as u32, (d as *mut libc::rlimit).as_mut()),
+            libc::SYS_sched_getaffinity => SystemCall::GetAffinity(slice_mut(c, b)),
+            libc::SYS_uname => SystemCall::Uname(&mut *(a as *mut _)),
+            libc::SYS_prlimit64 => {
+                SystemCall::ResourceLimit(b as u32, (d as *mut libc::rlimit).as_mut())
+            }
             libc::SYS_getpriority => SystemCall::Constant(20),
             libc::SYS_setpriority => SystemCall::Constant(0),
             libc::SYS_socket => SystemCall::Socket { family: a as c_int, flags: b as c_int },
@@ -39,18 +44,20 @@ pub(super) unsafe fn decode_call<'a>(number: i64, arguments: Arguments) -> Optio
             }
             libc::SYS_epoll_create1 => SystemCall::Epoll,
             libc::SYS_eventfd2 => {
-                SystemCall::Counter { value: u64::from(a as u32), flags: b as c_int }
+                SystemCall::EventFd { value: u64::from(a as u32), flags: b as c_int }
             }
             libc::SYS_poll => SystemCall::Poll(slice_mut(a, b), milliseconds(c)),
             _ if is_simulated(a as c_int) => {
-                SystemCall::On(a as c_int, socket_call(number, arguments)?)
+                SystemCall::OnDescriptor(a as c_int, socket_call(number, arguments)?)
             }
             _ => return None,
         })
     }
 }
 
-unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<SystemCall<'a>> {
+unsafe fn futex<'a>(
+    [word, operation, value, timeout, ..]: SyscallArguments,
+) -> Option<SystemCall<'a>> {
     // SAFETY: a wait operation passes a pointer to an aligned `u32`. A wake operation may pass a futex word that has
     // already been freed, so its pointer is never dereferenced.
     let wait = |deadline: fn(Duration) -> Deadline| unsafe {
@@ -71,7 +78,10 @@ unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<
     }
 }
 
-unsafe fn socket_call<'a>(number: i64, [_, b, c, d, e, f]: Arguments) -> Option<SocketCall<'a>> {
+unsafe fn socket_call<'a>(
+    number: i64,
+    [_, b, c, d, e, f]: SyscallArguments,
+) -> Option<SocketCall<'a>> {
     use SocketCall::*;
     let level = b as c_int;
     let name = c as c_int;
@@ -114,10 +124,12 @@ unsafe fn socket_call<'a>(number: i64, [_, b, c, d, e, f]: Arguments) -> Option<
             },
             libc::SYS_dup => Duplicate,
             libc::SYS_close => Close,
-            libc::SYS_epoll_ctl if b as c_int == libc::EPOLL_CTL_DEL => Watch(c as c_int, None),
-            libc::SYS_epoll_ctl => Watch(c as c_int, Some(*(d as *const libc::epoll_event))),
+            libc::SYS_epoll_ctl if b as c_int == libc::EPOLL_CTL_DEL => {
+                EpollControl(c as c_int, None)
+            }
+            libc::SYS_epoll_ctl => EpollControl(c as c_int, Some(*(d as *const libc::epoll_event))),
             libc::SYS_epoll_wait | libc::SYS_epoll_pwait => {
-                AwaitEvents(slice_mut(b, count), milliseconds(d))
+                EpollWait(slice_mut(b, count), milliseconds(d))
             }
             _ => return None,
         })
@@ -142,11 +154,14 @@ unsafe fn address(pointer: i64) -> Option<SocketAddrV4> {
     Some(SocketAddrV4::new(host, u16::from_be(given.sin_port)))
 }
 
-unsafe fn address_out<'a>(address: i64, length: i64) -> Option<AddressOut<'a>> {
+unsafe fn address_out<'a>(address: i64, length: i64) -> Option<SockaddrOutParams<'a>> {
     // SAFETY: `address` is null, or points to writable space for an address of the socket's family. If it is not null,
     // `length` points to writable space for the address length.
     unsafe {
-        Some(AddressOut((address as *mut libc::sockaddr_in).as_mut()?, &mut *(length as *mut _)))
+        Some(SockaddrOutParams(
+            (address as *mut libc::sockaddr_in).as_mut()?,
+            &mut *(length as *mut _),
+        ))
     }
 }
 

@@ -2,7 +2,7 @@
 //! [`crate::kernel::files`] records each change, to track what would survive a power cut.
 
 use super::decode::{gather, slice, slice_mut};
-use super::syscall::{Arguments, real_syscall};
+use super::syscall::{SyscallArguments, real_syscall};
 use crate::kernel::files::{self, DirRelativePath, FileSystemChange, metadata};
 use crate::kernel::{self, error};
 use libc::{AT_FDCWD, c_int};
@@ -14,8 +14,8 @@ use std::path::Path;
 ///
 /// # Safety
 /// The arguments must be valid for that call.
-pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
-    let (number, mut arguments) = modern_form(number, arguments);
+pub(super) unsafe fn serve(number: i64, arguments: SyscallArguments) -> Option<i64> {
+    let (number, mut arguments) = to_at_syscall(number, arguments);
     for &at in path_arguments(number) {
         // SAFETY: `path_arguments` lists only arguments that are paths, and the caller guarantees that they are valid.
         match unsafe { real_path(arguments[at]) } {
@@ -52,7 +52,9 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         // the lock's holder could never release the lock.
         libc::SYS_flock if b as c_int & (libc::LOCK_NB | libc::LOCK_UN) == 0 => return None,
         libc::SYS_renameat2 => files::before_rename(),
-        _ if path_arguments(number).is_empty() && !ON_DESCRIPTORS.contains(&number) => return None,
+        _ if path_arguments(number).is_empty() && !DESCRIPTOR_SYSCALLS.contains(&number) => {
+            return None;
+        }
         _ => {}
     }
     // SAFETY: these are the program's own arguments, and the translated paths are valid for as long as the original
@@ -71,7 +73,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
 }
 
 /// Returns the error that a full or failing disk injects into the call, if any.
-unsafe fn disk_error(number: i64, [a, b, c, d, ..]: Arguments) -> Option<i32> {
+unsafe fn disk_error(number: i64, [a, b, c, d, ..]: SyscallArguments) -> Option<i32> {
     use libc::{SYS_pwrite64, SYS_pwritev, SYS_write, SYS_writev};
     if [SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev].contains(&number) && files::is_failing() {
         return Some(libc::EIO);
@@ -102,7 +104,7 @@ fn length_of(descriptor: i64) -> i64 {
     }
 }
 
-const ON_DESCRIPTORS: [i64; 19] = [
+const DESCRIPTOR_SYSCALLS: [i64; 19] = [
     libc::SYS_close,
     libc::SYS_read,
     libc::SYS_readv,
@@ -125,7 +127,7 @@ const ON_DESCRIPTORS: [i64; 19] = [
 ];
 
 /// Converts a call into its `*at` equivalent, which takes a directory descriptor with each path.
-fn modern_form(number: i64, arguments: Arguments) -> (i64, Arguments) {
+fn to_at_syscall(number: i64, arguments: SyscallArguments) -> (i64, SyscallArguments) {
     let [a, b, c, d, ..] = arguments;
     let here = AT_FDCWD.into();
     match number {
@@ -172,7 +174,7 @@ unsafe fn name<'a>(directory: i64, path: i64) -> DirRelativePath<'a> {
 
 unsafe fn change<'a>(
     number: i64,
-    [a, b, c, d, ..]: Arguments,
+    [a, b, c, d, ..]: SyscallArguments,
     result: i64,
 ) -> Option<FileSystemChange<'a>> {
     let descriptor = a as c_int;
@@ -208,12 +210,12 @@ unsafe fn change<'a>(
     }
 }
 
-unsafe fn fix_metadata(number: i64, [_, b, _, _, e, _]: Arguments, result: i64) {
+unsafe fn fix_metadata(number: i64, [_, b, _, _, e, _]: SyscallArguments, result: i64) {
     // SAFETY: the real kernel has just filled these buffers.
     unsafe {
         match number {
-            libc::SYS_statx => metadata::fix_status(&mut *(e as *mut _)),
-            libc::SYS_statfs | libc::SYS_fstatfs => metadata::fix_space(&mut *(b as *mut _)),
+            libc::SYS_statx => metadata::normalize_statx(&mut *(e as *mut _)),
+            libc::SYS_statfs | libc::SYS_fstatfs => metadata::normalize_statfs(&mut *(b as *mut _)),
             libc::SYS_getdents64 => metadata::sort_entries(slice_mut(b, result)),
             _ => {}
         }

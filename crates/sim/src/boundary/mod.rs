@@ -31,13 +31,13 @@ thread_local! {
 ///
 /// `work` sees the real clocks. It must not wait for another thread, or use a simulated socket.
 pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
-    struct Restore(bool);
-    impl Drop for Restore {
+    struct SimulationFlagGuard(bool);
+    impl Drop for SimulationFlagGuard {
         fn drop(&mut self) {
             IS_SIMULATED.set(self.0);
         }
     }
-    let _restore = Restore(IS_SIMULATED.replace(false));
+    let _restore = SimulationFlagGuard(IS_SIMULATED.replace(false));
     work()
 }
 

@@ -5,10 +5,10 @@ use std::process::Command;
 
 /// The CPU time limit of a simulation. It stops a loop that makes no system calls and therefore never yields. Unlike a
 /// wall-clock limit, it does not depend on the machine's load.
-const PROCESSOR_SECONDS_MAX: u64 = 600;
+const CPU_SECONDS_MAX: u64 = 600;
 /// The wall-clock limit, which stops a process that is blocked forever in the real kernel.
 const REAL_SECONDS_MAX: u32 = 3600;
-const PROCESSORS_MAX: usize = libc::CPU_SETSIZE as usize;
+const CPUS_MAX: usize = libc::CPU_SETSIZE as usize;
 
 /// Disables address space randomisation for the child process, if the system allows that. Some hash tables depend on
 /// memory addresses, so random addresses would make runs with the same seed differ.
@@ -25,15 +25,15 @@ pub(crate) fn prepare_child(command: &mut Command) {
     unsafe { command.pre_exec(prepare) };
 }
 
-/// Sets the resource limits, and pins all threads to one CPU, which makes switching between them faster. `place` is an
+/// Sets the resource limits, and pins all threads to one CPU, which makes switching between them faster. `cpu_index` is an
 /// index into the CPUs that the process may use. If it is `None`, the current CPU is used. The simulation is correct
 /// without any of this, so failures are ignored.
-pub(super) fn confine(place: Option<usize>) {
+pub(super) fn confine(cpu_index: Option<usize>) {
     let limit = |value| libc::rlimit { rlim_cur: value, rlim_max: value };
     // SAFETY: all pointers are to locals of the expected types, and zeros are an empty set of processors.
     unsafe {
         libc::alarm(REAL_SECONDS_MAX);
-        libc::setrlimit(libc::RLIMIT_CPU, &limit(PROCESSOR_SECONDS_MAX));
+        libc::setrlimit(libc::RLIMIT_CPU, &limit(CPU_SECONDS_MAX));
         libc::setrlimit(libc::RLIMIT_CORE, &limit(0));
         let mut files = limit(0);
         if libc::getrlimit(libc::RLIMIT_NOFILE, &mut files) == 0 {
@@ -41,10 +41,10 @@ pub(super) fn confine(place: Option<usize>) {
         }
         let mut processors: libc::cpu_set_t = std::mem::zeroed();
         libc::sched_getaffinity(0, size_of_val(&processors), &mut processors);
-        let allowed = (0..PROCESSORS_MAX).filter(|it| libc::CPU_ISSET(*it, &processors));
-        let wanted = place.and_then(|place| allowed.cycle().nth(place));
+        let allowed = (0..CPUS_MAX).filter(|it| libc::CPU_ISSET(*it, &processors));
+        let wanted = cpu_index.and_then(|cpu_index| allowed.cycle().nth(cpu_index));
         let present = usize::try_from(libc::sched_getcpu()).ok();
-        if let Some(processor @ ..PROCESSORS_MAX) = wanted.or(present) {
+        if let Some(processor @ ..CPUS_MAX) = wanted.or(present) {
             libc::CPU_ZERO(&mut processors);
             libc::CPU_SET(processor, &mut processors);
             libc::sched_setaffinity(0, size_of_val(&processors), &processors);

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The arguments of a system call.
-pub(super) type Arguments = [i64; 6];
+pub(super) type SyscallArguments = [i64; 6];
 
 std::arch::global_asm!(
     ".globl duramen_sim_syscall",
@@ -27,7 +27,7 @@ std::arch::global_asm!(
 
 // SAFETY: the code above follows the C calling convention: it changes only registers that the caller saves.
 unsafe extern "C" {
-    fn duramen_sim_syscall(number: i64, arguments: &Arguments) -> i64;
+    fn duramen_sim_syscall(number: i64, arguments: &SyscallArguments) -> i64;
     fn duramen_sim_syscall_return();
 }
 
@@ -35,7 +35,7 @@ unsafe extern "C" {
 ///
 /// # Safety
 /// The arguments must be valid for that call.
-pub(super) unsafe fn real_syscall(number: i64, arguments: Arguments) -> i64 {
+pub(super) unsafe fn real_syscall(number: i64, arguments: SyscallArguments) -> i64 {
     // SAFETY: the caller guarantees that the arguments are valid.
     unsafe { duramen_sim_syscall(number, &arguments) }
 }

@@ -4,13 +4,13 @@
 //! allocate and take locks, unless the interrupted call was made while holding the same lock. For that reason, the
 //! allocator's system calls bypass the filter.
 
-use super::syscall::{Arguments, real_call_address, real_syscall};
+use super::syscall::{SyscallArguments, real_call_address, real_syscall};
 use super::{IS_SIMULATED, decode, files, unobserved};
 use crate::kernel;
 use libc::{c_int, c_void, sock_filter};
 
 /// The system calls that bypass the simulation: those for memory, signals and the creation of threads.
-const PASSING: [i64; 20] = [
+const PASSTHROUGH_SYSCALLS: [i64; 20] = [
     libc::SYS_mmap,
     libc::SYS_munmap,
     libc::SYS_mprotect,
@@ -69,7 +69,7 @@ fn filter() -> Vec<sock_filter> {
         allow,
         load(NUMBER),
     ];
-    for number in PASSING {
+    for number in PASSTHROUGH_SYSCALLS {
         filter.extend([skip_unless(number as u32, 1), allow]);
     }
     filter.push(instruction(libc::BPF_RET, libc::SECCOMP_RET_TRAP, 0));
@@ -95,7 +95,7 @@ unsafe extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut 
 ///
 /// # Safety
 /// The arguments must be valid for that call.
-unsafe fn simulate_syscall(number: i64, arguments: Arguments) -> i64 {
+unsafe fn simulate_syscall(number: i64, arguments: SyscallArguments) -> i64 {
     let is_print = number == libc::SYS_write && matches!(arguments[0] as c_int, 1 | 2);
     if !IS_SIMULATED.get() || is_print {
         // SAFETY: the caller guarantees that the arguments are valid.

@@ -10,29 +10,29 @@ pub(crate) enum SystemCall<'a> {
     Yield,
     Sleep(Deadline),
     Random(&'a mut [u8]),
-    Processors(&'a mut [u8]),
-    Names(&'a mut libc::utsname),
-    Limit(u32, Option<&'a mut libc::rlimit>),
+    GetAffinity(&'a mut [u8]),
+    Uname(&'a mut libc::utsname),
+    ResourceLimit(u32, Option<&'a mut libc::rlimit>),
     Constant(i64),
     Socket { family: i32, flags: i32 },
     SocketPair { flags: i32, out: &'a mut [i32; 2] },
     Epoll,
-    Counter { value: u64, flags: i32 },
+    EventFd { value: u64, flags: i32 },
     Poll(&'a mut [libc::pollfd], Deadline),
-    On(i32, SocketCall<'a>),
+    OnDescriptor(i32, SocketCall<'a>),
 }
 
 /// A call on the descriptor of a socket, an epoll instance or an eventfd.
 pub(crate) enum SocketCall<'a> {
-    Receive { buffer: &'a mut [u8], flags: i32, from: Option<AddressOut<'a>> },
+    Receive { buffer: &'a mut [u8], flags: i32, from: Option<SockaddrOutParams<'a>> },
     Send { bytes: Vec<u8>, to: Option<SocketAddrV4> },
     Bind(SocketAddrV4),
     Listen,
-    Accept { from: Option<AddressOut<'a>>, flags: i32 },
+    Accept { from: Option<SockaddrOutParams<'a>>, flags: i32 },
     Connect(SocketAddrV4),
     Shutdown(i32),
-    LocalAddress(AddressOut<'a>),
-    PeerAddress(AddressOut<'a>),
+    LocalAddress(SockaddrOutParams<'a>),
+    PeerAddress(SockaddrOutParams<'a>),
     SetOption { level: i32, name: i32, value: &'a [u8] },
     GetOption { level: i32, name: i32, out: &'a mut i32 },
     SetNonblocking(bool),
@@ -40,8 +40,8 @@ pub(crate) enum SocketCall<'a> {
     CloseOnExec,
     Duplicate,
     Close,
-    Watch(i32, Option<libc::epoll_event>),
-    AwaitEvents(&'a mut [libc::epoll_event], Deadline),
+    EpollControl(i32, Option<libc::epoll_event>),
+    EpollWait(&'a mut [libc::epoll_event], Deadline),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,9 +52,12 @@ pub(crate) enum Deadline {
 }
 
 /// The output parameters for an address and its length.
-pub(crate) struct AddressOut<'a>(pub(crate) &'a mut libc::sockaddr_in, pub(crate) &'a mut u32);
+pub(crate) struct SockaddrOutParams<'a>(
+    pub(crate) &'a mut libc::sockaddr_in,
+    pub(crate) &'a mut u32,
+);
 
-impl AddressOut<'_> {
+impl SockaddrOutParams<'_> {
     pub(crate) fn set(&mut self, address: SocketAddrV4) {
         *self.0 = libc::sockaddr_in {
             sin_family: libc::AF_INET as u16,

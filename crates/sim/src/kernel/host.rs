@@ -4,13 +4,13 @@
 const OPEN_FILES_MAX: u64 = 65_536;
 
 /// Reports an affinity mask of two processors.
-pub(super) fn processors(mask: &mut [u8]) -> i64 {
+pub(super) fn cpu_affinity(mask: &mut [u8]) -> i64 {
     mask.fill(0);
     mask[0] = 0b11;
     mask.len() as i64
 }
 
-pub(super) fn names(names: &mut libc::utsname) -> i64 {
+pub(super) fn uname(names: &mut libc::utsname) -> i64 {
     for (field, text) in [
         (&mut names.sysname, "Linux"),
         (&mut names.nodename, "simulated"),

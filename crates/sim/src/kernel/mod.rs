@@ -28,7 +28,7 @@ static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
 
 pub(crate) struct Kernel {
     /// The source of randomness for the kernel's own decisions.
-    pub(crate) chance: KernelRng,
+    pub(crate) rng: KernelRng,
     /// Provides the program's random bytes.
     pub(crate) entropy: KernelRng,
     pub(crate) threads: threads::ThreadScheduler,
@@ -50,7 +50,7 @@ pub(crate) struct MachineState {
     pub(crate) renames_until_pause: u32,
     pub(crate) is_disk_stalled: bool,
     pub(crate) disk_delay_max: Duration,
-    pub(crate) disk_trouble: Option<files::SimulatedDiskFault>,
+    pub(crate) disk_fault: Option<files::SimulatedDiskFault>,
     pub(crate) clock_offset_ns: i64,
     /// Whether this machine's packets to each other machine are blocked.
     pub(crate) is_cut_from: [bool; Machine::COUNT],
@@ -66,10 +66,10 @@ impl MachineState {
 
 impl Kernel {
     pub(crate) fn new(seed: u64, is_traced: bool) -> Self {
-        let mut chance = KernelRng::new(seed);
+        let mut rng = KernelRng::new(seed);
         Self {
-            entropy: KernelRng::new(chance.next()),
-            chance,
+            entropy: KernelRng::new(rng.next()),
+            rng,
             threads: threads::ThreadScheduler::new(),
             files: files::SimulatedFileSystem::default(),
             trace: trace::SyscallTrace::new(is_traced),
@@ -118,11 +118,11 @@ pub(crate) fn error(errno: i32) -> i64 {
     -i64::from(errno)
 }
 
-/// Runs and traces a simulated system call. `answer` executes the call, and returns `None` if it is unknown.
-pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> i64 {
+/// Runs and traces a simulated system call. `execute` executes the call, and returns `None` if it is unknown.
+pub(crate) fn system_call(number: i64, execute: impl FnOnce() -> Option<i64>) -> i64 {
     threads::maybe_interrupt();
     let result =
-        answer().unwrap_or_else(|| fatal(&format!("system call {number} is not simulated")));
+        execute().unwrap_or_else(|| fatal(&format!("system call {number} is not simulated")));
     // Leave real descriptor numbers out of the trace, because they depend on which descriptors the process inherited.
     let is_descriptor = matches!(number, libc::SYS_open | libc::SYS_openat | libc::SYS_fcntl);
     let traced = if is_descriptor { result.min(0) } else { result };
@@ -151,15 +151,15 @@ pub(crate) fn serve(call: SystemCall<'_>) -> i64 {
             with(|kernel| kernel.entropy.fill(buffer));
             buffer.len() as i64
         }
-        SystemCall::Processors(mask) => host::processors(mask),
-        SystemCall::Names(names) => host::names(names),
-        SystemCall::Limit(resource, out) => host::limit(resource, out),
+        SystemCall::GetAffinity(mask) => host::cpu_affinity(mask),
+        SystemCall::Uname(names) => host::uname(names),
+        SystemCall::ResourceLimit(resource, out) => host::limit(resource, out),
         SystemCall::Constant(result) => result,
         SystemCall::Socket { family, flags } => with(|kernel| kernel.create_socket(family, flags)),
         SystemCall::SocketPair { flags, out } => with(|kernel| kernel.create_pair(flags, out)),
         SystemCall::Epoll => with(Kernel::create_epoll),
-        SystemCall::Counter { value, flags } => with(|kernel| kernel.create_counter(value, flags)),
+        SystemCall::EventFd { value, flags } => with(|kernel| kernel.create_eventfd(value, flags)),
         SystemCall::Poll(entries, deadline) => net::poll(entries, deadline),
-        SystemCall::On(descriptor, call) => net::serve(descriptor, call),
+        SystemCall::OnDescriptor(descriptor, call) => net::serve(descriptor, call),
     }
 }

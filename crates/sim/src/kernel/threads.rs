@@ -8,7 +8,7 @@ use crate::boundary::{self, RealThread, SchedulerGate};
 use std::time::Duration;
 
 /// The simulated duration of a system call. It is not zero, so that time passes even in a loop that never blocks.
-const CALL: Duration = Duration::from_micros(2);
+const SYSCALL_DURATION: Duration = Duration::from_micros(2);
 /// The maximum lateness of a timer, which matches Linux's default timer slack.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
 
@@ -20,10 +20,10 @@ pub(crate) struct ThreadId(pub(crate) usize);
 enum ThreadRunState {
     Runnable,
     Blocked,
-    Ended,
+    Exited,
 }
 
-struct Thread {
+struct SimulatedThread {
     gate: &'static SchedulerGate,
     machine: Machine,
     state: ThreadRunState,
@@ -33,7 +33,7 @@ struct Thread {
 }
 
 pub(crate) struct ThreadScheduler {
-    all: Vec<Thread>,
+    all: Vec<SimulatedThread>,
     running: ThreadId,
     /// The runnable threads, without the running one.
     ready: Vec<ThreadId>,
@@ -73,7 +73,7 @@ impl ThreadScheduler {
         // The thread's `SchedulerGate` is leaked, because a killed thread keeps waiting on it until the process exits.
         let gate = Box::leak(Box::default());
         let state = ThreadRunState::Runnable;
-        self.all.push(Thread {
+        self.all.push(SimulatedThread {
             gate,
             machine,
             state,
@@ -104,7 +104,7 @@ impl Kernel {
         for id in (0..self.threads.all.len()).map(ThreadId) {
             let thread = &mut self.threads.all[id.0];
             if thread.machine == machine {
-                thread.state = ThreadRunState::Ended;
+                thread.state = ThreadRunState::Exited;
                 if let Some(key) = thread.timeout.take() {
                     self.timeline.cancel(key);
                 }
@@ -126,7 +126,7 @@ impl Kernel {
                 }
             }
             let ThreadScheduler { all, ready, running, .. } = &mut self.threads;
-            let first = if ready.len() > 1 { self.chance.below(ready.len()) } else { 0 };
+            let first = if ready.len() > 1 { self.rng.below(ready.len()) } else { 0 };
             let may_run = |at: &usize| !self.machines[all[ready[*at].0].machine.number()].is_paused;
             if let Some(at) = (first..ready.len()).chain(0..first).find(may_run) {
                 *running = ready.swap_remove(at);
@@ -141,7 +141,7 @@ impl Kernel {
 /// false on timeout.
 pub(super) fn block(until: Option<Duration>) -> bool {
     switch_thread(|kernel, id| {
-        let late = kernel.chance.up_to(TIMER_SLACK);
+        let late = kernel.rng.up_to(TIMER_SLACK);
         let timeout = until.map(|at| {
             kernel.timeline.schedule(at.saturating_add(late), TimelineEvent::Timeout(id))
         });
@@ -164,8 +164,8 @@ pub(super) fn yield_thread() {
 
 /// Advances time for a system call, and randomly stalls or preempts the thread before the call.
 pub(super) fn maybe_interrupt() {
-    let (stall, switches) = with(|Kernel { timeline, chance, timing, .. }| {
-        timeline.now += CALL;
+    let (stall, switches) = with(|Kernel { timeline, rng: chance, timing, .. }| {
+        timeline.now += SYSCALL_DURATION;
         let stall = chance.one_in(timing.stall_one_in).then(|| chance.up_to(timing.stall_max));
         (stall, chance.one_in(timing.switch_one_in))
     });
@@ -178,7 +178,7 @@ pub(super) fn maybe_interrupt() {
 
 /// If stalls are enabled, stalls a new thread before its first instruction with a probability of one half.
 pub(crate) fn maybe_start_late() {
-    let stall = with(|Kernel { chance, timing, .. }| {
+    let stall = with(|Kernel { rng: chance, timing, .. }| {
         (timing.stall_one_in > 0 && chance.one_in(2)).then(|| chance.up_to(timing.stall_max))
     });
     stall.into_iter().for_each(|duration| sleep(Deadline::After(duration)));
@@ -187,7 +187,7 @@ pub(crate) fn maybe_start_late() {
 pub(crate) fn join(id: ThreadId) {
     let is_alive = |kernel: &mut Kernel| {
         kernel.threads.all[id.0].joiner = Some(kernel.threads.running);
-        kernel.threads.all[id.0].state != ThreadRunState::Ended
+        kernel.threads.all[id.0].state != ThreadRunState::Exited
     };
     while with(is_alive) {
         block(None);
@@ -199,7 +199,7 @@ pub(crate) fn exit(real: RealThread) {
     let next = with(|kernel| {
         kernel.threads.exiting = Some(real);
         let thread = &mut kernel.threads.all[kernel.threads.running.0];
-        thread.state = ThreadRunState::Ended;
+        thread.state = ThreadRunState::Exited;
         if let Some(joiner) = thread.joiner {
             kernel.wake(joiner);
         }

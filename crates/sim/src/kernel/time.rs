@@ -13,7 +13,7 @@ const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 /// The initial value of the wall clock, a day in September 2026.
 pub(super) const WALL_START: Duration = Duration::from_secs(1_790_000_000);
 /// The simulated duration of reading the clock. It is not zero, so that time passes in a loop that spins on the clock.
-const CLOCK_READING: Duration = Duration::from_nanos(50);
+const CLOCK_READ_DURATION: Duration = Duration::from_nanos(50);
 /// The simulated time after which a run is aborted. This stops a test that is stuck while its timers keep firing.
 const ELAPSED_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -73,14 +73,14 @@ pub(super) type EventKey = (Duration, u64);
 pub(super) struct Timeline {
     pub(super) now: Duration,
     events: BTreeMap<EventKey, TimelineEvent>,
-    planned: u64,
+    scheduled_count: u64,
 }
 
 impl Timeline {
     pub(super) fn schedule(&mut self, at: Duration, event: TimelineEvent) -> EventKey {
-        self.planned += 1;
-        self.events.insert((at, self.planned), event);
-        (at, self.planned)
+        self.scheduled_count += 1;
+        self.events.insert((at, self.scheduled_count), event);
+        (at, self.scheduled_count)
     }
 
     pub(super) fn cancel(&mut self, key: EventKey) {
@@ -112,7 +112,7 @@ impl Timeline {
 
 impl Kernel {
     pub(crate) fn read_clock(&mut self, is_wall: bool) -> Duration {
-        self.timeline.now += CLOCK_READING;
+        self.timeline.now += CLOCK_READ_DURATION;
         if !is_wall {
             return MONOTONIC_START + self.timeline.now;
         }

@@ -66,14 +66,14 @@ fn threads_take_turns_at_a_condition_variable() {
 #[test]
 fn a_join_returns_the_panic_and_follows_the_destructors() {
     static HAS_RUN: AtomicBool = AtomicBool::new(false);
-    struct Slow;
-    impl Drop for Slow {
+    struct SlowDrop;
+    impl Drop for SlowDrop {
         fn drop(&mut self) {
             thread::sleep(millis(20));
             HAS_RUN.store(true, Ordering::SeqCst);
         }
     }
-    thread_local!(static SLOW: Slow = const { Slow });
+    thread_local!(static SLOW: SlowDrop = const { SlowDrop });
     on_both_kernels(|| {
         assert!(thread::spawn(|| SLOW.with(|_| panic!("on purpose"))).join().is_err());
         assert!(HAS_RUN.load(Ordering::SeqCst));

@@ -159,7 +159,7 @@ fn ask_from_another_machine(byte: u8) -> thread::JoinHandle<Result<Vec<u8>, Erro
 fn a_delayed_answer_arrives_when_the_delay_ends() {
     simulate(|| {
         start_echo_server();
-        let delay = MessageDelay::new(b"x".to_vec(), DelayedDirection::Answer);
+        let delay = MessageDelay::new(b"x".to_vec(), DelayedDirection::Response);
         assert_eq!(ask_from_another_machine(b'y').join().unwrap(), Ok(b"y".to_vec()));
         assert!(!delay.is_holding());
         let asking = ask_from_another_machine(b'x');

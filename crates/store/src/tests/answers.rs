@@ -25,10 +25,11 @@ struct CannedResponseServer {
 }
 
 impl CannedResponseServer {
-    fn new(answers: &[&str]) -> Self {
+    fn new(responses: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let answers: Vec<_> = answers.iter().map(|answer| answer.replace("URL", &url)).collect();
+        let responses: Vec<_> =
+            responses.iter().map(|response| response.replace("URL", &url)).collect();
         let seen = Arc::new(Mutex::new(Vec::new()));
         let noted = Arc::clone(&seen);
         let mut open = Vec::new();
@@ -41,11 +42,11 @@ impl CannedResponseServer {
                 let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
                 let _ = socket.read_exact(&mut vec![0; length.map_or(0, |it| it.parse().unwrap())]);
                 noted.lock().push(head);
-                let answer = &answers[number.min(answers.len() - 1)];
-                let (head, body) = answer.split_once("\n\n").unwrap_or((answer.trim(), ""));
+                let response = &responses[number.min(responses.len() - 1)];
+                let (head, body) = response.split_once("\n\n").unwrap_or((response.trim(), ""));
                 let head = head.replace('\n', "\r\n");
                 let length = body.len();
-                if answer != SILENCE {
+                if response != SILENCE {
                     let rest =
                         format!("connection: close\r\ncontent-length: {length}\r\n\r\n{body}");
                     let _ = write!(socket.get_mut(), "HTTP/1.1 {head}\r\n{rest}");
@@ -59,8 +60,8 @@ impl CannedResponseServer {
     /// Returns a store on this server that retries a request for `seconds`.
     fn store(&self, seconds: u64) -> Store {
         let times = [seconds, 60].map(Duration::from_secs);
-        let patience = Patience::default().with_times(times[0], times[1]);
-        open("s3://b", &with_keys(&self.url)).with_patience(patience)
+        let budget = Patience::default().with_times(times[0], times[1]);
+        open("s3://b", &with_keys(&self.url)).with_patience(budget)
     }
 
     fn seen(&self, text: &str) -> Vec<bool> {
@@ -147,9 +148,9 @@ async fn foreign_keys_are_left_out_of_a_listing() {
 #[tokio::test]
 async fn a_large_upload_is_one_request_that_is_repeated_after_silence() {
     let server = CannedResponseServer::new(&[SILENCE, STORED]);
-    let patience =
+    let budget =
         Patience::default().with_times(Duration::from_secs(60), Duration::from_millis(500));
-    server.store(0).with_patience(patience).put("k", vec![1; 9 << 20].into()).await.unwrap();
+    server.store(0).with_patience(budget).put("k", vec![1; 9 << 20].into()).await.unwrap();
     let seen = server.seen("put /b/k http");
     assert!(seen.len() >= 2 && !seen.contains(&false), "{seen:?}");
 }

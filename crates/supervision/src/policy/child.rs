@@ -13,7 +13,7 @@ pub(super) enum ChildPhase {
     Live,
     Stopping,
     /// The child is backing off after a crash.
-    Waiting {
+    BackingOff {
         until: Duration,
     },
     /// The child is down and will not be restarted.
@@ -34,7 +34,7 @@ pub(super) struct ChildRecord {
     pub(super) generation: u64,
     pub(super) state: ChildPhase,
     /// Whether the child has yet to start for the first time since its supervisor started.
-    pub(super) fresh: bool,
+    pub(super) is_first_start: bool,
     pub(super) removing: bool,
     /// Whether the supervisor escalates instead of quarantining this child.
     pub(super) is_vital: bool,
@@ -44,7 +44,7 @@ pub(super) struct ChildRecord {
     /// supervisor applies that limit to each child separately.
     pub(super) crashes: VecDeque<Duration>,
     /// The number of times that the backoff delay has doubled since `next_backoff` last reset it.
-    waits: u32,
+    backoff_count: u32,
 }
 
 impl ChildRecord {
@@ -54,13 +54,13 @@ impl ChildRecord {
             backoff,
             generation,
             state: ChildPhase::Idle,
-            fresh: true,
+            is_first_start: true,
             removing: false,
             is_vital: false,
             quarantine: None,
             started_at: Duration::ZERO,
             crashes: VecDeque::new(),
-            waits: 0,
+            backoff_count: 0,
         }
     }
 
@@ -74,23 +74,30 @@ impl ChildRecord {
     /// Clears the crash history, so that a child that is down may start again.
     pub(super) fn clear_crash_history(&mut self) {
         self.crashes.clear();
-        self.waits = 0;
+        self.backoff_count = 0;
         if !self.state.is_active() {
             self.state = ChildPhase::Idle;
-            self.fresh = true;
+            self.is_first_start = true;
         }
     }
 
     /// Returns the delay before the child's next restart. The delay doubles each time, but is reset if the child ran
-    /// for at least `calm` before it crashed.
-    pub(super) fn next_backoff(&mut self, chance: f64, calm: Duration, now: Duration) -> Duration {
-        if now.saturating_sub(self.started_at) >= calm {
-            self.waits = 0;
+    /// for at least `reset_after` before it crashed.
+    pub(super) fn next_backoff(
+        &mut self,
+        jitter_fraction: f64,
+        reset_after: Duration,
+        now: Duration,
+    ) -> Duration {
+        if now.saturating_sub(self.started_at) >= reset_after {
+            self.backoff_count = 0;
         }
-        let doubled =
-            self.backoff.min.saturating_mul(1u32.checked_shl(self.waits).unwrap_or(u32::MAX));
-        self.waits = self.waits.saturating_add(1);
-        let share = self.backoff.jitter.clamp(0.0, 1.0) * chance.clamp(0.0, 1.0);
+        let doubled = self
+            .backoff
+            .min
+            .saturating_mul(1u32.checked_shl(self.backoff_count).unwrap_or(u32::MAX));
+        self.backoff_count = self.backoff_count.saturating_add(1);
+        let share = self.backoff.jitter.clamp(0.0, 1.0) * jitter_fraction.clamp(0.0, 1.0);
         doubled.min(self.backoff.max).mul_f64(1.0 - share)
     }
 }

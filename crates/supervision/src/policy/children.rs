@@ -8,28 +8,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
-pub(super) struct Children {
+pub(super) struct ChildTable {
     /// The state of each child. Boxing saves memory, because a B-tree node reserves room for eleven values, and most
     /// supervisors have only two or three children.
     records: BTreeMap<ChildId, Box<ChildRecord>>,
-    sums: Option<Box<ChildTotals>>,
+    totals: Option<Box<ChildTotals>>,
 }
 
 #[derive(Debug, Default)]
 struct ChildTotals {
     /// Each child's contribution to the totals.
-    known: BTreeMap<ChildId, ChildContribution>,
-    /// Children whose entry in `known` may be outdated.
-    touched: Vec<ChildId>,
-    /// The children whose visible state may have changed since the last [`Children::take_changed`].
+    contributions: BTreeMap<ChildId, ChildContribution>,
+    /// Children whose entry in `contributions` may be outdated.
+    dirty: Vec<ChildId>,
+    /// The children whose visible state may have changed since the last [`ChildTable::take_changed`].
     changed: BTreeSet<ChildId>,
     /// The supervisor state that was passed to the last call of `take_changed`.
-    setting: Option<ChildViewInputs>,
+    view_inputs: Option<ChildViewInputs>,
     /// The children that are waiting to start, ordered by start time.
     due: BTreeSet<(Duration, ChildId)>,
     active: usize,
     up: usize,
-    unsettled: usize,
+    pending_start: usize,
 }
 
 /// The way in which one child is counted in `ChildTotals`.
@@ -40,7 +40,7 @@ struct ChildContribution {
     /// Whether stopping the child would change its state.
     is_up: bool,
     /// Whether this child has yet to start, and so keeps the supervisor from reporting that it is up.
-    is_unsettled: bool,
+    is_pending_start: bool,
     due: Option<Duration>,
 }
 
@@ -51,32 +51,33 @@ impl ChildContribution {
             is_active: record.state.is_active(),
             is_up: matches!(
                 record.state,
-                ChildPhase::Starting | ChildPhase::Live | ChildPhase::Waiting { .. }
+                ChildPhase::Starting | ChildPhase::Live | ChildPhase::BackingOff { .. }
             ),
-            is_unsettled: is_idle || record.state == ChildPhase::Starting && record.fresh,
+            is_pending_start: is_idle
+                || record.state == ChildPhase::Starting && record.is_first_start,
             due: match record.state {
-                ChildPhase::Waiting { until } if record.quarantine.is_none() => Some(until),
+                ChildPhase::BackingOff { until } if record.quarantine.is_none() => Some(until),
                 _ => is_idle.then_some(Duration::ZERO),
             },
         }
     }
 }
 
-impl Children {
-    /// Creates an empty set. `are_many` means that the children are independent, and start and stop concurrently.
-    pub fn new(are_many: bool) -> Self {
-        Self { records: BTreeMap::new(), sums: are_many.then(Box::default) }
+impl ChildTable {
+    /// Creates an empty set. `are_concurrent` means that the children are independent, and start and stop concurrently.
+    pub fn new(are_concurrent: bool) -> Self {
+        Self { records: BTreeMap::new(), totals: are_concurrent.then(Box::default) }
     }
 
     fn touch(&mut self, child: ChildId) {
-        if let Some(sums) = &mut self.sums {
-            sums.touched.push(child);
+        if let Some(totals) = &mut self.totals {
+            totals.dirty.push(child);
         }
     }
 
     fn touch_all(&mut self) {
-        if let Some(sums) = &mut self.sums {
-            sums.touched.extend(self.records.keys());
+        if let Some(totals) = &mut self.totals {
+            totals.dirty.extend(self.records.keys());
         }
     }
 
@@ -117,54 +118,54 @@ impl Children {
     }
 
     /// Returns the children whose visible state may have changed since the last call. Returns all children if changes
-    /// are not tracked, or if the supervisor state in `setting` has changed.
-    pub fn take_changed(&mut self, setting: ChildViewInputs) -> ChangedChildren {
-        let Some(sums) = self.sums() else { return ChangedChildren::All };
-        let changed = std::mem::take(&mut sums.changed);
-        let is_same = sums.setting.replace(setting) == Some(setting);
-        if is_same { ChangedChildren::These(changed) } else { ChangedChildren::All }
+    /// are not tracked, or if the supervisor state in `view_inputs` has changed.
+    pub fn take_changed(&mut self, view_inputs: ChildViewInputs) -> ChangedChildren {
+        let Some(totals) = self.updated_totals() else { return ChangedChildren::All };
+        let changed = std::mem::take(&mut totals.changed);
+        let is_same = totals.view_inputs.replace(view_inputs) == Some(view_inputs);
+        if is_same { ChangedChildren::Only(changed) } else { ChangedChildren::All }
     }
 
     /// Returns two flags: whether any child has yet to be told to stop, and whether any child may still be running.
     /// Returns `None` if this supervisor does not keep totals.
     pub fn are_up_and_active(&mut self) -> Option<(bool, bool)> {
-        self.sums().map(|sums| (sums.up > 0, sums.active > 0))
+        self.updated_totals().map(|totals| (totals.up > 0, totals.active > 0))
     }
 
     /// Returns whether the supervisor's startup is still waiting for a child, or `None` if it does not keep totals.
-    pub fn are_unsettled(&mut self) -> Option<bool> {
-        self.sums().map(|sums| sums.unsettled > 0)
+    pub fn any_pending_start(&mut self) -> Option<bool> {
+        self.updated_totals().map(|totals| totals.pending_start > 0)
     }
 
     /// Returns a child whose start is due.
     pub fn due(&mut self, now: Duration) -> Option<ChildId> {
-        let (until, child) = *self.sums()?.due.first()?;
+        let (until, child) = *self.updated_totals()?.due.first()?;
         (until <= now).then_some(child)
     }
 
     /// Brings the totals up to date and returns them, or `None` if totals are not tracked.
-    fn sums(&mut self) -> Option<&mut ChildTotals> {
-        let sums = self.sums.as_mut()?;
-        for child in std::mem::take(&mut sums.touched) {
+    fn updated_totals(&mut self) -> Option<&mut ChildTotals> {
+        let totals = self.totals.as_mut()?;
+        for child in std::mem::take(&mut totals.dirty) {
             let now = self.records.get(&child).map(|record| ChildContribution::of(record));
             let before = match now {
-                Some(now) => sums.known.insert(child, now),
-                None => sums.known.remove(&child),
+                Some(now) => totals.contributions.insert(child, now),
+                None => totals.contributions.remove(&child),
             };
             if let Some(before) = before {
-                sums.active -= usize::from(before.is_active);
-                sums.up -= usize::from(before.is_up);
-                sums.unsettled -= usize::from(before.is_unsettled);
-                before.due.map(|due| sums.due.remove(&(due, child)));
+                totals.active -= usize::from(before.is_active);
+                totals.up -= usize::from(before.is_up);
+                totals.pending_start -= usize::from(before.is_pending_start);
+                before.due.map(|due| totals.due.remove(&(due, child)));
             }
             if let Some(now) = now {
-                sums.active += usize::from(now.is_active);
-                sums.up += usize::from(now.is_up);
-                sums.unsettled += usize::from(now.is_unsettled);
-                now.due.map(|due| sums.due.insert((due, child)));
+                totals.active += usize::from(now.is_active);
+                totals.up += usize::from(now.is_up);
+                totals.pending_start += usize::from(now.is_pending_start);
+                now.due.map(|due| totals.due.insert((due, child)));
             }
-            sums.changed.insert(child);
+            totals.changed.insert(child);
         }
-        Some(sums)
+        Some(totals)
     }
 }

@@ -83,5 +83,5 @@ pub enum ChangedChildren {
     /// Any child may have changed.
     All,
     /// Only the listed children may have changed.
-    These(BTreeSet<ChildId>),
+    Only(BTreeSet<ChildId>),
 }

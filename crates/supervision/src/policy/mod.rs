@@ -22,7 +22,7 @@ mod tests;
 use super::spec::{Backoff, Exhausted, Order, Restart, Strategy, SupervisorSpec};
 use super::{ExitReason, Intensity};
 use child::{ChildPhase, ChildRecord};
-use children::Children;
+use children::ChildTable;
 pub use decision::{ChangedChildren, ChildId, SupervisorDecision, VisibleChildState};
 use goal::{AfterStopAction, GroupRestart, SupervisorGoal};
 use std::collections::VecDeque;
@@ -30,30 +30,30 @@ use std::time::Duration;
 
 /// The state of one supervisor's restart policy.
 #[derive(Debug)]
-pub struct Policy {
+pub struct SupervisorPolicy {
     strategy: Strategy,
     order: Order,
     intensity: Intensity,
     exhausted: Exhausted,
-    children: Children,
+    children: ChildTable,
     goal: SupervisorGoal,
     group: Option<GroupRestart>,
     quarantine: Option<String>,
     crashes: VecDeque<Duration>,
-    up_said: bool,
-    out: Vec<SupervisorDecision>,
+    has_reported_up: bool,
+    decisions: Vec<SupervisorDecision>,
 }
 
 /// The part of a supervisor's state on which the visible states of all its children depend.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct ChildViewInputs {
     goal: std::mem::Discriminant<SupervisorGoal>,
-    is_done_then: bool,
+    is_stopping_for_good: bool,
     group: Option<GroupRestart>,
     is_quarantined: bool,
 }
 
-impl Policy {
+impl SupervisorPolicy {
     /// Creates the policy of a stopped supervisor without children.
     pub fn new(spec: &SupervisorSpec) -> Self {
         // Children that depend on one another start and stop sequentially.
@@ -63,13 +63,13 @@ impl Policy {
             order,
             intensity: spec.intensity,
             exhausted: spec.exhausted,
-            children: Children::new(order == Order::Together),
+            children: ChildTable::new(order == Order::Together),
             goal: SupervisorGoal::Down,
             group: None,
             quarantine: None,
             crashes: VecDeque::new(),
-            up_said: false,
-            out: Vec::new(),
+            has_reported_up: false,
+            decisions: Vec::new(),
         }
     }
 
@@ -126,18 +126,18 @@ impl Policy {
         {
             record.state = ChildPhase::Live;
             record.started_at = now;
-            record.fresh = false;
+            record.is_first_start = false;
         }
         self.step(now)
     }
 
-    /// Reports that a child has exited. `chance` is a random value from 0 to 1 that determines the jitter.
+    /// Reports that a child has exited. `jitter_fraction` is a random value from 0 to 1 that determines the jitter.
     pub fn exited(
         &mut self,
         child: ChildId,
         generation: u64,
         reason: &ExitReason,
-        chance: f64,
+        jitter_fraction: f64,
         now: Duration,
     ) -> Vec<SupervisorDecision> {
         let going_down = self.is_going_down(child);
@@ -145,22 +145,22 @@ impl Policy {
         if record.generation != generation || !record.state.is_active() {
             return Vec::new();
         }
-        let asked = record.state == ChildPhase::Stopping;
+        let was_stop_requested = record.state == ChildPhase::Stopping;
         record.state = ChildPhase::Idle;
-        record.fresh = false;
+        record.is_first_start = false;
         if record.removing {
             self.children.remove(child);
-            self.out.push(SupervisorDecision::Removed { child });
+            self.decisions.push(SupervisorDecision::Removed { child });
         } else if reason.forbids_restart() {
             self.give_up(child, reason);
         } else if record.restart == Restart::Temporary {
             record.state = ChildPhase::Finished;
-        } else if asked || going_down {
+        } else if was_stop_requested || going_down {
             // The exit was requested, or is part of a group restart or stop, so it does not count as another crash.
         } else if record.restart == Restart::Transient && !reason.is_crash() {
             record.state = ChildPhase::Finished;
         } else {
-            self.crashed(child, reason, chance, now);
+            self.crashed(child, reason, jitter_fraction, now);
         }
         self.step(now)
     }
@@ -191,7 +191,7 @@ impl Policy {
                     record.quarantine = Some(reason.to_owned());
                     let child = Some(child);
                     let reason = reason.to_owned();
-                    self.out.push(SupervisorDecision::Quarantine { child, reason });
+                    self.decisions.push(SupervisorDecision::Quarantine { child, reason });
                 }
             }
             _ => self.quarantine_all(reason.to_owned()),
@@ -234,7 +234,7 @@ impl Policy {
                 record.removing = true;
             }
         } else if self.children.remove(child) {
-            self.out.push(SupervisorDecision::Removed { child });
+            self.decisions.push(SupervisorDecision::Removed { child });
         }
         self.step(now)
     }
@@ -259,15 +259,15 @@ impl Policy {
         self.children.ids()
     }
 
-    /// The children whose [`Policy::view`] may have changed since the last call.
+    /// The children whose [`SupervisorPolicy::view`] may have changed since the last call.
     pub fn take_changed(&mut self) -> ChangedChildren {
-        let setting = ChildViewInputs {
+        let view_inputs = ChildViewInputs {
             goal: std::mem::discriminant(&self.goal),
-            is_done_then: self.goal == SupervisorGoal::Stop(AfterStopAction::Done),
+            is_stopping_for_good: self.goal == SupervisorGoal::Stop(AfterStopAction::Done),
             group: self.group,
             is_quarantined: self.quarantine.is_some(),
         };
-        self.children.take_changed(setting)
+        self.children.take_changed(view_inputs)
     }
 
     /// The state of a child, as callers should see it.
@@ -291,10 +291,10 @@ impl Policy {
             (SupervisorGoal::Up, ChildPhase::Live) if !self.is_going_down(child) => {
                 return VisibleChildState::Running;
             }
-            (SupervisorGoal::Up, ChildPhase::Waiting { until }) => until,
+            (SupervisorGoal::Up, ChildPhase::BackingOff { until }) => until,
             (SupervisorGoal::Up, _) => self.group.map_or(Duration::ZERO, |group| group.until),
         };
-        if record.fresh && self.group.is_none() {
+        if record.is_first_start && self.group.is_none() {
             return VisibleChildState::Starting;
         }
         VisibleChildState::Restarting { until }
@@ -303,12 +303,18 @@ impl Policy {
     fn begin(&mut self) {
         self.goal = SupervisorGoal::Up;
         self.group = None;
-        self.up_said = false;
+        self.has_reported_up = false;
         self.crashes.clear();
         self.children.all_mut(0).for_each(|(_, record)| record.clear_crash_history());
     }
 
-    fn crashed(&mut self, child: ChildId, reason: &ExitReason, chance: f64, now: Duration) {
+    fn crashed(
+        &mut self,
+        child: ChildId,
+        reason: &ExitReason,
+        jitter_fraction: f64,
+        now: Duration,
+    ) {
         let window = self.intensity.window;
         let Some(record) = self.children.get_mut(child) else { return };
         let alone = self.strategy == Strategy::OneForOne && self.exhausted == Exhausted::Quarantine;
@@ -318,13 +324,13 @@ impl Policy {
         if crashes.len() > self.intensity.restarts_max as usize {
             return self.give_up(child, reason);
         }
-        let until = now + record.next_backoff(chance, window, now);
+        let until = now + record.next_backoff(jitter_fraction, window, now);
         if self.strategy == Strategy::OneForOne {
-            record.state = ChildPhase::Waiting { until };
+            record.state = ChildPhase::BackingOff { until };
         } else {
             self.drain_from(self.first_to_restart(child), until);
         }
-        self.out.push(SupervisorDecision::ArmTimer { child, until });
+        self.decisions.push(SupervisorDecision::ArmTimer { child, until });
     }
 
     /// Gives up on restarting `child`, and either quarantines it or escalates the failure. This happens when the
@@ -338,11 +344,14 @@ impl Policy {
         let is_vital = self.children.get(child).is_some_and(|record| record.is_vital);
         match (if is_vital { Exhausted::Escalate } else { self.exhausted }, self.strategy) {
             (Exhausted::Quarantine, Strategy::OneForOne) => {
-                let why = reason.to_string();
+                let reason_text = reason.to_string();
                 if let Some(record) = self.children.get_mut(child) {
-                    record.quarantine = Some(why.clone());
+                    record.quarantine = Some(reason_text.clone());
                 }
-                self.out.push(SupervisorDecision::Quarantine { child: Some(child), reason: why });
+                self.decisions.push(SupervisorDecision::Quarantine {
+                    child: Some(child),
+                    reason: reason_text,
+                });
             }
             (Exhausted::Quarantine, _) => self.quarantine_all(reason.to_string()),
             (Exhausted::Escalate, _) => {
@@ -357,7 +366,7 @@ impl Policy {
     fn quarantine_all(&mut self, reason: String) {
         if self.quarantine.is_none() {
             self.quarantine = Some(reason.clone());
-            self.out.push(SupervisorDecision::Quarantine { child: None, reason });
+            self.decisions.push(SupervisorDecision::Quarantine { child: None, reason });
         }
         if self.goal == SupervisorGoal::Up {
             self.goal = SupervisorGoal::Stop(AfterStopAction::Quarantine);
@@ -369,9 +378,9 @@ impl Policy {
         match record.state {
             ChildPhase::Starting | ChildPhase::Live => {
                 record.state = ChildPhase::Stopping;
-                self.out.push(SupervisorDecision::Stop { child });
+                self.decisions.push(SupervisorDecision::Stop { child });
             }
-            ChildPhase::Waiting { .. } | ChildPhase::Finished => record.state = ChildPhase::Idle,
+            ChildPhase::BackingOff { .. } | ChildPhase::Finished => record.state = ChildPhase::Idle,
             ChildPhase::Idle | ChildPhase::Stopping => {}
         }
     }
@@ -403,16 +412,16 @@ impl Policy {
             }
             SupervisorGoal::Up => self.advance_startup(now),
         }
-        std::mem::take(&mut self.out)
+        std::mem::take(&mut self.decisions)
     }
 
     fn finish_stop(&mut self, after: AfterStopAction, now: Duration) {
         self.goal = SupervisorGoal::Down;
         self.group = None;
         match after {
-            AfterStopAction::Done => self.out.push(SupervisorDecision::Done),
+            AfterStopAction::Done => self.decisions.push(SupervisorDecision::Done),
             AfterStopAction::Escalate { child, reason } => {
-                self.out.push(SupervisorDecision::Escalate { child, reason });
+                self.decisions.push(SupervisorDecision::Escalate { child, reason });
             }
             // Report `Up` now, because the parent is waiting for it and no later event may arrive. A quarantined
             // supervisor counts as started, since its callers get a prompt rejection.
@@ -436,13 +445,13 @@ impl Policy {
                 self.group = None;
             }
             self.start_eligible_children(now);
-            if !self.is_settled() {
+            if !self.is_startup_complete() {
                 return;
             }
         }
-        if !self.up_said {
-            self.up_said = true;
-            self.out.push(SupervisorDecision::Up);
+        if !self.has_reported_up {
+            self.has_reported_up = true;
+            self.decisions.push(SupervisorDecision::Up);
         }
     }
 
@@ -451,20 +460,20 @@ impl Policy {
         if let Some((false, are_active)) = self.children.are_up_and_active() {
             return !are_active;
         }
-        let in_turn = self.order == Order::InTurn;
+        let is_sequential = self.order == Order::InTurn;
         let mut down = true;
         for (child, record) in self.children.all_mut(first).rev() {
             match record.state {
                 ChildPhase::Starting | ChildPhase::Live => {
                     record.state = ChildPhase::Stopping;
-                    self.out.push(SupervisorDecision::Stop { child });
+                    self.decisions.push(SupervisorDecision::Stop { child });
                     down = false;
                 }
                 ChildPhase::Stopping => down = false,
-                ChildPhase::Waiting { .. } => record.state = ChildPhase::Idle,
+                ChildPhase::BackingOff { .. } => record.state = ChildPhase::Idle,
                 ChildPhase::Idle | ChildPhase::Finished => {}
             }
-            if in_turn && !down {
+            if is_sequential && !down {
                 return false;
             }
         }
@@ -475,7 +484,7 @@ impl Policy {
         if self.order == Order::Together {
             while let Some(child) = self.children.due(now) {
                 let Some(record) = self.children.get_mut(child) else { return };
-                self.out.push(record.begin(child));
+                self.decisions.push(record.begin(child));
             }
             return;
         }
@@ -483,25 +492,25 @@ impl Policy {
         for (child, record) in self.children.all_mut(0) {
             let ripe = match record.state {
                 ChildPhase::Idle => true,
-                ChildPhase::Waiting { until } => until <= now,
+                ChildPhase::BackingOff { until } => until <= now,
                 ChildPhase::Starting
                 | ChildPhase::Live
                 | ChildPhase::Stopping
                 | ChildPhase::Finished => false,
             };
             if ripe && record.quarantine.is_none() {
-                self.out.push(record.begin(child));
+                self.decisions.push(record.begin(child));
             }
             // Wait for this child before starting the next one. Independent children wait only during their first
             // start, so that one slow restart does not delay the restarts of the others.
-            if record.state == ChildPhase::Starting && (dependent || record.fresh) {
+            if record.state == ChildPhase::Starting && (dependent || record.is_first_start) {
                 return;
             }
         }
     }
 
-    fn is_settled(&mut self) -> bool {
-        let counted = self.children.are_unsettled().map(|are_unsettled| !are_unsettled);
+    fn is_startup_complete(&mut self) -> bool {
+        let counted = self.children.any_pending_start().map(|any_pending| !any_pending);
         // In test builds, do not return early, so that the cached totals are verified against the children.
         if let (Some(is_settled), false) = (counted, cfg!(test)) {
             return is_settled;
@@ -509,10 +518,10 @@ impl Policy {
         let dependent = self.is_one_domain();
         let is_settled = self.children.all().all(|record| match record.state {
             ChildPhase::Idle => record.quarantine.is_some(),
-            ChildPhase::Starting => !dependent && !record.fresh,
+            ChildPhase::Starting => !dependent && !record.is_first_start,
             ChildPhase::Live
             | ChildPhase::Stopping
-            | ChildPhase::Waiting { .. }
+            | ChildPhase::BackingOff { .. }
             | ChildPhase::Finished => true,
         });
         assert!(counted.is_none_or(|counted| counted == is_settled), "the cached totals are wrong");

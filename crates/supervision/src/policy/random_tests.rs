@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 /// An event that the test applies to a supervisor with five children.
 #[derive(Debug, Clone)]
 enum ModelEvent {
-    Begin(usize),
-    End(usize, u8),
-    Pass(u64),
+    ChildStarted(usize),
+    ChildExited(usize, u8),
+    AdvanceTime(u64),
     Restart(usize),
     Quarantine(usize),
     Release(usize),
@@ -20,30 +20,30 @@ enum ModelEvent {
     Start,
 }
 
-fn moves() -> impl Gen<Value = Vec<ModelEvent>> {
-    let some = 0..5usize;
-    let one = prop_oneof![
-        8 => some.clone().prop_map(ModelEvent::Begin),
-        6 => (some.clone(), 0..4u8).prop_map(|(child, how)| ModelEvent::End(child, how)),
-        6 => (0..4_000u64).prop_map(ModelEvent::Pass),
-        1 => some.clone().prop_map(ModelEvent::Restart),
-        1 => some.clone().prop_map(ModelEvent::Quarantine),
-        2 => some.prop_map(ModelEvent::Release),
+fn event_sequences() -> impl Gen<Value = Vec<ModelEvent>> {
+    let child_index = 0..5usize;
+    let event = prop_oneof![
+        8 => child_index.clone().prop_map(ModelEvent::ChildStarted),
+        6 => (child_index.clone(), 0..4u8).prop_map(|(child, how)| ModelEvent::ChildExited(child, how)),
+        6 => (0..4_000u64).prop_map(ModelEvent::AdvanceTime),
+        1 => child_index.clone().prop_map(ModelEvent::Restart),
+        1 => child_index.clone().prop_map(ModelEvent::Quarantine),
+        2 => child_index.prop_map(ModelEvent::Release),
         1 => Just(ModelEvent::Stop),
         1 => Just(ModelEvent::Start),
     ];
-    prop::collection::vec(one, 0..200)
+    prop::collection::vec(event, 0..200)
 }
 
 /// A model that tracks the running children and checks every decision.
 struct SupervisorModel {
-    policy: Policy,
+    policy: SupervisorPolicy,
     now: Duration,
     /// Each child's generation, whether it has started, and whether it was asked to stop.
     instances: BTreeMap<ChildId, (u64, bool, bool)>,
     newest: BTreeMap<ChildId, u64>,
     timers: Vec<Duration>,
-    granted: Vec<Duration>,
+    restart_times: Vec<Duration>,
     strategy: Strategy,
     restarts_max: u32,
     /// Each child's view at the last call of `take_changed`.
@@ -58,7 +58,7 @@ impl SupervisorModel {
             let view = self.policy.view(child);
             let is_reported = match &changed {
                 ChangedChildren::All => true,
-                ChangedChildren::These(children) => children.contains(&child),
+                ChangedChildren::Only(children) => children.contains(&child),
             };
             let before = self.seen.insert(child, view.clone());
             assert!(
@@ -103,12 +103,12 @@ impl SupervisorModel {
                 }
                 SupervisorDecision::ArmTimer { until, .. } => {
                     assert!(until >= self.now);
-                    self.granted.push(self.now);
+                    self.restart_times.push(self.now);
                     self.timers.push(until);
                 }
                 SupervisorDecision::Done | SupervisorDecision::Escalate { .. } => {
                     assert!(self.instances.is_empty(), "a child outlives its supervisor");
-                    self.granted.clear();
+                    self.restart_times.clear();
                 }
                 SupervisorDecision::Quarantine { .. }
                 | SupervisorDecision::Up
@@ -116,20 +116,20 @@ impl SupervisorModel {
             }
         }
         let recent = |at: &&Duration| self.now.saturating_sub(**at) <= WINDOW;
-        let recent = self.granted.iter().filter(recent).count();
+        let recent = self.restart_times.iter().filter(recent).count();
         assert!(recent <= self.restarts_max as usize, "{recent} restarts in one window");
     }
 
-    fn play(&mut self, played: ModelEvent) {
+    fn play(&mut self, event: ModelEvent) {
         let now = self.now;
         let id = |index: usize| index as u64 + 1;
-        let decisions = match played {
-            ModelEvent::Begin(index) => {
+        let decisions = match event {
+            ModelEvent::ChildStarted(index) => {
                 let Some(instance) = self.instances.get_mut(&id(index)) else { return };
                 instance.1 = true;
                 self.policy.started(id(index), instance.0, now)
             }
-            ModelEvent::End(index, how) => {
+            ModelEvent::ChildExited(index, how) => {
                 let Some((generation, ..)) = self.instances.remove(&id(index)) else { return };
                 let reason = match how {
                     0 => ExitReason::Normal,
@@ -140,7 +140,7 @@ impl SupervisorModel {
                 all.extend(self.policy.exited(id(index), generation, &reason, 0.3, now));
                 all
             }
-            ModelEvent::Pass(millis) => {
+            ModelEvent::AdvanceTime(millis) => {
                 self.now += Duration::from_millis(millis);
                 self.timers.retain(|timer| *timer > self.now);
                 self.policy.wake(self.now)
@@ -150,7 +150,7 @@ impl SupervisorModel {
             ModelEvent::Release(index) => {
                 let released = self.policy.release(Some(id(index)), now);
                 if released.is_some() {
-                    self.granted.clear();
+                    self.restart_times.clear();
                 }
                 released.unwrap_or_default()
             }
@@ -162,7 +162,7 @@ impl SupervisorModel {
     }
 
     /// Runs until the state is stable: stopping children exit, and starting children come up.
-    fn rest(&mut self) {
+    fn run_until_stable(&mut self) {
         for _ in 0..200 {
             let ended =
                 self.instances.iter().find(|(_, instance)| instance.2).map(|(&child, _)| child);
@@ -175,8 +175,8 @@ impl SupervisorModel {
                     let decisions = self.policy.exited(child, generation, &normal, 0.3, self.now);
                     self.carry_out(decisions);
                 }
-                (None, Some(child), _) => self.play(ModelEvent::Begin(child as usize - 1)),
-                (None, None, false) => self.play(ModelEvent::Pass(5_000)),
+                (None, Some(child), _) => self.play(ModelEvent::ChildStarted(child as usize - 1)),
+                (None, None, false) => self.play(ModelEvent::AdvanceTime(5_000)),
                 (None, None, true) => return,
             }
         }
@@ -191,7 +191,7 @@ proptest! {
     /// forgotten child. `SupervisorModel` makes these checks.
     #[test]
     fn no_sequence_of_events_breaks_an_invariant(
-        moves in moves(),
+        moves in event_sequences(),
         strategy in prop::sample::select(
             vec![Strategy::OneForOne, Strategy::RestForOne, Strategy::OneForAll]
         ),
@@ -202,12 +202,12 @@ proptest! {
         let spec = SupervisorSpec { order, ..spec(strategy, exhausted, restarts_max) };
         let alone = strategy == Strategy::OneForOne && exhausted == Exhausted::Quarantine;
         let mut world = SupervisorModel {
-            policy: Policy::new(&spec),
+            policy: SupervisorPolicy::new(&spec),
             now: Duration::ZERO,
             instances: BTreeMap::new(),
             newest: BTreeMap::new(),
             timers: Vec::new(),
-            granted: Vec::new(),
+            restart_times: Vec::new(),
             strategy,
             restarts_max: if alone { restarts_max * 5 } else { restarts_max },
             seen: BTreeMap::new(),
@@ -220,7 +220,7 @@ proptest! {
         for played in moves {
             world.play(played);
         }
-        world.rest();
+        world.run_until_stable();
         for child in 1..=5 {
             let runs = world.instances.contains_key(&child);
             let should = match world.policy.view(child) {

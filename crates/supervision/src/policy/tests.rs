@@ -15,8 +15,8 @@ pub(super) fn spec(strategy: Strategy, exhausted: Exhausted, restarts_max: u32) 
 }
 
 /// A running supervisor of permanent children 1 to `children`.
-fn running(spec: &SupervisorSpec, children: u64) -> Policy {
-    let mut policy = Policy::new(spec);
+fn running(spec: &SupervisorSpec, children: u64) -> SupervisorPolicy {
+    let mut policy = SupervisorPolicy::new(spec);
     for child in 1..=children {
         policy.add(child, Restart::Permanent, BACKOFF, 0, at(0));
     }
@@ -55,7 +55,7 @@ fn timer(child: ChildId, seconds: u64) -> SupervisorDecision {
 
 #[test]
 fn children_start_in_turn_and_stop_in_reverse() {
-    let mut policy = Policy::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 3));
+    let mut policy = SupervisorPolicy::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 3));
     for child in 1..=3 {
         assert_eq!(policy.add(child, Restart::Permanent, BACKOFF, 0, at(0)), []);
     }
@@ -77,7 +77,7 @@ fn children_that_go_together_do_not_wait_for_one_another() {
         order: Order::Together,
         ..spec(Strategy::OneForOne, Exhausted::Escalate, 3)
     };
-    let mut policy = Policy::new(&spec);
+    let mut policy = SupervisorPolicy::new(&spec);
     policy.add(1, Restart::Permanent, BACKOFF, 0, at(0));
     policy.add(2, Restart::Permanent, BACKOFF, 0, at(0));
     assert_eq!(policy.start(at(0)), [start(1, 1), start(2, 1)]);
@@ -173,7 +173,7 @@ fn chance_shortens_a_wait_by_the_jitter_at_most() {
 
 #[test]
 fn a_transient_child_comes_back_from_crashes_only_and_a_temporary_one_never() {
-    let mut policy = Policy::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 9));
+    let mut policy = SupervisorPolicy::new(&spec(Strategy::OneForOne, Exhausted::Escalate, 9));
     policy.add(1, Restart::Transient, BACKOFF, 0, at(0));
     policy.add(2, Restart::Temporary, BACKOFF, 0, at(0));
     policy.start(at(0));
@@ -324,7 +324,7 @@ fn a_child_can_be_added_and_removed_while_the_others_run() {
 
 #[test]
 fn a_group_that_leaves_service_as_it_starts_is_up_for_its_parent_which_waits() {
-    let mut policy = Policy::new(&spec(Strategy::OneForAll, Exhausted::Quarantine, 3));
+    let mut policy = SupervisorPolicy::new(&spec(Strategy::OneForAll, Exhausted::Quarantine, 3));
     for child in 1..=2 {
         policy.add(child, Restart::Permanent, BACKOFF, 0, at(0));
     }

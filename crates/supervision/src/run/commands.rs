@@ -3,51 +3,51 @@
 use super::*;
 use crate::{Backoff, Restart};
 
-impl Tree {
-    pub(super) fn execute(&mut self, command: Command) {
+impl SupervisionTree {
+    pub(super) fn execute(&mut self, command: TreeCommand) {
         match command {
-            Command::AddSupervisor { id, parent, spec, slot_state, is_vital } => {
+            TreeCommand::AddSupervisor { id, parent, spec, slot_state, is_vital } => {
                 self.add_supervisor(id, parent, &spec, slot_state);
                 if is_vital && let Some(parent) = parent {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
                 }
             }
-            Command::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
+            TreeCommand::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
                 let ChildSpec { restart, backoff, hang_after, shutdown_grace, .. } = *spec;
                 let body = TreeNodeKind::Actor {
                     runner,
                     hang_after,
                     shutdown_grace,
                     instance: None,
-                    ended: 0,
+                    last_exited_generation: 0,
                 };
                 self.add(id, parent, slot_state, body, restart, backoff);
                 if is_vital {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
                 }
             }
-            Command::Remove { id, done } => self.remove(id, done),
-            Command::Inject { id, fault, done } => {
+            TreeCommand::Remove { id, done } => self.remove(id, done),
+            TreeCommand::Inject { id, fault, done } => {
                 let sent = self.inject(id, fault);
                 drop(done.send(sent));
             }
-            Command::Restart { id, done } => {
+            TreeCommand::Restart { id, done } => {
                 let outcome = self.restart(id);
                 self.send_reply(done, outcome);
             }
-            Command::Quarantine { id, reason, done } => {
+            TreeCommand::Quarantine { id, reason, done } => {
                 let outcome = self.quarantine(id, &reason);
                 self.send_reply(done, outcome);
             }
-            Command::Release { id, done } => {
+            TreeCommand::Release { id, done } => {
                 let outcome = self.release(id);
                 self.send_reply(done, outcome);
             }
-            Command::Shutdown => {
+            TreeCommand::Shutdown => {
                 if let Some(root) = self.nodes.get(self.root) {
                     root.slot_state.lifecycle().state = State::Stopping;
                 }
-                self.decide(self.root, Policy::stop);
+                self.decide(self.root, SupervisorPolicy::stop);
             }
         }
     }
@@ -67,8 +67,8 @@ impl Tree {
         spec: &SupervisorSpec,
         slot_state: Arc<SlotState>,
     ) {
-        let policy = Policy::new(spec);
-        let body = TreeNodeKind::Supervisor { policy, blame: None };
+        let policy = SupervisorPolicy::new(spec);
+        let body = TreeNodeKind::Supervisor { policy, failed_actor: None };
         match parent {
             Some(parent) => {
                 self.add(id, parent, slot_state, body, Restart::Permanent, spec.backoff);
@@ -77,7 +77,8 @@ impl Tree {
                 self.root = id;
                 let quarantined_at = Timestamp::default();
                 let exits = VecDeque::new();
-                self.nodes.insert(id, TreeNode { parent, slot_state, quarantined_at, exits, body });
+                self.nodes
+                    .insert(id, TreeNode { parent, slot_state, quarantined_at, exits, kind: body });
             }
         }
     }
@@ -100,7 +101,7 @@ impl Tree {
         let parent_id = Some(parent);
         let quarantined_at = Timestamp::default();
         let exits = VecDeque::new();
-        let node = TreeNode { parent: parent_id, slot_state, quarantined_at, exits, body };
+        let node = TreeNode { parent: parent_id, slot_state, quarantined_at, exits, kind: body };
         self.nodes.insert(id, node);
         self.decide(parent, |policy, now| policy.add(id, restart, backoff, floor, now));
     }
@@ -129,7 +130,7 @@ impl Tree {
     fn inject(&mut self, id: u64, fault: Fault) -> Result<(), TreeError> {
         let refusal = self.not_now_error(id, "inject a fault into");
         let Some(TreeNode {
-            body: TreeNodeKind::Actor { instance: Some((handle, _)), .. }, ..
+            kind: TreeNodeKind::Actor { instance: Some((handle, _)), .. }, ..
         }) = self.nodes.get(id)
         else {
             return Err(refusal);
@@ -143,7 +144,7 @@ impl Tree {
         {
             return Err(self.not_now_error(id, "restart"));
         }
-        match (&node.body, node.parent) {
+        match (&node.kind, node.parent) {
             (TreeNodeKind::Actor { .. }, Some(parent)) => {
                 self.decide(parent, |policy, now| policy.restart(Some(id), now));
             }
@@ -162,9 +163,9 @@ impl Tree {
     /// a supervisor and an optional child. Without a child, the domain consists of all of the supervisor's children.
     fn domain_of(&self, id: u64) -> Option<(u64, Option<u64>)> {
         let node = self.nodes.get(id)?;
-        match (&node.body, node.parent) {
+        match (&node.kind, node.parent) {
             (TreeNodeKind::Actor { .. }, Some(parent)) => {
-                let TreeNodeKind::Supervisor { policy, .. } = &self.nodes.get(parent)?.body else {
+                let TreeNodeKind::Supervisor { policy, .. } = &self.nodes.get(parent)?.kind else {
                     return None;
                 };
                 Some((parent, if policy.is_one_domain() { None } else { Some(id) }))
@@ -200,7 +201,7 @@ impl Tree {
         let parent_of = |id: &u64| self.nodes.get(*id).and_then(|node| node.parent);
         let ancestors = std::iter::successors(node.parent, parent_of);
         let holder = ancestors.filter_map(|id| self.nodes.get(id)).find(|above| {
-            matches!(&above.body, TreeNodeKind::Supervisor { policy, .. } if policy.quarantined().is_some())
+            matches!(&above.kind, TreeNodeKind::Supervisor { policy, .. } if policy.quarantined().is_some())
         });
         let Some(holder) = holder else { return self.not_now_error(id, "release") };
         let whole = &holder.slot_state.path;

@@ -8,7 +8,7 @@ use duramen_observe::{
     REPORT_RECORDERS_MAX, RecorderDump,
 };
 
-impl Tree {
+impl SupervisionTree {
     /// Adds an exit to the history of an actor or supervisor.
     pub(super) fn remember_exit(&mut self, id: u64, generation: u64, reason: &ExitReason) {
         let (at, at_ns) = self.current_timestamps();
@@ -107,7 +107,7 @@ impl Tree {
         let Some(node) = self.nodes.get(id) else { return (Vec::new(), 0) };
         let own = &node.slot_state.path;
         let above = node.parent.and_then(|parent| self.nodes.get(parent));
-        let domain = above.filter(|above| match &above.body {
+        let domain = above.filter(|above| match &above.kind {
             TreeNodeKind::Supervisor { policy, .. } => policy.is_one_domain(),
             TreeNodeKind::Actor { .. } => false,
         });
@@ -142,7 +142,7 @@ impl Tree {
         let mut pending = vec![id];
         while let Some(node) = pending.pop().and_then(|id| self.nodes.get(id)) {
             exits.extend(node.exits.iter().cloned());
-            if let TreeNodeKind::Supervisor { policy, .. } = &node.body {
+            if let TreeNodeKind::Supervisor { policy, .. } = &node.kind {
                 pending.extend(policy.children());
             }
         }

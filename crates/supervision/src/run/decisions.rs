@@ -3,13 +3,13 @@
 use super::*;
 use std::sync::atomic::Ordering;
 
-impl Tree {
+impl SupervisionTree {
     pub(super) fn carry_out(&mut self, supervisor: u64, decision: SupervisorDecision) {
         match decision {
             SupervisorDecision::Start { child, generation } => self.start_child(child, generation),
             SupervisorDecision::Stop { child } => self.stop_child(child),
             SupervisorDecision::ArmTimer { child, until } => {
-                self.timers.push(Reverse((until, Timer::Wake { supervisor })));
+                self.timers.push(Reverse((until, TreeTimer::Wake { supervisor })));
                 self.emit(child, EventKind::Restarting { until });
             }
             SupervisorDecision::Quarantine { child, reason } => {
@@ -43,8 +43,8 @@ impl Tree {
             lifecycle.started_at = None;
             is_again
         };
-        match &mut node.body {
-            TreeNodeKind::Supervisor { .. } => self.decide(id, Policy::start),
+        match &mut node.kind {
+            TreeNodeKind::Supervisor { .. } => self.decide(id, SupervisorPolicy::start),
             TreeNodeKind::Actor { runner, hang_after, instance, .. } => {
                 if is_again {
                     self.shared.tally.lock().restarted(&node.slot_state.path);
@@ -55,7 +55,7 @@ impl Tree {
                         let watch = InstanceWatchdog::new(*hang_after, id);
                         let interval = watch.interval();
                         *instance = Some((handle, watch));
-                        let check = Timer::Check { id, generation };
+                        let check = TreeTimer::Check { id, generation };
                         self.timers.push(Reverse((next_aligned_check(now, interval), check)));
                     }
                     // Most likely a thread could not be spawned. Treat it as an ordinary crash, so that the start is
@@ -70,8 +70,8 @@ impl Tree {
 
     fn stop_child(&mut self, id: u64) {
         let Some(node) = self.nodes.get_mut(id) else { return };
-        let TreeNodeKind::Actor { shutdown_grace, instance, .. } = &mut node.body else {
-            return self.decide(id, Policy::stop);
+        let TreeNodeKind::Actor { shutdown_grace, instance, .. } = &mut node.kind else {
+            return self.decide(id, SupervisorPolicy::stop);
         };
         let grace = *shutdown_grace;
         if let Some((handle, _)) = instance {
@@ -79,7 +79,7 @@ impl Tree {
             handle.state.account.close();
             // If the send fails, the actor has already exited and reported that.
             drop(handle.control.unbounded_send(InstanceControl::Stop));
-            self.arm(grace, Timer::Overdue { id, generation, aborted: false });
+            self.arm(grace, TreeTimer::StopTimeout { id, generation, aborted: false });
         }
     }
 
@@ -87,7 +87,7 @@ impl Tree {
     /// thread.
     pub(super) fn handle_stop_timeout(&mut self, id: u64, generation: u64, aborted: bool) {
         let Some(TreeNode {
-            body: TreeNodeKind::Actor { shutdown_grace, instance, .. },
+            kind: TreeNodeKind::Actor { shutdown_grace, instance, .. },
             slot_state,
             ..
         }) = self.nodes.get_mut(id)
@@ -106,7 +106,7 @@ impl Tree {
                 // If the send fails, the actor has already exited and reported that.
                 kill.send(()).ok();
             }
-            return self.arm(grace, Timer::Overdue { id, generation, aborted: true });
+            return self.arm(grace, TreeTimer::StopTimeout { id, generation, aborted: true });
         }
         match handle.thread.clone() {
             Some((shard, thread)) => {
@@ -116,15 +116,18 @@ impl Tree {
                 slog::warn!(self.shared.environment.logger,
                     "an actor on the control thread does not stop";
                     "actor" => %slot_state.path, "generation" => generation);
-                self.arm(grace.max(CONTROL_BEAT), Timer::Overdue { id, generation, aborted: true });
+                self.arm(
+                    grace.max(CONTROL_HEARTBEAT_INTERVAL),
+                    TreeTimer::StopTimeout { id, generation, aborted: true },
+                );
             }
         }
     }
 
     /// Runs the watchdog's periodic check of whether an actor instance has hung.
-    pub(super) fn check(&mut self, id: u64, generation: u64) {
+    pub(super) fn check_progress(&mut self, id: u64, generation: u64) {
         let now = self.now();
-        let Some(TreeNode { body: TreeNodeKind::Actor { instance, .. }, .. }) =
+        let Some(TreeNode { kind: TreeNodeKind::Actor { instance, .. }, .. }) =
             self.nodes.get_mut(id)
         else {
             return;
@@ -134,9 +137,9 @@ impl Tree {
         else {
             return;
         };
-        let reading = ProgressSnapshot::take(&handle.progress, handle.state.account.finished());
+        let snapshot = ProgressSnapshot::take(&handle.progress, handle.state.account.finished());
         let interval = watch.interval();
-        match watch.check(reading, now) {
+        match watch.check(snapshot, now) {
             WatchdogDecision::Wait => {}
             WatchdogDecision::Ping(number) => {
                 drop(handle.control.unbounded_send(InstanceControl::Ping(number)))
@@ -150,23 +153,25 @@ impl Tree {
                 if let Some(kill) = handle.kill.take() {
                     // If the send fails, the actor has already exited and reported that.
                     kill.send(()).ok();
-                    self.arm(interval, Timer::Overdue { id, generation, aborted: true });
+                    self.arm(interval, TreeTimer::StopTimeout { id, generation, aborted: true });
                 }
             }
         }
-        self.timers
-            .push(Reverse((next_aligned_check(now, interval), Timer::Check { id, generation })));
+        self.timers.push(Reverse((
+            next_aligned_check(now, interval),
+            TreeTimer::Check { id, generation },
+        )));
     }
 
     /// Returns the actor that the given thread is currently polling. If the thread hangs, that actor is the cause, even
     /// if the hang was first detected on another actor.
     fn blocking_actor(&self, shard: &Arc<Shard>, thread: u64) -> Option<u64> {
         let is_blocking = |node: &TreeNode| {
-            let TreeNodeKind::Actor { instance: Some((handle, _)), .. } = &node.body else {
+            let TreeNodeKind::Actor { instance: Some((handle, _)), .. } = &node.kind else {
                 return false;
             };
-            let on_it = handle.thread.as_ref();
-            on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && *at == thread)
+            let actor_thread = handle.thread.as_ref();
+            actor_thread.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && *at == thread)
                 && handle.progress.in_poll.load(Ordering::Acquire)
         };
         self.nodes.iter().find(|(_, node)| is_blocking(node)).map(|(id, _)| id)
@@ -176,36 +181,36 @@ impl Tree {
     fn abandon(&mut self, shard: &Arc<Shard>, thread: u64, noticed: u64, reason: ExitReason) {
         shard.abandon(thread);
         let culprit = self.blocking_actor(shard, thread).unwrap_or(noticed);
-        let mut there: Vec<(u64, u64)> = Vec::new();
+        let mut instances: Vec<(u64, u64)> = Vec::new();
         for (id, node) in self.nodes.iter_mut() {
-            let TreeNodeKind::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body
+            let TreeNodeKind::Actor { runner, instance: Some((handle, _)), .. } = &mut node.kind
             else {
                 continue;
             };
-            let on_it = handle.thread.as_ref();
-            if !on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && *at == thread) {
+            let actor_thread = handle.thread.as_ref();
+            if !actor_thread.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && *at == thread) {
                 continue;
             }
             // From here on the actor can neither send nor receive, and no caller waits for it.
-            let why = if id == culprit { reason.clone() } else { ExitReason::Abandoned };
-            handle.state.set_reason(why);
+            let exit_reason = if id == culprit { reason.clone() } else { ExitReason::Abandoned };
+            handle.state.set_reason(exit_reason);
             handle.state.save_final_stats(node.slot_state.recorder());
             handle.state.account.end();
             runner.retract(handle.generation);
             if let Some(kill) = handle.kill.take() {
                 kill.send(()).ok();
             }
-            there.push((id, handle.generation));
+            instances.push((id, handle.generation));
         }
         slog::error!(self.shared.environment.logger, "abandoned and replaced a hung thread";
-            "shard" => shard.name(), "actors" => there.len(), "because" => %reason);
+            "shard" => shard.name(), "actors" => instances.len(), "because" => %reason);
         // Report the exits of the oldest actors first, so that the exits of later actors in the same restart group do
         // not count as crashes.
-        there.sort_unstable();
-        for (id, generation) in there {
+        instances.sort_unstable();
+        for (id, generation) in instances {
             self.emit(id, EventKind::Abandoned);
-            let why = if id == culprit { reason.clone() } else { ExitReason::Abandoned };
-            self.actor_exited(id, generation, why);
+            let exit_reason = if id == culprit { reason.clone() } else { ExitReason::Abandoned };
+            self.actor_exited(id, generation, exit_reason);
         }
     }
 
@@ -214,7 +219,7 @@ impl Tree {
         let Some(TreeNode {
             parent: Some(parent),
             slot_state,
-            body: TreeNodeKind::Actor { instance, .. },
+            kind: TreeNodeKind::Actor { instance, .. },
             ..
         }) = self.nodes.get(id)
         else {
@@ -232,12 +237,15 @@ impl Tree {
     }
 
     pub(super) fn actor_exited(&mut self, id: u64, generation: u64, reason: ExitReason) {
-        let chance = self.chance.fraction();
-        let Some(TreeNode { parent: Some(parent), slot_state, body, .. }) = self.nodes.get_mut(id)
+        let jitter_fraction = self.rng.fraction();
+        let Some(TreeNode { parent: Some(parent), slot_state, kind: body, .. }) =
+            self.nodes.get_mut(id)
         else {
             return;
         };
-        let TreeNodeKind::Actor { instance, ended, .. } = body else { return };
+        let TreeNodeKind::Actor { instance, last_exited_generation: ended, .. } = body else {
+            return;
+        };
         // Ignore a duplicate or stale exit. An instance on an abandoned thread may report its exit much later.
         if generation <= *ended || generation != slot_state.lifecycle().generation {
             return;
@@ -256,7 +264,9 @@ impl Tree {
         self.remember_exit(id, generation, &reason);
         self.report_exit(id, generation, &reason, last);
         self.emit(id, EventKind::Exited { reason: reason.clone() });
-        self.decide(parent, |policy, now| policy.exited(id, generation, &reason, chance, now));
+        self.decide(parent, |policy, now| {
+            policy.exited(id, generation, &reason, jitter_fraction, now)
+        });
     }
 
     fn on_quarantined(&mut self, id: u64, reason: String) {
@@ -294,13 +304,13 @@ impl Tree {
                     lifecycle.state = State::Running;
                 }
                 drop(lifecycle);
-                self.shared.stage.send_replace(TreePhase::Up);
+                self.shared.phase.send_replace(TreePhase::Up);
             }
         }
     }
 
     fn supervisor_down(&mut self, id: u64, reason: ExitReason) {
-        let chance = self.chance.fraction();
+        let jitter_fraction = self.rng.fraction();
         let Some(node) = self.nodes.get(id) else { return };
         let parent = node.parent;
         let generation = node.slot_state.lifecycle().generation;
@@ -314,7 +324,7 @@ impl Tree {
         match parent {
             Some(parent) => {
                 self.decide(parent, |policy, now| {
-                    policy.exited(id, generation, &reason, chance, now)
+                    policy.exited(id, generation, &reason, jitter_fraction, now)
                 });
             }
             None => drop(self.outcome.get_or_insert(Ok(()))),
@@ -322,15 +332,15 @@ impl Tree {
     }
 
     fn on_escalated(&mut self, id: u64, child: u64, reason: &ExitReason) {
-        let culprit = self.nodes.get(child).map(|node| match &node.body {
-            TreeNodeKind::Supervisor { blame: Some(blame), .. } => blame.clone(),
+        let culprit = self.nodes.get(child).map(|node| match &node.kind {
+            TreeNodeKind::Supervisor { failed_actor: Some(blame), .. } => blame.clone(),
             TreeNodeKind::Supervisor { .. } | TreeNodeKind::Actor { .. } => {
                 node.slot_state.path.clone()
             }
         });
         let Some(node) = self.nodes.get_mut(id) else { return };
         let path = culprit.unwrap_or_else(|| node.slot_state.path.clone());
-        if let TreeNodeKind::Supervisor { blame, .. } = &mut node.body {
+        if let TreeNodeKind::Supervisor { failed_actor: blame, .. } = &mut node.kind {
             *blame = Some(path.clone());
         }
         slog::error!(self.shared.environment.logger, "supervisor gives up";
@@ -363,7 +373,7 @@ impl Tree {
         let mut gone = vec![id];
         while let Some(id) = gone.pop() {
             let Some(node) = self.nodes.remove(id) else { continue };
-            if let TreeNodeKind::Supervisor { policy, .. } = &node.body {
+            if let TreeNodeKind::Supervisor { policy, .. } = &node.kind {
                 gone.extend(policy.children());
             }
             let generation = {

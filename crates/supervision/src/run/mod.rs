@@ -8,12 +8,15 @@ mod nodes;
 
 use super::exit::contain;
 use super::instance::{ChildRunner, InstanceControl, InstanceHandle};
-use super::policy::{ChangedChildren, ChildId, Policy, SupervisorDecision, VisibleChildState};
+use super::policy::{
+    ChangedChildren, ChildId, SupervisorDecision, SupervisorPolicy, VisibleChildState,
+};
 use super::shard::Shard;
 use super::slot::SlotState;
 use super::tree::{SharedTreeState, TreePhase};
 use super::watchdog::{
-    CONTROL_BEAT, ControlThreadWatchdog, InstanceWatchdog, ProgressSnapshot, WatchdogDecision,
+    CONTROL_HEARTBEAT_INTERVAL, ControlThreadWatchdog, InstanceWatchdog, ProgressSnapshot,
+    WatchdogDecision,
 };
 use super::{
     ActorPath, ChildSpec, Escalation, EventKind, ExitReason, Fault, State, SupervisorSpec,
@@ -32,9 +35,9 @@ type CommandReplySender = oneshot::Sender<Result<(), TreeError>>;
 
 /// The sending end of the tree's input channel.
 #[derive(Clone)]
-pub(super) struct Inbox(mpsc::UnboundedSender<TreeInput>);
+pub(super) struct TreeInbox(mpsc::UnboundedSender<TreeInput>);
 
-impl Inbox {
+impl TreeInbox {
     pub(super) fn new(sender: mpsc::UnboundedSender<TreeInput>) -> Self {
         Self(sender)
     }
@@ -48,12 +51,12 @@ impl Inbox {
 
 /// A command or event that the tree receives.
 pub(super) enum TreeInput {
-    Command(Command),
+    Command(TreeCommand),
     Started { id: u64, generation: u64 },
     Exited { id: u64, generation: u64, reason: ExitReason },
 }
 
-pub(super) enum Command {
+pub(super) enum TreeCommand {
     AddSupervisor {
         id: u64,
         parent: Option<u64>,
@@ -101,14 +104,14 @@ struct TreeNode {
     quarantined_at: Timestamp,
     /// The most recent exits, oldest first.
     exits: VecDeque<PastExit>,
-    body: TreeNodeKind,
+    kind: TreeNodeKind,
 }
 
 enum TreeNodeKind {
     Supervisor {
-        policy: Policy,
+        policy: SupervisorPolicy,
         /// The actor that caused this supervisor to give up.
-        blame: Option<ActorPath>,
+        failed_actor: Option<ActorPath>,
     },
     Actor {
         runner: Box<dyn ChildRunner>,
@@ -116,43 +119,43 @@ enum TreeNodeKind {
         shutdown_grace: Duration,
         instance: Option<(InstanceHandle, InstanceWatchdog)>,
         /// The last generation whose exit was seen.
-        ended: u64,
+        last_exited_generation: u64,
     },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum TreeTimer {
     /// The backoff of a supervisor's crashed child has expired.
     Wake { supervisor: u64 },
     /// An instance should have stopped by now.
-    Overdue { id: u64, generation: u64, aborted: bool },
+    StopTimeout { id: u64, generation: u64, aborted: bool },
     /// An instance's progress check is due.
     Check { id: u64, generation: u64 },
     /// The control thread's heartbeat is due.
-    Beat,
+    Heartbeat,
 }
 
 /// A sentinel child id that stands for all children of a supervisor. It sorts before every real id.
-const ALL: ChildId = 0;
+const ALL_CHILDREN: ChildId = 0;
 
 /// The state of the running tree.
-pub(super) struct Tree {
+pub(super) struct SupervisionTree {
     shared: Arc<SharedTreeState>,
     inbox: mpsc::UnboundedReceiver<TreeInput>,
     nodes: TreeNodeMap,
     root: u64,
-    timers: BinaryHeap<Reverse<(Duration, Timer)>>,
-    chance: Chance,
+    timers: BinaryHeap<Reverse<(Duration, TreeTimer)>>,
+    rng: Chance,
     /// The highest generation of any removed child. A child that is added again under the same path continues from this
     /// value, because generations serve as fencing tokens for disk writes and must never be reused.
     generation_floor: u64,
     removals: HashMap<u64, Vec<CommandReplySender>>,
-    todo: VecDeque<(u64, SupervisorDecision)>,
-    /// The supervisor and child pairs whose published state may be outdated. [`ALL`] stands for every child of the
+    pending_decisions: VecDeque<(u64, SupervisorDecision)>,
+    /// The supervisor and child pairs whose published state may be outdated. [`ALL_CHILDREN`] stands for every child of the
     /// supervisor.
     stale: BTreeSet<(u64, ChildId)>,
     outcome: Option<Result<(), Escalation>>,
-    watch: ControlThreadWatchdog,
+    watchdog: ControlThreadWatchdog,
 }
 
 /// Publishes the tree's outcome when dropped, no matter how the tree's task exits.
@@ -177,11 +180,11 @@ impl Drop for OutcomeGuard {
                 lifecycle.state = State::Stopped;
             }
         }
-        self.shared.stage.send_replace(TreePhase::Over(self.outcome.clone()));
+        self.shared.phase.send_replace(TreePhase::Stopped(self.outcome.clone()));
     }
 }
 
-impl Tree {
+impl SupervisionTree {
     pub(super) fn new(
         shared: Arc<SharedTreeState>,
         inbox: mpsc::UnboundedReceiver<TreeInput>,
@@ -189,7 +192,7 @@ impl Tree {
         let watch = ControlThreadWatchdog::start(shared.environment.logger.clone());
         *shared.watchdog.lock() = watch.trace();
         Self {
-            chance: Chance::new(shared.environment.seed),
+            rng: Chance::new(shared.environment.seed),
             shared,
             inbox,
             nodes: TreeNodeMap::default(),
@@ -197,10 +200,10 @@ impl Tree {
             timers: BinaryHeap::new(),
             generation_floor: 0,
             removals: HashMap::new(),
-            todo: VecDeque::new(),
+            pending_decisions: VecDeque::new(),
             stale: BTreeSet::new(),
             outcome: None,
-            watch,
+            watchdog: watch,
         }
     }
 
@@ -211,7 +214,7 @@ impl Tree {
         while let Ok(input) = self.inbox.try_recv() {
             self.receive(input);
         }
-        self.arm(CONTROL_BEAT, Timer::Beat);
+        self.arm(CONTROL_HEARTBEAT_INTERVAL, TreeTimer::Heartbeat);
         let now = self.now();
         self.nodes[self.root].slot_state.lifecycle().generation = 1;
         self.decide(self.root, |policy, _| policy.start(now));
@@ -222,10 +225,9 @@ impl Tree {
                 return;
             }
             let now = self.now();
-            let wait = self
-                .timers
-                .peek()
-                .map_or(CONTROL_BEAT, |Reverse((at, _))| at.saturating_sub(now).min(CONTROL_BEAT));
+            let wait = self.timers.peek().map_or(CONTROL_HEARTBEAT_INTERVAL, |Reverse((at, _))| {
+                at.saturating_sub(now).min(CONTROL_HEARTBEAT_INTERVAL)
+            });
             tokio::select! {
                 biased;
                 input = self.inbox.recv() => {
@@ -243,7 +245,7 @@ impl Tree {
         self.shared.environment.clock.monotonic()
     }
 
-    fn arm(&mut self, after: Duration, timer: Timer) {
+    fn arm(&mut self, after: Duration, timer: TreeTimer) {
         let at = self.now() + after;
         self.timers.push(Reverse((at, timer)));
     }
@@ -259,21 +261,22 @@ impl Tree {
         self.apply_decisions();
     }
 
-    /// Passes an event to a supervisor's policy and queues the decisions for [`Tree::apply_decisions`].
+    /// Passes an event to a supervisor's policy and queues the decisions for [`SupervisionTree::apply_decisions`].
     fn decide(
         &mut self,
         supervisor: u64,
-        event: impl FnOnce(&mut Policy, Duration) -> Vec<SupervisorDecision>,
+        event: impl FnOnce(&mut SupervisorPolicy, Duration) -> Vec<SupervisorDecision>,
     ) {
         let now = self.now();
-        if let Some(TreeNode { body: TreeNodeKind::Supervisor { policy, .. }, .. }) =
+        if let Some(TreeNode { kind: TreeNodeKind::Supervisor { policy, .. }, .. }) =
             self.nodes.get_mut(supervisor)
         {
             let decisions = event(policy, now);
-            self.todo.extend(decisions.into_iter().map(|decision| (supervisor, decision)));
+            self.pending_decisions
+                .extend(decisions.into_iter().map(|decision| (supervisor, decision)));
             match policy.take_changed() {
-                ChangedChildren::All => drop(self.stale.insert((supervisor, ALL))),
-                ChangedChildren::These(children) => {
+                ChangedChildren::All => drop(self.stale.insert((supervisor, ALL_CHILDREN))),
+                ChangedChildren::Only(children) => {
                     self.stale.extend(children.into_iter().map(|child| (supervisor, child)));
                 }
             }
@@ -282,12 +285,12 @@ impl Tree {
 
     /// Carries out the queued decisions, including any that they trigger, and then publishes the new states.
     fn apply_decisions(&mut self) {
-        while let Some((supervisor, decision)) = self.todo.pop_front() {
+        while let Some((supervisor, decision)) = self.pending_decisions.pop_front() {
             self.carry_out(supervisor, decision);
         }
         let mut whole = None;
         for (supervisor, child) in std::mem::take(&mut self.stale) {
-            if child == ALL {
+            if child == ALL_CHILDREN {
                 whole = Some(supervisor);
                 self.publish(supervisor);
             } else if whole != Some(supervisor) {
@@ -301,14 +304,14 @@ impl Tree {
         while self.timers.peek().is_some_and(|Reverse((at, _))| *at <= now) {
             let Some(Reverse((_, timer))) = self.timers.pop() else { return };
             match timer {
-                Timer::Wake { supervisor } => self.decide(supervisor, Policy::wake),
-                Timer::Overdue { id, generation, aborted } => {
+                TreeTimer::Wake { supervisor } => self.decide(supervisor, SupervisorPolicy::wake),
+                TreeTimer::StopTimeout { id, generation, aborted } => {
                     self.handle_stop_timeout(id, generation, aborted);
                 }
-                Timer::Check { id, generation } => self.check(id, generation),
-                Timer::Beat => {
-                    self.watch.beat();
-                    self.arm(CONTROL_BEAT, Timer::Beat);
+                TreeTimer::Check { id, generation } => self.check_progress(id, generation),
+                TreeTimer::Heartbeat => {
+                    self.watchdog.beat();
+                    self.arm(CONTROL_HEARTBEAT_INTERVAL, TreeTimer::Heartbeat);
                 }
             }
             self.apply_decisions();
@@ -317,7 +320,7 @@ impl Tree {
 
     /// Publishes the states of all children, as the policy sees them.
     fn publish(&self, supervisor: u64) {
-        let Some(TreeNode { body: TreeNodeKind::Supervisor { policy, .. }, .. }) =
+        let Some(TreeNode { kind: TreeNodeKind::Supervisor { policy, .. }, .. }) =
             self.nodes.get(supervisor)
         else {
             return;
@@ -331,7 +334,7 @@ impl Tree {
         let (Some(node), Some(child)) = (self.nodes.get(supervisor), self.nodes.get(id)) else {
             return;
         };
-        let TreeNodeKind::Supervisor { policy, .. } = &node.body else { return };
+        let TreeNodeKind::Supervisor { policy, .. } = &node.kind else { return };
         let mine = node.slot_state.lifecycle().state.clone();
         let since = match &mine {
             State::Quarantined { since, .. } => *since,
@@ -351,7 +354,7 @@ impl Tree {
             },
             VisibleChildState::Stopped => State::Stopped,
         };
-        if let TreeNodeKind::Supervisor { policy, .. } = &child.body
+        if let TreeNodeKind::Supervisor { policy, .. } = &child.kind
             && let Some(reason) = policy.quarantined()
             && !matches!(state, State::Quarantined { .. })
         {

@@ -88,7 +88,7 @@ fn a_panic_in_stopped_is_seen_and_ends_nothing_else() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let factory = adder_that(OnStop::Panic, Arc::default());
+        let factory = adder_that(StopBehavior::Panic, Arc::default());
         let actor = root.child(spec("a"), ActorThread::Shard(Arc::clone(&shard)), factory);
         let sibling = root.child(spec("b"), ActorThread::Shard(shard), adder());
         let mut watched = WatchedTree::start(&root).await;

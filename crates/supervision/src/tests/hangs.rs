@@ -4,7 +4,7 @@ use super::*;
 use duramen_model::{ManualClock, Timestamp};
 
 /// Returns a spec with a short hang timeout that is still long enough for scheduling delays on a busy machine.
-fn impatient(name: &'static str) -> ChildSpec {
+fn with_short_hang_timeout(name: &'static str) -> ChildSpec {
     ChildSpec { hang_after: Duration::from_secs(2), ..spec(name) }
 }
 
@@ -15,7 +15,11 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let hangs = root.child(impatient("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let hangs = root.child(
+            with_short_hang_timeout("hangs"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
         let sibling = root.child(spec("sibling"), ActorThread::Shard(Arc::clone(&shard)), adder());
         let other = root.child(spec("other"), ActorThread::Control, adder());
         let mut watched = WatchedTree::start(&root).await;
@@ -58,7 +62,11 @@ fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let hangs = root.child(impatient("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let hangs = root.child(
+            with_short_hang_timeout("hangs"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
         let other = root.child(spec("other"), ActorThread::Control, adder());
         let mut watched = WatchedTree::start(&root).await;
         let recorder = Arc::clone(hangs.slot().state.recorder());
@@ -86,8 +94,11 @@ fn the_blocking_actor_is_blamed_for_a_hang_and_not_the_one_noticed_first() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let noticed =
-            root.child(impatient("noticed"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let noticed = root.child(
+            with_short_hang_timeout("noticed"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
         let hangs = root.child(spec("hangs"), ActorThread::Shard(shard), adder());
         let mut watched = WatchedTree::start(&root).await;
         let fault = Fault::Hang(LONG);
@@ -105,7 +116,7 @@ fn a_hang_that_is_injected_is_found_too() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let actor = root.child(impatient("a"), ActorThread::Shard(shard), adder());
+        let actor = root.child(with_short_hang_timeout("a"), ActorThread::Shard(shard), adder());
         let mut watched = WatchedTree::start(&root).await;
         let fault = Fault::Hang(LONG);
         watched.tree.inject(actor.path(), fault).await.unwrap();
@@ -123,13 +134,14 @@ fn a_factory_that_hangs_is_found_too() {
         let (back, returned) = std::sync::mpsc::channel();
         let (closed, gate) = gate();
         let gate = Mutex::new(gate);
-        let actor = root.child(impatient("a"), ActorThread::Shard(shard), move |ctx, env| {
-            if env.generation() == 1 {
-                gate.lock().recv().ok();
-                back.send(()).unwrap();
-            }
-            adder()(ctx, env)
-        });
+        let actor =
+            root.child(with_short_hang_timeout("a"), ActorThread::Shard(shard), move |ctx, env| {
+                if env.generation() == 1 {
+                    gate.lock().recv().ok();
+                    back.send(()).unwrap();
+                }
+                adder()(ctx, env)
+            });
         let mut watched = WatchedTree::start(&root).await;
         while actor.generation() < 2 || actor.state() != State::Running {
             watched.started(&actor, 2).await;
@@ -152,10 +164,17 @@ fn an_actor_that_waits_on_itself_is_aborted_and_its_thread_kept() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let stuck = root.child(impatient("stuck"), ActorThread::Shard(Arc::clone(&shard)), adder());
-        let sibling =
-            root.child(impatient("sibling"), ActorThread::Shard(Arc::clone(&shard)), adder());
-        let control = root.child(impatient("control"), ActorThread::Control, adder());
+        let stuck = root.child(
+            with_short_hang_timeout("stuck"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
+        let sibling = root.child(
+            with_short_hang_timeout("sibling"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
+        let control = root.child(with_short_hang_timeout("control"), ActorThread::Control, adder());
         let mut watched = WatchedTree::start(&root).await;
         stuck.tell(Ask::Deadlock).unwrap();
         let reason = watched.exit_of(stuck.path()).await;
@@ -178,11 +197,19 @@ fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
         let environment = Environment { clock: Arc::clone(&clock) as _, ..Environment::default() };
         let root = Supervisor::new(plan("node", Strategy::OneForOne, 0), environment);
         let shard = Shard::new("shard-0");
-        let busy = root.child(impatient("busy"), ActorThread::Shard(Arc::clone(&shard)), adder());
-        let idle = root.child(impatient("idle"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let busy = root.child(
+            with_short_hang_timeout("busy"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
+        let idle = root.child(
+            with_short_hang_timeout("idle"),
+            ActorThread::Shard(Arc::clone(&shard)),
+            adder(),
+        );
         let watched = WatchedTree::start(&root).await;
-        for _ in 0..10 * watchdog::CHECKS {
-            clock.advance(impatient("idle").hang_after / watchdog::CHECKS);
+        for _ in 0..10 * watchdog::CHECKS_UNTIL_HUNG {
+            clock.advance(with_short_hang_timeout("idle").hang_after / watchdog::CHECKS_UNTIL_HUNG);
             // Any command makes the tree fire the timers that are due.
             watched.tree.release(idle.path()).await.unwrap_err();
             add(&busy, 1).await.unwrap();
@@ -205,7 +232,7 @@ fn a_stop_that_is_refused_becomes_an_abort_and_one_that_hangs_an_abandonment() {
         let refuses = root.child(
             spec("refuses"),
             ActorThread::Control,
-            adder_that(OnStop::Refuse, Arc::default()),
+            adder_that(StopBehavior::Refuse, Arc::default()),
         );
         let hangs = root.child(spec("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
         let mut watched = WatchedTree::start(&root).await;

@@ -30,12 +30,12 @@ struct Adder {
     sum: u64,
     env: ActorEnv<Adder>,
     owed: Vec<Reply<u64>>,
-    on_stop: OnStop,
+    on_stop: StopBehavior,
     stops: Arc<Mutex<Vec<String>>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum OnStop {
+enum StopBehavior {
     Obey,
     Refuse,
     Panic,
@@ -46,14 +46,14 @@ impl Actor for Adder {
 
     fn stopping(&mut self, _: &mut Self::Context) -> actix::Running {
         match self.on_stop {
-            OnStop::Refuse => actix::Running::Continue,
-            OnStop::Obey | OnStop::Panic => actix::Running::Stop,
+            StopBehavior::Refuse => actix::Running::Continue,
+            StopBehavior::Obey | StopBehavior::Panic => actix::Running::Stop,
         }
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
         self.stops.lock().push(self.env.path().to_string());
-        assert!(self.on_stop != OnStop::Panic, "panic in stopped");
+        assert!(self.on_stop != StopBehavior::Panic, "panic in stopped");
     }
 }
 
@@ -122,11 +122,11 @@ impl Handler<Ask> for Adder {
 }
 
 fn adder() -> impl Fn(&mut Context<Adder>, ActorEnv<Adder>) -> Adder + Send + Sync + 'static {
-    adder_that(OnStop::Obey, Arc::default())
+    adder_that(StopBehavior::Obey, Arc::default())
 }
 
 fn adder_that(
-    on_stop: OnStop,
+    on_stop: StopBehavior,
     stops: Arc<Mutex<Vec<String>>>,
 ) -> impl Fn(&mut Context<Adder>, ActorEnv<Adder>) -> Adder + Send + Sync + 'static {
     move |_, env| Adder { sum: 0, env, owed: Vec::new(), on_stop, stops: Arc::clone(&stops) }
@@ -171,13 +171,13 @@ impl WatchedTree {
         }
     }
 
-    /// Waits for the next event about `path` that satisfies `is_it`. Events that earlier calls consumed are ignored.
-    async fn until(&mut self, path: &ActorPath, is_it: impl Fn(&Event) -> bool) -> Event {
+    /// Waits for the next event about `path` that satisfies `predicate`. Events that earlier calls consumed are ignored.
+    async fn until(&mut self, path: &ActorPath, predicate: impl Fn(&Event) -> bool) -> Event {
         let found = async {
             loop {
                 let event = self.news.recv().await.unwrap();
                 self.events.push(event.clone());
-                if event.path == *path && is_it(&event) {
+                if event.path == *path && predicate(&event) {
                     return event;
                 }
             }

@@ -12,7 +12,7 @@ fn quarantining(name: &'static str, strategy: Strategy, restarts_max: u32) -> Su
 fn children_stop_in_reverse_order_through_all_levels() {
     on_system(async {
         let stops = Arc::new(Mutex::new(Vec::new()));
-        let factory = || adder_that(OnStop::Obey, Arc::clone(&stops));
+        let factory = || adder_that(StopBehavior::Obey, Arc::clone(&stops));
         let root = root(plan("node", Strategy::OneForOne, 3));
         let first = root.child(spec("first"), ActorThread::Control, factory());
         let middle = root.supervisor(plan("middle", Strategy::RestForOne, 3));
@@ -351,10 +351,10 @@ fn a_tree_whose_own_task_dies_says_so() {
     use std::sync::atomic::AtomicBool;
 
     #[derive(Debug, Default)]
-    struct Mine {
+    struct PanickingClock {
         is_armed: AtomicBool,
     }
-    impl Clock for Mine {
+    impl Clock for PanickingClock {
         fn monotonic(&self) -> Duration {
             assert!(!self.is_armed.load(Ordering::SeqCst), "the clock does not move");
             Duration::ZERO
@@ -365,7 +365,7 @@ fn a_tree_whose_own_task_dies_says_so() {
     }
 
     on_system(async {
-        let clock = Arc::new(Mine::default());
+        let clock = Arc::new(PanickingClock::default());
         let clock_too = Arc::clone(&clock) as _;
         let environment = Environment { clock: clock_too, ..Environment::default() };
         let root = Supervisor::new(plan("node", Strategy::OneForOne, 9), environment);

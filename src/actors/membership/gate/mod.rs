@@ -37,19 +37,21 @@ const NODES_MAX: usize = 1024;
 pub const PACKET_BYTES_MAX: usize = 2048;
 /// The highest incarnation number accepted in a message that declares a node suspect or dead. The node refutes such a
 /// message by adding one to the number, so without a limit an attacker could make it overflow.
-const ACCUSED_MAX: u32 = 1 << 30;
-/// The highest incarnation number accepted in an alive message. It exceeds `ACCUSED_MAX`, so that a node can refute
+const SUSPECT_INCARNATION_MAX: u32 = 1 << 30;
+/// The highest incarnation number accepted in an alive message. It exceeds `SUSPECT_INCARNATION_MAX`, so that a node can refute
 /// every suspect or dead message that the filter accepts.
-const ALIVE_MAX: u32 = 1 << 31;
+const ALIVE_INCARNATION_MAX: u32 = 1 << 31;
 /// The rate limit for incoming packets, which applies separately to unknown senders and to known nodes. A node normally
 /// receives about twenty packets a second, however large its cluster is.
-const PACKETS: TokenBucketOptions = TokenBucketOptions { capacity: 500, refill_per_second: 500 };
+const PACKET_RATE: TokenBucketOptions =
+    TokenBucketOptions { capacity: 500, refill_per_second: 500 };
 /// The rate limit for incoming connections, which applies separately to unknown senders and to known nodes.
-const CONNECTIONS: TokenBucketOptions = TokenBucketOptions { capacity: 100, refill_per_second: 50 };
+const CONNECTION_RATE: TokenBucketOptions =
+    TokenBucketOptions { capacity: 100, refill_per_second: 50 };
 /// The rate limit for log lines about rejected gossip.
-const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 5, refill_per_second: 1 };
+const LOG_RATE: TokenBucketOptions = TokenBucketOptions { capacity: 5, refill_per_second: 1 };
 /// The maximum size of a response to an unknown sender, as a multiple of the request's size.
-const ANSWER_TIMES_MAX: usize = 3;
+const AMPLIFICATION_MAX: usize = 3;
 /// The maximum number of unknown senders whose response budget is tracked.
 const REQUESTERS_MAX: usize = 1024;
 
@@ -59,7 +61,7 @@ pub enum GossipChannel {
     /// The message arrived as a UDP packet.
     Packet,
     /// The message arrived by multicast, which carries only updates about nodes and gets no response.
-    Round,
+    Multicast,
     /// The message arrived over a TCP connection.
     Stream,
 }
@@ -72,7 +74,7 @@ pub struct GossipFilter {
     /// The limit on concurrent gossip connections. It applies separately to those whose message is being read, and to
     /// those that are being sent a response.
     pub connections_max: usize,
-    is_open: bool,
+    is_unencrypted: bool,
     decoder: ProtoDecoder,
     catalogue: watch::Receiver<Arc<Catalogue>>,
     clock: Arc<dyn Clock>,
@@ -84,11 +86,11 @@ pub struct GossipFilter {
 struct GossipFilterState {
     packets: [TokenBucket; 2],
     connections: [TokenBucket; 2],
-    lines: TokenBucket,
+    log_lines: TokenBucket,
     unlogged: u64,
     /// The last two addresses of each known node. Two are kept because two processes may run as the same node.
     nodes: BTreeMap<GossipNodeId, [SocketAddr; 2]>,
-    requesters: BTreeMap<SocketAddr, usize>,
+    response_budgets: BTreeMap<SocketAddr, usize>,
 }
 
 /// Gossip knows too many nodes to admit another one.
@@ -112,18 +114,18 @@ impl GossipFilter {
         let now = clock.monotonic();
         let pair = |options| [TokenBucket::new(options, now), TokenBucket::new(options, now)];
         let state = GossipFilterState {
-            packets: pair(PACKETS),
-            connections: pair(CONNECTIONS),
-            lines: TokenBucket::new(LINES, now),
+            packets: pair(PACKET_RATE),
+            connections: pair(CONNECTION_RATE),
+            log_lines: TokenBucket::new(LOG_RATE, now),
             unlogged: 0,
             nodes: BTreeMap::new(),
-            requesters: BTreeMap::new(),
+            response_budgets: BTreeMap::new(),
         };
         Self {
             message_bytes_max: options.message_bytes_max,
             message_timeout: options.message_timeout,
             connections_max: options.connections_max,
-            is_open: options.key.is_none(),
+            is_unencrypted: options.key.is_none(),
             decoder,
             catalogue,
             clock,
@@ -138,17 +140,17 @@ impl GossipFilter {
     }
 
     /// Counts a rejected gossip message in the metrics, and logs it. A flood produces only one log line per second.
-    pub fn record_rejection(&self, why: GossipRefused, from: impl fmt::Display) {
-        self.metrics.gossip_refused(why).one();
+    pub fn record_rejection(&self, reason: GossipRefused, from: impl fmt::Display) {
+        self.metrics.gossip_refused(reason).one();
         let now = self.clock.monotonic();
         let mut state = self.state();
-        if !state.lines.allow(now) {
+        if !state.log_lines.allow(now) {
             state.unlogged += 1;
             return;
         }
         let unlogged = std::mem::take(&mut state.unlogged);
         drop(state);
-        warn!(self.logger, "gossip was refused"; "reason" => why.name(), "from" => %from,
+        warn!(self.logger, "gossip was refused"; "reason" => reason.name(), "from" => %from,
             "untold_before" => unlogged,
             "advice" => "another program, or a node without the gossip.key of this cluster?");
     }
@@ -169,7 +171,7 @@ impl GossipFilter {
         };
         match checked {
             Ok(()) => self.record_request(from, payload.len()),
-            Err(why) => self.record_rejection(why, from),
+            Err(reason) => self.record_rejection(reason, from),
         }
         checked.is_ok()
     }
@@ -190,27 +192,29 @@ impl GossipFilter {
     }
 
     fn record_request(&self, from: SocketAddr, len: usize) {
-        if !self.is_open {
+        if !self.is_unencrypted {
             return;
         }
         let mut state = self.state();
-        if state.requesters.len() >= REQUESTERS_MAX && !state.requesters.contains_key(&from) {
-            state.requesters.clear();
+        if state.response_budgets.len() >= REQUESTERS_MAX
+            && !state.response_budgets.contains_key(&from)
+        {
+            state.response_budgets.clear();
         }
         // The sender's response budget is replaced, not increased, so that it cannot accumulate over several requests.
-        state.requesters.insert(from, len * ANSWER_TIMES_MAX);
+        state.response_budgets.insert(from, len * AMPLIFICATION_MAX);
     }
 
     /// Whether a response of `len` bytes may be sent to this address.
     pub fn may_respond(&self, to: SocketAddr, len: usize) -> bool {
-        if !self.is_open {
+        if !self.is_unencrypted {
             return true;
         }
         let mut state = self.state();
         if state.nodes.values().flatten().any(|known| *known == to) {
             return true;
         }
-        let left = state.requesters.get_mut(&to).map(|left| (left.checked_sub(len), left));
+        let left = state.response_budgets.get_mut(&to).map(|left| (left.checked_sub(len), left));
         if let Some((Some(less), left)) = left {
             *left = less;
             return true;
@@ -289,21 +293,20 @@ fn validate_message(
         )
         | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), GossipChannel::Packet)
         | (MessageRef::ErrorResponse(_), GossipChannel::Stream) => true,
-        (MessageRef::Suspect(said), GossipChannel::Packet | GossipChannel::Round) => {
-            said.incarnation() <= ACCUSED_MAX
+        (MessageRef::Suspect(said), GossipChannel::Packet | GossipChannel::Multicast) => {
+            said.incarnation() <= SUSPECT_INCARNATION_MAX
         }
-        (MessageRef::Dead(said), GossipChannel::Packet | GossipChannel::Round) => {
-            said.incarnation() <= ACCUSED_MAX
+        (MessageRef::Dead(said), GossipChannel::Packet | GossipChannel::Multicast) => {
+            said.incarnation() <= SUSPECT_INCARNATION_MAX
         }
-        (MessageRef::Alive(said), GossipChannel::Packet | GossipChannel::Round) => {
-            said.incarnation() <= ALIVE_MAX
+        (MessageRef::Alive(said), GossipChannel::Packet | GossipChannel::Multicast) => {
+            said.incarnation() <= ALIVE_INCARNATION_MAX
         }
         (MessageRef::PushPull(said), GossipChannel::Stream) => {
             said.states().len() <= 2 * NODES_MAX
-                && said
-                    .states()
-                    .iter::<PushNodeState<GossipNodeId, SocketAddr>>()
-                    .all(|state| state.is_ok_and(|state| state.incarnation() <= ALIVE_MAX))
+                && said.states().iter::<PushNodeState<GossipNodeId, SocketAddr>>().all(|state| {
+                    state.is_ok_and(|state| state.incarnation() <= ALIVE_INCARNATION_MAX)
+                })
         }
         _ => false,
     };
@@ -337,7 +340,7 @@ impl GossipFilter {
 impl fmt::Debug for GossipFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GossipFilter")
-            .field("is_open", &self.is_open)
+            .field("is_unencrypted", &self.is_unencrypted)
             .finish_non_exhaustive()
     }
 }

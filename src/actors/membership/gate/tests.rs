@@ -35,7 +35,7 @@ fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> G
         key,
         multicast: None,
         multicast_rounds: None,
-        pace: super::super::GossipIntervals::of(at(1)),
+        intervals: super::super::GossipIntervals::of(at(1)),
         connections_max: 4,
         message_bytes_max: 1 << 20,
         message_timeout: Duration::from_secs(1),
@@ -145,8 +145,11 @@ async fn what_no_node_says_stays_outside() {
     assert_eq!(judged(&gate, user, GossipChannel::Packet).await, refused);
     // A node refutes an accusation by adding one to its incarnation, so the refutation of the highest accepted
     // accusation must be accepted too.
-    assert_eq!(judged(&gate, dead(ACCUSED_MAX), GossipChannel::Packet).await, Ok(()));
-    assert_eq!(judged(&gate, alive(ACCUSED_MAX + 1), GossipChannel::Packet).await, Ok(()));
+    assert_eq!(judged(&gate, dead(SUSPECT_INCARNATION_MAX), GossipChannel::Packet).await, Ok(()));
+    assert_eq!(
+        judged(&gate, alive(SUSPECT_INCARNATION_MAX + 1), GossipChannel::Packet).await,
+        Ok(())
+    );
 }
 
 #[tokio::test]
@@ -169,7 +172,7 @@ async fn strangers_cannot_use_up_what_a_node_that_is_known_may_send() {
     let gate = gate(Some(KEY), clock.clone(), Catalogue::default());
     gate.admit(&id("b"), at(2)).unwrap();
     let good = encoded(vec![ping()], Some(KEY), LABEL);
-    for _ in 0..PACKETS.capacity {
+    for _ in 0..PACKET_RATE.capacity {
         gate.accepts_packet(at(9), &Bytes::from_static(b"x"), GossipChannel::Packet).await;
     }
     assert!(

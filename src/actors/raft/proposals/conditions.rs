@@ -2,7 +2,7 @@
 //! Conditions are therefore evaluated only while every entry is committed and indexed. The writes whose condition holds
 //! are placed first in the next entry, with at most one write per key.
 
-use super::{PendingProposal, ProposalOutcomes, Proposals};
+use super::{PendingProposal, ProposalOutcomes, ProposalQueue};
 use crate::actors::raft::messages::{Precondition, ProposeIf, UnmetPrecondition};
 use crate::log::producers::Verdict;
 use crate::partition::table::{KeyHash, KeyLookupResult};
@@ -11,7 +11,7 @@ use duramen_model::Term;
 use duramen_observe::Answer;
 use std::collections::HashSet;
 
-impl Proposals {
+impl ProposalQueue {
     /// Queues a conditional write.
     pub fn enqueue_conditional(&mut self, ProposeIf { propose, precondition }: ProposeIf) {
         let pending = self.pending_of(propose);
@@ -24,24 +24,24 @@ impl Proposals {
     }
 
     /// Evaluates the waiting conditions. Queues the writes that pass ahead of all other proposals, as many as fit in
-    /// one entry, and responds to those that fail. [`Proposals::gather`] must be called next.
+    /// one entry, and responds to those that fail. [`ProposalQueue::batching`] must be called next.
     pub fn evaluate_conditions(
         &mut self,
         look_up: impl Fn(KeyHash) -> Option<KeyLookupResult>,
         sequences: &ProducerSequenceTracker,
         term: Term,
     ) -> ProposalOutcomes {
-        let mut answers = ProposalOutcomes::new();
+        let mut outcomes = ProposalOutcomes::new();
         let mut passed = Vec::new();
         let mut bytes = 0;
         let mut written = HashSet::new();
         let entry_bytes_max = self.plan.entry_limits().entry_bytes_max;
         for (pending, precondition) in std::mem::take(&mut self.conditional) {
             let Precondition { key, condition, .. } = precondition;
-            let is_over = bytes > 0 && bytes + pending.bytes > entry_bytes_max;
+            let is_entry_full = bytes > 0 && bytes + pending.bytes > entry_bytes_max;
             // A write is deferred if the entry is full or already writes its key. The key's state is known again once
             // the entry is committed.
-            if is_over || written.contains(&key) {
+            if is_entry_full || written.contains(&key) {
                 self.conditional.push_back((pending, precondition));
                 continue;
             }
@@ -52,7 +52,7 @@ impl Proposals {
                 if !matches!(found, Some(KeyLookupResult::Known(current)) if condition.holds(current))
                 {
                     self.pending_bytes -= pending.bytes;
-                    answers.push((pending.asked.receipt, Answer::Refused));
+                    outcomes.push((pending.requester.receipt, Answer::Refused));
                     // The client may be gone, which is not an error.
                     let _ = precondition.unmet.send(UnmetPrecondition { found, term });
                     continue;
@@ -63,7 +63,7 @@ impl Proposals {
             passed.push(pending);
         }
         passed.into_iter().rev().for_each(|pending| self.pending.push_front(pending));
-        answers
+        outcomes
     }
 }
 

@@ -28,15 +28,15 @@ use std::time::Duration;
 struct PendingProposal {
     body: ProposalBody,
     bytes: usize,
-    asked: PendingRequester,
+    requester: PendingRequester,
 }
 
 /// The sender of a proposal that is not part of an entry yet.
 #[derive(Debug)]
 struct PendingRequester {
-    answer: AckSender,
+    reply: AckSender,
     receipt: Receipt,
-    traced: Option<QueueSpan>,
+    span: Option<QueueSpan>,
     permit: Permit,
 }
 
@@ -44,21 +44,21 @@ impl PendingRequester {
     /// Converts this into an in-flight proposal of `records` records, positioned at the start of its entry.
     fn into_in_flight(
         self,
-        tracing: &ProposalTracer,
+        tracer: &ProposalTracer,
         records: u32,
         timestamp: Timestamp,
-        numbered: Option<ProducerBatch>,
+        producer_batch: Option<ProducerBatch>,
     ) -> InFlightProposal {
-        let Self { answer, receipt, traced, permit: _permit } = self;
-        let traced = traced.map(|queued| tracing.gathered(queued));
+        let Self { reply: answer, receipt, span, permit: _permit } = self;
+        let span = span.map(|queued| tracer.gathered(queued));
         InFlightProposal {
-            answer,
+            reply: answer,
             receipt,
-            traced,
-            relative: 0,
+            span,
+            offset_delta: 0,
             records,
             timestamp,
-            numbered,
+            producer_batch,
             _permit,
         }
     }
@@ -81,15 +81,15 @@ impl PendingProposal {
 /// A proposal that is part of an entry.
 #[derive(Debug)]
 pub(crate) struct InFlightProposal {
-    answer: AckSender,
+    reply: AckSender,
     pub receipt: Receipt,
-    pub traced: Option<AppendSpan>,
+    pub span: Option<AppendSpan>,
     /// The offset of the proposal's first record, relative to the start of the entry.
-    relative: u32,
+    offset_delta: u32,
     records: u32,
     timestamp: Timestamp,
     /// The producer information of an idempotent batch, used to recognise a retry of the batch.
-    numbered: Option<ProducerBatch>,
+    producer_batch: Option<ProducerBatch>,
     _permit: Permit,
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct InFlightProposal {
 pub(super) struct GatheredEntry {
     pub payload: EntryPayload,
     pub requesters: Vec<InFlightProposal>,
-    pub handle: PayloadPlaceholder,
+    pub placeholder: PayloadPlaceholder,
 }
 
 /// An entry that is not committed yet, and the proposals in it.
@@ -112,9 +112,9 @@ pub(crate) struct InFlightEntry {
 pub(super) type ProposalOutcomes = Vec<(Receipt, Answer)>;
 
 #[derive(Debug)]
-pub(crate) struct Proposals {
+pub(crate) struct ProposalQueue {
     plan: Arc<RaftPlan>,
-    gather: FlushBatchingPolicy,
+    batching: FlushBatchingPolicy,
     builder: BatchBuilder,
     pending: VecDeque<PendingProposal>,
     /// The conditional writes, which join `pending` when their condition holds.
@@ -125,15 +125,15 @@ pub(crate) struct Proposals {
     /// Idempotent batches that were rejected, but whose responses have not been sent yet.
     out_of_sequence: Vec<(AckSender, AppendError)>,
     metrics: Arc<LogMetrics>,
-    pub tracing: ProposalTracer,
+    pub tracer: ProposalTracer,
 }
 
-impl Proposals {
+impl ProposalQueue {
     pub fn new(plan: &Arc<RaftPlan>) -> Self {
         let options = &plan.options;
         Self {
             plan: Arc::clone(plan),
-            gather: FlushBatchingPolicy::new(options.gather),
+            batching: FlushBatchingPolicy::new(options.gather),
             builder: BatchBuilder::new().with_limits(options.limits),
             pending: VecDeque::new(),
             conditional: VecDeque::new(),
@@ -141,7 +141,7 @@ impl Proposals {
             in_flight: VecDeque::new(),
             out_of_sequence: Vec::new(),
             metrics: Arc::clone(&plan.metrics),
-            tracing: ProposalTracer::new(Arc::clone(&plan.instruments.tracer)),
+            tracer: ProposalTracer::new(Arc::clone(&plan.instruments.tracer)),
         }
     }
 
@@ -155,9 +155,9 @@ impl Proposals {
         let Propose { body, bytes, answer, permit } = propose;
         self.pending_bytes += bytes;
         let receipt = Receipt::of_current();
-        let traced = self.tracing.queued();
-        let asked = PendingRequester { answer, receipt, traced, permit };
-        PendingProposal { body, bytes, asked }
+        let span = self.tracer.queued();
+        let requester = PendingRequester { reply: answer, receipt, span, permit };
+        PendingProposal { body, bytes, requester }
     }
 
     /// Whether nothing waits to become part of an entry.
@@ -182,14 +182,14 @@ impl Proposals {
 
     /// The longest wait for further proposals.
     pub fn wait_max(&self) -> Duration {
-        self.gather.wait_max()
+        self.batching.wait_max()
     }
 
     /// Decides whether to build an entry from the pending proposals now, or to wait for more.
-    pub fn decide(&mut self, waited: bool) -> FlushDecision {
-        let unanswered = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
+    pub fn decide(&mut self, has_lingered: bool) -> FlushDecision {
+        let unacknowledged = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
         let waiting = self.pending.len() + self.conditional.len();
-        self.gather.decide(waiting, self.pending_bytes, unanswered, waited)
+        self.batching.decide(waiting, self.pending_bytes, unacknowledged, has_lingered)
     }
 
     /// Builds the next Raft entry from as many queued proposals as fit. Individual records of several producers are
@@ -199,38 +199,38 @@ impl Proposals {
         &mut self,
         sequences: &mut ProducerSequenceTracker,
     ) -> (Option<GatheredEntry>, ProposalOutcomes) {
-        let mut answers = ProposalOutcomes::new();
+        let mut outcomes = ProposalOutcomes::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
         let mut bytes = 0;
         let mut relative = 0u32;
         let limits = self.plan.entry_limits();
         while let Some(next) = self.pending.front() {
-            let numbered = next.producer_batch();
+            let producer_batch = next.producer_batch();
             let is_over = bytes > 0 && bytes + next.bytes > limits.entry_bytes_max;
-            if is_over || numbered.is_some() && !sequences.is_complete() {
+            if is_over || producer_batch.is_some() && !sequences.is_complete() {
                 break;
             }
             let Some(pending) = self.pending.pop_front() else { break };
             self.pending_bytes -= pending.bytes;
             if let Some(error) = self.exceeds_segment(&pending, limits) {
-                answers.push((pending.asked.receipt, Answer::Refused));
-                pending.asked.answer.send(Err(error));
+                outcomes.push((pending.requester.receipt, Answer::Refused));
+                pending.requester.reply.send(Err(error));
                 continue;
             }
-            let pending = match numbered {
+            let pending = match producer_batch {
                 Some(facts) => {
                     match self.check_sequence(pending, facts, sequences, &mut requesters) {
                         Ok(pending) => pending,
                         Err(answered) => {
-                            answers.extend(answered);
+                            outcomes.extend(answered);
                             continue;
                         }
                     }
                 }
                 None => pending,
             };
-            let PendingProposal { body, bytes: size, asked } = pending;
+            let PendingProposal { body, bytes: size, requester: asked } = pending;
             bytes += size;
             let (records, timestamp) = match body {
                 ProposalBody::Records(records) => {
@@ -252,8 +252,8 @@ impl Proposals {
                     facts
                 }
             };
-            let requester = asked.into_in_flight(&self.tracing, records, timestamp, numbered);
-            requesters.push(InFlightProposal { relative, ..requester });
+            let requester = asked.into_in_flight(&self.tracer, records, timestamp, producer_batch);
+            requesters.push(InFlightProposal { offset_delta: relative, ..requester });
             relative += records;
         }
         batches.extend(self.builder.finish());
@@ -262,7 +262,10 @@ impl Proposals {
             bytes: batches.iter().map(|batch| batch.len_bytes() as u64).sum(),
         };
         let payload = EntryPayload::Data(batches);
-        ((relative > 0).then_some(GatheredEntry { payload, requesters, handle }), answers)
+        (
+            (relative > 0).then_some(GatheredEntry { payload, requesters, placeholder: handle }),
+            outcomes,
+        )
     }
 
     /// Checks the sequence number of an idempotent batch. Returns the proposal if it must be stored, and otherwise its
@@ -279,40 +282,40 @@ impl Proposals {
             ProposalBody::Transactional(_, claim) => claim,
             _ => BatchTransactionContext::default(),
         };
-        let judged = sequences.decide_admission(&batch, claim);
-        if judged == BatchAdmissionDecision::New {
+        let decision = sequences.decide_admission(&batch, claim);
+        if decision == BatchAdmissionDecision::New {
             return Ok(pending);
         }
         let BatchFacts { record_count: records, max_timestamp: timestamp, .. } = batch.facts;
         let requester =
-            pending.asked.into_in_flight(&self.tracing, records, timestamp, Some(batch));
-        match judged {
+            pending.requester.into_in_flight(&self.tracer, records, timestamp, Some(batch));
+        match decision {
             BatchAdmissionDecision::Refused(error) => {
                 self.metrics.producer_refused.one();
-                if let Some(appending) = requester.traced {
-                    self.tracing.record_failure(appending, &error.to_string());
+                if let Some(appending) = requester.span {
+                    self.tracer.record_failure(appending, &error.to_string());
                 }
-                self.out_of_sequence.push((requester.answer, error));
+                self.out_of_sequence.push((requester.reply, error));
                 Err(Some((requester.receipt, Answer::Refused)))
             }
             BatchAdmissionDecision::Stored(_) | BatchAdmissionDecision::Superseded => {
-                let (base_offset, records) = match judged {
+                let (base_offset, records) = match decision {
                     BatchAdmissionDecision::Stored(base_offset) => (base_offset, records),
                     _ => (Offset(0), 0),
                 };
                 self.metrics.producer_duplicates.one();
-                if let Some(appending) = requester.traced {
-                    self.tracing.committed(appending, base_offset, records);
+                if let Some(appending) = requester.span {
+                    self.tracer.committed(appending, base_offset, records);
                 }
                 let durability = self.plan.entry_limits().durability;
-                requester.answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
+                requester.reply.send(Ok(Ack { base_offset, records, timestamp, durability }));
                 Err(Some((requester.receipt, Answer::Ok)))
             }
-            BatchAdmissionDecision::New | BatchAdmissionDecision::UnderWay => {
+            BatchAdmissionDecision::New | BatchAdmissionDecision::InFlight => {
                 self.metrics.producer_duplicates.one();
                 let waiting = self.in_flight.iter_mut().map(|entry| &mut entry.requesters);
                 let is_it = |requester: &InFlightProposal| {
-                    requester.numbered.is_some_and(|other| is_duplicate_of(&other, &batch))
+                    requester.producer_batch.is_some_and(|other| is_duplicate_of(&other, &batch))
                 };
                 let (requesters, place) = waiting
                     .chain(std::iter::once(next))
@@ -320,14 +323,18 @@ impl Proposals {
                         requesters.iter().position(is_it).map(|place| (requesters, place))
                     })
                     .expect("every in-flight batch has a waiting request");
-                let InFlightProposal { relative, timestamp, .. } = requesters[place];
-                requesters.push(InFlightProposal { relative, timestamp, ..requester });
+                let InFlightProposal { offset_delta: relative, timestamp, .. } = requesters[place];
+                requesters.push(InFlightProposal {
+                    offset_delta: relative,
+                    timestamp,
+                    ..requester
+                });
                 Err(None)
             }
         }
     }
 
-    /// Takes the rejections that [`Proposals::gather`] has left for the caller to send.
+    /// Takes the rejections that [`ProposalQueue::batching`] has left for the caller to send.
     pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, AppendError)> {
         std::mem::take(&mut self.out_of_sequence)
     }
@@ -385,34 +392,34 @@ impl Proposals {
             return ProposalOutcomes::new();
         };
         let Placed { base, .. } = placed;
-        let mut answers = ProposalOutcomes::with_capacity(entry.requesters.len());
+        let mut outcomes = ProposalOutcomes::with_capacity(entry.requesters.len());
         for requester in entry.requesters {
-            if let Some(appending) = requester.traced {
-                self.tracing.committed(appending, base, requester.records);
+            if let Some(appending) = requester.span {
+                self.tracer.committed(appending, base, requester.records);
             }
-            answers.push((requester.receipt, Answer::Ok));
-            requester.answer.send(Ok(Ack {
-                base_offset: base.plus(u64::from(requester.relative)),
+            outcomes.push((requester.receipt, Answer::Ok));
+            requester.reply.send(Ok(Ack {
+                base_offset: base.plus(u64::from(requester.offset_delta)),
                 records: requester.records,
                 timestamp: requester.timestamp,
                 durability,
             }));
         }
-        answers
+        outcomes
     }
 
     /// Sends `error` to all proposals that are part of an uncommitted entry.
     pub fn fail_in_flight(&mut self, error: &ProduceError) -> ProposalOutcomes {
-        let answer = if error.is_definite() { Answer::Refused } else { Answer::Unknown };
-        let mut answers = ProposalOutcomes::new();
+        let outcome = if error.is_definite() { Answer::Refused } else { Answer::Unknown };
+        let mut outcomes = ProposalOutcomes::new();
         for requester in self.in_flight.drain(..).flat_map(|entry| entry.requesters) {
-            if let Some(appending) = requester.traced {
-                self.tracing.record_failure(appending, &error.to_string());
+            if let Some(appending) = requester.span {
+                self.tracer.record_failure(appending, &error.to_string());
             }
-            answers.push((requester.receipt, answer));
-            requester.answer.send(Err(error.clone()));
+            outcomes.push((requester.receipt, outcome));
+            requester.reply.send(Err(error.clone()));
         }
-        answers
+        outcomes
     }
 
     /// Sends `error` to all proposals that are not part of an entry yet. Only transaction markers stay queued.
@@ -420,28 +427,28 @@ impl Proposals {
         let is_marker = |pending: &PendingProposal| matches!(pending.body, ProposalBody::Marker(_));
         let (markers, records) = self.pending.drain(..).partition(is_marker);
         self.pending = records;
-        let answers = self.reject_pending(error);
+        let outcomes = self.reject_pending(error);
         self.pending = markers;
         self.pending_bytes = self.pending.iter().map(|pending| pending.bytes).sum();
-        answers
+        outcomes
     }
 
     /// Sends `error` to all proposals that are not part of an entry yet.
     pub fn reject_pending(&mut self, error: &ProduceError) -> ProposalOutcomes {
         self.pending_bytes = 0;
-        let mut answers = ProposalOutcomes::with_capacity(self.pending.len());
+        let mut outcomes = ProposalOutcomes::with_capacity(self.pending.len());
         let conditional = self.conditional.drain(..).map(|(pending, _)| pending);
         for pending in self.pending.drain(..).chain(conditional) {
-            answers.push((pending.asked.receipt, Answer::Refused));
-            pending.asked.answer.send(Err(error.clone()));
+            outcomes.push((pending.requester.receipt, Answer::Refused));
+            pending.requester.reply.send(Err(error.clone()));
         }
-        answers
+        outcomes
     }
 
     /// Returns the receipts of all proposals that still await a response.
     pub fn outstanding_receipts(&self) -> ProposalOutcomes {
         let pending = self.pending.iter().chain(self.conditional.iter().map(|(it, _)| it));
-        let pending = pending.map(|pending| pending.asked.receipt);
+        let pending = pending.map(|pending| pending.requester.receipt);
         let requesters = self.in_flight.iter().flat_map(|entry| &entry.requesters);
         let all = pending.chain(requesters.map(|requester| requester.receipt));
         all.map(|receipt| (receipt, Answer::Unknown)).collect()

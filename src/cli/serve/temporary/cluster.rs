@@ -3,7 +3,7 @@
 //! The parent process owns the temporary directory, and removes it even if the test runner is killed. Each child exits
 //! when its pipe from the parent closes.
 
-use super::input::{Command, StdinWatcher};
+use super::input::{StdinCommand, StdinWatcher};
 use super::{ReadinessCondition, directory};
 use crate::cli::serve::ServeArgs;
 use clap::ValueEnum;
@@ -40,12 +40,12 @@ struct ChildNode {
     log: PathBuf,
     tls_dir: Option<PathBuf>,
     /// The JSON line that the node printed at its last start.
-    line: Value,
+    startup_line: Value,
     /// The child process and the pipe to its standard input. The pipe is kept outside `Child`, because `Child::wait`
     /// would close it and thereby stop the node.
     process: Option<(Child, Option<ChildStdin>)>,
     /// Sockets that keep other processes from taking the node's ports while it is down.
-    reserved: Vec<TcpSocket>,
+    reserved_ports: Vec<TcpSocket>,
 }
 
 /// Runs `count` nodes until standard input closes or a signal arrives. This function blocks.
@@ -132,9 +132,9 @@ impl TemporaryCluster {
             name: format!("n{number}"),
             data_dir: directory.join(format!("n{number}")),
             log: directory.join(format!("n{number}.log")),
-            line: json!({}),
+            startup_line: json!({}),
             process: None,
-            reserved: Vec::new(),
+            reserved_ports: Vec::new(),
         };
         Self {
             directory: directory.to_owned(),
@@ -153,28 +153,32 @@ impl TemporaryCluster {
             )
             .await?;
         }
-        let mut answer = self.describe();
+        let mut response = self.describe();
         loop {
-            stdout::write_in_background(format!("{answer}\n")).await?;
+            stdout::write_in_background(format!("{response}\n")).await?;
             let Some(line) = lines.recv().await else { return std::future::pending().await };
-            let done = match Command::read(&line, count) {
+            let done = match StdinCommand::read(&line, count) {
                 Ok(command) => self.execute(command).await.map_err(|failure| failure.to_string()),
                 Err(expected) => Err(expected),
             };
-            answer = done.map_or_else(|error| json!({ "error": error }), |()| self.describe());
+            response = done.map_or_else(|error| json!({ "error": error }), |()| self.describe());
         }
     }
 
-    async fn execute(&mut self, command: Command) -> Result<(), Failure> {
+    async fn execute(&mut self, command: StdinCommand) -> Result<(), Failure> {
         match command {
-            Command::Kill(number) => self.nodes[number - 1].stop_with_signal(Signal::KILL).await,
-            Command::Stop(number) => self.nodes[number - 1].stop_with_signal(Signal::TERM).await,
-            Command::Start(number) if self.nodes[number - 1].pid().is_some() => {
+            StdinCommand::Kill(number) => {
+                self.nodes[number - 1].stop_with_signal(Signal::KILL).await
+            }
+            StdinCommand::Stop(number) => {
+                self.nodes[number - 1].stop_with_signal(Signal::TERM).await
+            }
+            StdinCommand::Start(number) if self.nodes[number - 1].pid().is_some() => {
                 let running =
                     Failure::new(FailureClass::BadInput, format!("node {number} is running"));
                 return Err(running.advice("kill or stop it first"));
             }
-            Command::Start(number) => {
+            StdinCommand::Start(number) => {
                 let others = self.nodes.iter_mut().filter_map(ChildNode::pid).count();
                 let is_whole = others + 1 == self.nodes.len();
                 self.start(
@@ -193,7 +197,7 @@ impl TemporaryCluster {
 
     async fn start(&mut self, at: usize, member: ReadinessCondition) -> Result<(), Failure> {
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != at);
-        let seeds = others.filter_map(|(_, node)| node.line["gossip"].as_str());
+        let seeds = others.filter_map(|(_, node)| node.startup_line["gossip"].as_str());
         let seeds: Vec<_> = seeds.map(|addr| format!("--join={addr}")).collect();
         let node = &mut self.nodes[at];
         let logged = fs::metadata(&node.log).map_or(0, |log| log.len());
@@ -243,8 +247,8 @@ impl ChildNode {
         let Some(line) = output.next_line().await? else {
             return Err(io::Error::other(child.wait().await?.to_string()));
         };
-        self.line = serde_json::from_str(&line)?;
-        self.reserved.clear();
+        self.startup_line = serde_json::from_str(&line)?;
+        self.reserved_ports.clear();
         Ok(())
     }
 
@@ -259,8 +263,9 @@ impl ChildNode {
         self.process = None;
         // Reserve the ports only on Linux. On other systems, a bound socket that does not listen would make clients
         // hang and prevent the node from binding.
-        if cfg!(target_os = "linux") && self.reserved.is_empty() {
-            self.reserved = self.addresses().filter_map(|(_, addr)| reserve(addr).ok()).collect();
+        if cfg!(target_os = "linux") && self.reserved_ports.is_empty() {
+            self.reserved_ports =
+                self.addresses().filter_map(|(_, addr)| reserve(addr).ok()).collect();
         }
     }
 
@@ -271,11 +276,13 @@ impl ChildNode {
     }
 
     fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        PORTS.into_iter().filter_map(|port| Some((port, self.line[port].as_str()?.parse().ok()?)))
+        PORTS
+            .into_iter()
+            .filter_map(|port| Some((port, self.startup_line[port].as_str()?.parse().ok()?)))
     }
 
     fn describe(&mut self) -> Value {
-        let mut shown = self.line.clone();
+        let mut shown = self.startup_line.clone();
         shown["name"] = self.name.as_str().into();
         shown["pid"] = self.pid().into();
         shown["log"] = self.log.to_string_lossy().into();

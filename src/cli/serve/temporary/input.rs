@@ -17,7 +17,7 @@ pub struct StdinWatcher(Option<watch::Receiver<()>>);
 
 /// A command from standard input, with the number of the node that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Command {
+pub(super) enum StdinCommand {
     Kill(usize),
     Stop(usize),
     Start(usize),
@@ -86,7 +86,7 @@ fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     Ok(Some(String::from_utf8_lossy(&line).into_owned()))
 }
 
-impl Command {
+impl StdinCommand {
     /// Parses a command such as `kill 2` or `kill n2`, for a cluster of `nodes` nodes.
     pub fn read(line: &str, nodes: usize) -> Result<Self, String> {
         let expected =
@@ -114,15 +114,15 @@ mod tests {
         let text = format!("kill 1\r\n{}\n start  n3", "x".repeat(9000));
         let mut input = text.as_bytes();
         let lines = std::iter::from_fn(|| next_line(&mut input).unwrap());
-        let commands: Vec<_> = lines.map(|line| Command::read(&line, 3).ok()).collect();
-        assert_eq!(commands, [Some(Command::Kill(1)), None, Some(Command::Start(3))]);
+        let commands: Vec<_> = lines.map(|line| StdinCommand::read(&line, 3).ok()).collect();
+        assert_eq!(commands, [Some(StdinCommand::Kill(1)), None, Some(StdinCommand::Start(3))]);
     }
 
     proptest! {
         #[test]
         fn no_command_names_a_node_that_is_not_there(line in "(kill|stop|start|.) ?n?-?[0-9]{0,21}") {
-            if let Ok(Command::Kill(node) | Command::Stop(node) | Command::Start(node)) =
-                Command::read(&line, 3)
+            if let Ok(StdinCommand::Kill(node) | StdinCommand::Stop(node) | StdinCommand::Start(node)) =
+                StdinCommand::read(&line, 3)
             {
                 prop_assert!((1..=3).contains(&node));
             }

@@ -12,7 +12,7 @@ mod input;
 mod startup;
 
 pub(super) use input::StdinWatcher;
-pub(super) use startup::Startup;
+pub(super) use startup::TemporaryNodeStartup;
 
 use super::ServeArgs;
 use clap::{Args, ValueEnum};
@@ -26,7 +26,7 @@ const FREE_PORT: &str = "127.0.0.1:0";
 
 /// The settings that `--temporary` forces unless a flag sets them. A configuration file or environment variable meant
 /// for a real node must not point a test at that node's data, store, ports or cluster.
-const ISOLATED: [(&str, &str); 14] = [
+const FORCED_SETTINGS: [(&str, &str); 14] = [
     ("rpc.addr", FREE_PORT),
     ("http.addr", FREE_PORT),
     ("kafka.addr", FREE_PORT),
@@ -125,7 +125,7 @@ pub(super) fn isolate(
     let data_dir = path.as_deref().map(|path| ("data_dir", path));
     let before = sources.merge_and_validate().ok();
     let mut warnings = Vec::new();
-    for (key, value) in ISOLATED.into_iter().chain(data_dir) {
+    for (key, value) in FORCED_SETTINGS.into_iter().chain(data_dir) {
         if sources.flags.iter().any(|flag| flag.key == key) {
             continue;
         }

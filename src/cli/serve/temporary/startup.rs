@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum time that startup waits without making progress.
-const STANDSTILL_MAX: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of controller voters needed to survive the loss of one.
@@ -23,14 +23,14 @@ const VOTERS_NEEDED: usize = 3;
 
 /// The steps that prepare a temporary node for a test, before the node prints its addresses.
 #[derive(Debug)]
-pub struct Startup {
+pub struct TemporaryNodeStartup {
     topics: Vec<NewTopic>,
-    member: Option<ReadinessCondition>,
+    readiness: Option<ReadinessCondition>,
     /// The expected number of cluster members.
     nodes: usize,
 }
 
-impl Startup {
+impl TemporaryNodeStartup {
     pub fn of(args: &TemporaryArgs) -> Self {
         let (topics, nodes) = match args.member {
             None | Some(ReadinessCondition::Last) => {
@@ -38,7 +38,7 @@ impl Startup {
             }
             Some(ReadinessCondition::Joined | ReadinessCondition::Recovered) => (Vec::new(), 1),
         };
-        Self { topics, member: args.member, nodes }
+        Self { topics, readiness: args.member, nodes }
     }
 
     /// Prints the JSON line once the node is ready for a test. `is_restart` says whether the node was already a cluster
@@ -55,7 +55,7 @@ impl Startup {
         // Do not wait for a majority after a restart, because the caller may start the other nodes only after this node
         // has printed its JSON line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
-        let member = self.member.unwrap_or(if lacks_others && self.topics.is_empty() {
+        let member = self.readiness.unwrap_or(if lacks_others && self.topics.is_empty() {
             ReadinessCondition::Recovered
         } else {
             ReadinessCondition::Last
@@ -107,8 +107,8 @@ async fn poll_until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failu
                 last = missing;
                 since = Instant::now();
             }
-            Err(missing) if since.elapsed() > STANDSTILL_MAX => {
-                let error = format!("the node was not ready within {STANDSTILL_MAX:?}");
+            Err(missing) if since.elapsed() > STALL_TIMEOUT => {
+                let error = format!("the node was not ready within {STALL_TIMEOUT:?}");
                 let advice = "the lines of its log may show why";
                 return Err(Failure::new(FailureClass::Temporary, error)
                     .cause(missing)
@@ -168,7 +168,7 @@ async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(
     let name = &wanted.name;
     let failure = |class| Failure::new(class, format!("cannot create the topic {name}"));
     let partitions = wanted.partitions;
-    let began = Instant::now();
+    let started_at = Instant::now();
     let command = || Command::CreateTopic {
         name: name.clone(),
         partitions: partitions.unwrap_or(settings.kafka.num_partitions),
@@ -190,7 +190,7 @@ async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(
             Err(ControlError::Rejected(no)) if no.kind != RejectionKind::Exists => {
                 return Err(failure(FailureClass::BadInput).cause(no.to_string()));
             }
-            Err(error) if began.elapsed() > STANDSTILL_MAX => {
+            Err(error) if started_at.elapsed() > STALL_TIMEOUT => {
                 return Err(failure(FailureClass::Temporary).cause(error.to_string()));
             }
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,

@@ -160,7 +160,7 @@ fn a_node_that_does_not_know_its_catalogue_or_policy_says_so() {
         (Reason::CatalogueBehind, "node/controller/catalogue")
     );
     facts.cluster.is_behind = false;
-    facts.cluster.policy = Some("it has not heard from the controller for 30 s".into());
+    facts.cluster.policy_problem = Some("it has not heard from the controller for 30 s".into());
     let explanation = of_node(&facts);
     assert_eq!(
         (explanation.reason, explanation.subject.as_str()),
@@ -211,13 +211,13 @@ fn a_partition_of_other_nodes_is_explained_and_counts_if_it_has_no_leader() {
     let mut facts = of_three(ReplicaRole::Follower, Some(2), &[2, 3]);
     let nodes = vec![NodeId(2), NodeId(3)];
     let there = RemotePartitionInfo { name: "orders/3".into(), leader: Some(NodeId(2)), nodes };
-    facts.cluster.elsewhere = vec![there];
+    facts.cluster.remote_partitions = vec![there];
     let subject = Subject::Partition("orders/3".into());
     let explanation = explain(&subject, &facts).unwrap();
     assert_eq!(explanation.reason, Reason::Elsewhere);
     assert!(explanation.sentence.ends_with("name-2 (node 2, h:2) leads it"), "{explanation:?}");
     assert_eq!(of_node(&facts).reason, Reason::Serving);
-    facts.cluster.elsewhere[0].leader = None;
+    facts.cluster.remote_partitions[0].leader = None;
     assert_eq!(explain(&subject, &facts).unwrap().reason, Reason::NoLeader);
     let explanation = of_node(&facts);
     assert_eq!(
@@ -229,7 +229,7 @@ fn a_partition_of_other_nodes_is_explained_and_counts_if_it_has_no_leader() {
 #[test]
 fn a_node_that_kafkas_clients_elsewhere_cannot_reach_says_so_and_is_well() {
     let mut facts = calm();
-    facts.cluster.hidden_kafka = Some("127.0.0.1:9092".into());
+    facts.cluster.loopback_kafka_addr = Some("127.0.0.1:9092".into());
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::Serving);
     let hint =
@@ -243,8 +243,11 @@ fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
     let client = "the user ada".into();
     let quota = "5 bytes per second for reading".into();
     let lasts = std::time::Duration::from_secs(3);
-    facts.cluster.slowed =
-        vec![crate::diagnosis::explain::ThrottledClientInfo { client, quota, lasts }];
+    facts.cluster.throttled_clients = vec![crate::diagnosis::explain::ThrottledClientInfo {
+        client,
+        quota,
+        throttled_for: lasts,
+    }];
     for (is_removed, reason) in [(false, Reason::Serving), (true, Reason::Removed)] {
         facts.cluster.is_removed = is_removed;
         let mut explanation = of_node(&facts);

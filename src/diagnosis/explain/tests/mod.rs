@@ -49,12 +49,12 @@ fn calm() -> NodeObservations {
     NodeObservations {
         journal: Default::default(),
         slowest_flush: None,
-        outlook: Default::default(),
+        early_warning_inputs: Default::default(),
         now: NOW,
         wall: Timestamp(1_000_000),
         shards: Default::default(),
         tree: place("node", Kind::Supervisor, vec![partitions, front]),
-        readings: workers.map(|path| (path.to_owned(), Reading::default())).into(),
+        actor_activity: workers.map(|path| (path.to_owned(), Reading::default())).into(),
         partitions: vec![PartitionFacts {
             raft: RAFT.into(),
             group: GroupFacts::default(),
@@ -152,18 +152,18 @@ fn a_slow_flush_is_named_with_the_requests_that_wait_for_it() {
 #[test]
 fn a_slow_flush_is_remembered_for_a_while() {
     let mut facts = calm();
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Write", 1_700_000_000));
+    facts.actor_activity.get_mut(FLUSH).unwrap().slowest = Some(("Write", 1_700_000_000));
     assert!(of_partition(&facts).sentence.ends_with("took 1.7 s"));
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Tend", 1_700_000_000));
+    facts.actor_activity.get_mut(FLUSH).unwrap().slowest = Some(("Tend", 1_700_000_000));
     assert_eq!(of_partition(&facts).reason, Reason::SlowFlush, "a checkpoint is the disk's too");
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Wait", 1_700_000_000));
+    facts.actor_activity.get_mut(FLUSH).unwrap().slowest = Some(("Wait", 1_700_000_000));
     assert_eq!(of_partition(&facts).reason, Reason::Idle, "a wait is no flush");
 }
 
 #[test]
 fn a_single_flush_of_160_ms_is_no_slow_disk_but_several_are() {
     let mut facts = calm();
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Write", 160_000_000));
+    facts.actor_activity.get_mut(FLUSH).unwrap().slowest = Some(("Write", 160_000_000));
     for (is_repeated, reason) in [(false, Reason::Serving), (true, Reason::SlowFlush)] {
         let took = Duration::from_millis(160);
         facts.slowest_flush =
@@ -182,7 +182,7 @@ fn a_slow_disk_is_one_finding_for_all_partitions() {
         facts.partitions.push(known);
         let slowest = Some(("Tend", number * 1_000_000_000));
         facts
-            .readings
+            .actor_activity
             .insert(format!("{path}/log/flush"), Reading { slowest, ..Reading::default() });
     }
     let slow = of_node(&facts);
@@ -263,7 +263,7 @@ fn quarantine_is_worse_than_anything_and_says_how_to_release() {
 #[test]
 fn an_actor_inside_one_message_for_long_is_named_with_the_message() {
     let mut facts = calm();
-    facts.readings.get_mut(RAFT).unwrap().handling =
+    facts.actor_activity.get_mut(RAFT).unwrap().handling =
         Some(("Propose", MessageId(9), 97_000_000_000));
     let explanation = of_partition(&facts);
     assert_eq!((explanation.reason, explanation.subject.as_str()), (Reason::Hung, RAFT));
@@ -272,7 +272,7 @@ fn an_actor_inside_one_message_for_long_is_named_with_the_message() {
         "it is still handling one Propose (message 9) and does not respond"
     );
     assert_eq!(explanation.next, "it is replaced after 10.0 s without progress");
-    facts.readings.get_mut(RAFT).unwrap().handling =
+    facts.actor_activity.get_mut(RAFT).unwrap().handling =
         Some(("Propose", MessageId(9), 99_500_000_000));
     let explanation = explain(&Subject::Actor(RAFT.into()), &facts).unwrap();
     assert_eq!(
@@ -367,9 +367,9 @@ fn a_start_says_what_is_read_and_a_fence_names_the_earlier_thread() {
 fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
     use duramen_api::control::Joining;
     let mut facts = calm();
-    let answer = "10.0.0.1:8400: the controller is slow".to_owned();
+    let response = "10.0.0.1:8400: the controller is slow".to_owned();
     let asks = vec!["10.0.0.1:8400".to_owned(), "10.0.0.2:8400".to_owned()];
-    facts.joining = Some(Joining { asks, since: ago(90_000), answer });
+    facts.joining = Some(Joining { asks, since: ago(90_000), answer: response });
     let explanation = of_node(&facts);
     assert_eq!(
         (explanation.reason, explanation.since),

@@ -33,7 +33,7 @@ fn an_idle_partition_without_a_majority_is_a_symptom() {
 #[test]
 fn a_policy_that_cannot_be_confirmed_without_a_majority_is_not_out_of_service() {
     let mut facts = calm();
-    facts.cluster.policy = Some("it cannot confirm the policy".into());
+    facts.cluster.policy_problem = Some("it cannot confirm the policy".into());
     facts.cluster.waits_for_policy = true;
     let kinds = |facts: &NodeObservations| kinds_with(|all| *all = facts.clone());
     assert_eq!(kinds(&facts), ["out_of_service"], "nothing else explains it");
@@ -73,9 +73,12 @@ fn a_slow_flush_pages_only_when_it_does_not_end() {
 #[test]
 fn a_disk_is_reported_a_day_before_it_is_full_and_while_nobody_writes() {
     let hours = |count: u64| Some(Duration::from_secs(3600 * count));
-    assert!(kinds_with(|facts| facts.outlook.full_in = hours(25)).is_empty());
-    assert_eq!(kinds_with(|facts| facts.outlook.full_in = hours(23)), ["disk_filling"]);
-    assert_eq!(kinds_with(|facts| facts.outlook.full_for = hours(1)), ["disk_full"]);
+    assert!(kinds_with(|facts| facts.early_warning_inputs.full_in = hours(25)).is_empty());
+    assert_eq!(
+        kinds_with(|facts| facts.early_warning_inputs.full_in = hours(23)),
+        ["disk_filling"]
+    );
+    assert_eq!(kinds_with(|facts| facts.early_warning_inputs.full_for = hours(1)), ["disk_full"]);
     assert_eq!(kinds_with(|facts| facts.partitions[0].is_full = true), ["disk_full"]);
 }
 
@@ -92,7 +95,8 @@ fn a_certificate_pages_in_its_last_day_and_a_short_one_in_its_last_tenth() {
     for (valid, left, expected) in cases {
         let found = kinds_with(|facts| {
             let end = facts.wall.0 + left * HOUR_MS;
-            facts.outlook.certificate = Some(Timestamp(end - valid * HOUR_MS)..Timestamp(end));
+            facts.early_warning_inputs.certificate =
+                Some(Timestamp(end - valid * HOUR_MS)..Timestamp(end));
         });
         assert_eq!(found, expected, "{left} of {valid} hours");
     }
@@ -100,7 +104,9 @@ fn a_certificate_pages_in_its_last_day_and_a_short_one_in_its_last_tenth() {
 
 #[test]
 fn tls_files_that_were_not_applied_are_a_symptom() {
-    let found = kinds_with(|facts| facts.outlook.tls_problem = Some("node.pem: expired".into()));
+    let found = kinds_with(|facts| {
+        facts.early_warning_inputs.tls_problem = Some("node.pem: expired".into())
+    });
     assert_eq!(found, ["certificate_rejected"]);
 }
 
@@ -108,8 +114,9 @@ fn tls_files_that_were_not_applied_are_a_symptom() {
 fn backups_have_stopped_only_if_there_was_one() {
     for (hours_ago, count) in [(None, 0), (Some(25), 0), (Some(27), 1)] {
         let found = kinds_with(|facts| {
-            facts.outlook.backup_age = hours_ago.map(|hours| Duration::from_secs(hours * 3600));
-            facts.outlook.backup_age_max = Duration::from_secs(26 * 3600);
+            facts.early_warning_inputs.backup_age =
+                hours_ago.map(|hours| Duration::from_secs(hours * 3600));
+            facts.early_warning_inputs.backup_age_max = Duration::from_secs(26 * 3600);
         });
         assert_eq!(found, vec!["backups_stopped"; count]);
     }

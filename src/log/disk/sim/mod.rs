@@ -62,7 +62,7 @@ pub struct SimDisk {
 }
 
 struct SimDiskInner {
-    world: Mutex<SimFileSystem>,
+    file_system: Mutex<SimFileSystem>,
     sync_hook: Mutex<Option<SyncHook>>,
 }
 
@@ -73,13 +73,13 @@ impl Default for SimDiskInner {
 }
 
 impl SimDiskInner {
-    fn of(world: SimFileSystem) -> Self {
-        Self { world: Mutex::new(world), sync_hook: Mutex::new(None) }
+    fn of(file_system: SimFileSystem) -> Self {
+        Self { file_system: Mutex::new(file_system), sync_hook: Mutex::new(None) }
     }
 
-    fn world(&self) -> MutexGuard<'_, SimFileSystem> {
+    fn file_system(&self) -> MutexGuard<'_, SimFileSystem> {
         // Ignore lock poisoning. It only means that a test assertion failed, and the test's clean-up should still run.
-        self.world.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.file_system.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     fn sync_hook(&self) -> MutexGuard<'_, Option<SyncHook>> {
@@ -95,29 +95,33 @@ impl SimDisk {
 
     /// Sets the capacity; may be called again to raise or lower it.
     pub fn set_capacity(&self, capacity_bytes: u64) {
-        self.shared.world().capacity_bytes = capacity_bytes;
+        self.shared.file_system().capacity_bytes = capacity_bytes;
     }
 
     /// Returns the space that named files occupy, in bytes, rounded up to pages of 4 KiB.
     pub fn used_bytes(&self) -> u64 {
-        self.shared.world().used_bytes()
+        self.shared.file_system().used_bytes()
     }
 
     /// Injects a fault, in addition to any that are already active.
     pub fn fail(&self, fault: Fault) {
-        self.shared.world().faults.push(fault);
+        self.shared.file_system().faults.push(fault);
     }
 
     /// Forgets all planned faults and damaged ranges.
     pub fn heal(&self) {
-        let mut world = self.shared.world();
-        world.faults.clear();
-        world.bad_places.clear();
+        let mut file_system = self.shared.file_system();
+        file_system.faults.clear();
+        file_system.damaged_ranges.clear();
     }
 
     /// Damages reads that touch `range` of the files whose path ends in `file`.
     pub fn damage_reads(&self, file: impl Into<PathBuf>, range: Range<u64>, damage: ReadDamage) {
-        self.shared.world().bad_places.push(DamagedFileRange { file: file.into(), range, damage });
+        self.shared.file_system().damaged_ranges.push(DamagedFileRange {
+            file: file.into(),
+            range,
+            damage,
+        });
     }
 
     /// Inverts one bit of a file on the simulated device, so the corruption also survives a crash.
@@ -125,29 +129,29 @@ impl SimDisk {
     /// # Panics
     /// When there is no such file or byte.
     pub fn flip_bit(&self, path: impl AsRef<Path>, byte: u64, bit: u8) {
-        self.shared.world().flip(path.as_ref(), byte, bit);
+        self.shared.file_system().flip(path.as_ref(), byte, bit);
     }
 
     /// Simulates a cold page cache. While `cold` is true, `read_cached_at` always reports a cache miss.
     pub fn set_cold(&self, cold: bool) {
-        self.shared.world().cold = cold;
+        self.shared.file_system().is_cache_cold = cold;
     }
 
     /// Makes the disk copy-on-write, so that overwriting a page needs a free page. If the disk is full, a write to a
     /// memory mapping panics, which simulates SIGBUS.
     pub fn set_copy_on_write(&self) {
-        self.shared.world().copy_on_write = true;
+        self.shared.file_system().copy_on_write = true;
     }
 
     /// Returns the number of calls of a kind, including failed ones.
     pub fn calls(&self, call: DiskCall) -> u64 {
-        self.shared.world().calls.get(&call).copied().unwrap_or(0)
+        self.shared.file_system().calls.get(&call).copied().unwrap_or(0)
     }
 
     /// Returns the number of calls of a kind on files whose path, at the time of the call, ended in `file`.
     pub fn calls_on(&self, call: DiskCall, file: impl AsRef<Path>) -> u64 {
-        let world = self.shared.world();
-        let on_file = world.calls_by_file.iter();
+        let file_system = self.shared.file_system();
+        let on_file = file_system.calls_by_file.iter();
         on_file
             .filter(|((of, path), _)| *of == call && path.ends_with(file.as_ref()))
             .map(|(_, count)| count)
@@ -156,28 +160,28 @@ impl SimDisk {
 
     /// Returns the number of open file handles and mappings.
     pub fn handles(&self) -> usize {
-        self.shared.world().handles()
+        self.shared.file_system().handles()
     }
 
     /// Returns the number of mutating calls so far, which is the number of distinct crash points.
     pub fn mutations(&self) -> u64 {
-        self.shared.world().mutations
+        self.shared.file_system().mutations
     }
 
     /// Starts recording the mutating calls for [`SimDisk::operations`].
     pub fn record_operations(&self) {
-        self.shared.world().operations.get_or_insert_default();
+        self.shared.file_system().operations.get_or_insert_default();
     }
 
     /// The mutating calls since [`SimDisk::record_operations`].
     pub fn operations(&self) -> Vec<Operation> {
-        self.shared.world().operations.clone().unwrap_or_default()
+        self.shared.file_system().operations.clone().unwrap_or_default()
     }
 
     /// Plans a crash: after this many mutating calls, counted since the disk was
     /// created, the next one fails, and so does every later call.
     pub fn stop_after(&self, mutation: u64) {
-        self.shared.world().stop_after = Some(mutation);
+        self.shared.file_system().stop_after = Some(mutation);
     }
 
     /// Crashes the simulated machine: all its handles fail from now on. The returned disk holds the data that survived,
@@ -185,15 +189,15 @@ impl SimDisk {
     #[must_use]
     pub fn crash(&self, seed: u64, mode: CrashMode) -> Self {
         let after = self.after_crash(seed, mode);
-        self.shared.world().crashed = true;
+        self.shared.file_system().crashed = true;
         after
     }
 
     /// Returns the disk that [`SimDisk::crash`] would return, but keeps this machine running.
     #[must_use]
     pub fn after_crash(&self, seed: u64, mode: CrashMode) -> Self {
-        let world = self.shared.world().state_after_crash(seed, mode);
-        Self { shared: Arc::new(SimDiskInner::of(world)) }
+        let file_system = self.shared.file_system().state_after_crash(seed, mode);
+        Self { shared: Arc::new(SimDiskInner::of(file_system)) }
     }
 
     /// Sets a hook that runs before each file sync, so that a test can delay the sync or inspect the disk.
@@ -208,17 +212,17 @@ impl SimDisk {
         hold
     }
 
-    fn file(&self, world: &mut SimFileSystem, id: FileId) -> Arc<dyn DiskFile> {
-        Arc::new(SimFile::new(self.shared.clone(), world, id))
+    fn file(&self, file_system: &mut SimFileSystem, id: FileId) -> Arc<dyn DiskFile> {
+        Arc::new(SimFile::new(self.shared.clone(), file_system, id))
     }
 }
 
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let world = self.shared.world();
-        let files = world.names.len();
-        let mutations = world.mutations;
-        write!(f, "SimDisk({files} files, {mutations} mutations, crashed: {})", world.crashed)
+        let file_system = self.shared.file_system();
+        let files = file_system.names.len();
+        let mutations = file_system.mutations;
+        write!(f, "SimDisk({files} files, {mutations} mutations, crashed: {})", file_system.crashed)
     }
 }
 
@@ -228,21 +232,21 @@ fn parent(path: &Path) -> &Path {
 
 impl Disk for SimDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut world = self.shared.world();
-        if !world.is_dir(path) || world.crashed {
-            world.begin(DiskCall::CreateDir, path, 0..0)?;
-            world.add_dir(path);
+        let mut file_system = self.shared.file_system();
+        if !file_system.is_dir(path) || file_system.crashed {
+            file_system.begin(DiskCall::CreateDir, path, 0..0)?;
+            file_system.add_dir(path);
         }
         Ok(())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let world = self.shared.world();
-        check_not_crashed(&world)?;
-        if !world.is_dir(directory) {
+        let file_system = self.shared.file_system();
+        check_not_crashed(&file_system)?;
+        if !file_system.is_dir(directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let within = world.names.keys().filter(|path| parent(path) == directory);
+        let within = file_system.names.keys().filter(|path| parent(path) == directory);
         let mut names: Vec<String> = within
             .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
             .collect();
@@ -251,62 +255,62 @@ impl Disk for SimDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut world = self.shared.world();
-        world.begin(DiskCall::Open, path, 0..0)?;
-        let id = *world.names.get(path).ok_or(io::ErrorKind::NotFound)?;
-        Ok(self.file(&mut world, id))
+        let mut file_system = self.shared.file_system();
+        file_system.begin(DiskCall::Open, path, 0..0)?;
+        let id = *file_system.names.get(path).ok_or(io::ErrorKind::NotFound)?;
+        Ok(self.file(&mut file_system, id))
     }
 
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut world = self.shared.world();
-        world.begin(DiskCall::Create, path, 0..0)?;
-        if world.names.contains_key(path) || world.is_dir(path) {
+        let mut file_system = self.shared.file_system();
+        file_system.begin(DiskCall::Create, path, 0..0)?;
+        if file_system.names.contains_key(path) || file_system.is_dir(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        if !world.is_dir(parent(path)) {
+        if !file_system.is_dir(parent(path)) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let id = world.create(path)?;
-        Ok(self.file(&mut world, id))
+        let id = file_system.create(path)?;
+        Ok(self.file(&mut file_system, id))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        let world = self.shared.world();
-        check_not_crashed(&world)?;
-        Ok(world.names.contains_key(path) || world.is_dir(path))
+        let file_system = self.shared.file_system();
+        check_not_crashed(&file_system)?;
+        Ok(file_system.names.contains_key(path) || file_system.is_dir(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut world = self.shared.world();
-        world.begin(DiskCall::Rename, from, 0..0)?;
-        world.rename(from, to)
+        let mut file_system = self.shared.file_system();
+        file_system.begin(DiskCall::Rename, from, 0..0)?;
+        file_system.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let mut world = self.shared.world();
-        world.begin(DiskCall::Remove, path, 0..0)?;
-        world.remove(path)
+        let mut file_system = self.shared.file_system();
+        file_system.begin(DiskCall::Remove, path, 0..0)?;
+        file_system.remove(path)
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        let mut world = self.shared.world();
-        world.begin(DiskCall::SyncDir, directory, 0..0)?;
-        if !world.is_dir(directory) {
+        let mut file_system = self.shared.file_system();
+        file_system.begin(DiskCall::SyncDir, directory, 0..0)?;
+        if !file_system.is_dir(directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        world.sync_dir(directory);
+        file_system.sync_dir(directory);
         Ok(())
     }
 
     fn free_bytes(&self, _path: &Path) -> io::Result<u64> {
-        let world = self.shared.world();
-        check_not_crashed(&world)?;
-        Ok(world.capacity_bytes.saturating_sub(world.used_bytes()))
+        let file_system = self.shared.file_system();
+        check_not_crashed(&file_system)?;
+        Ok(file_system.capacity_bytes.saturating_sub(file_system.used_bytes()))
     }
 }
 
-fn check_not_crashed(world: &SimFileSystem) -> io::Result<()> {
-    if world.crashed { Err(world::SimDiskCallError::Crashed.into()) } else { Ok(()) }
+fn check_not_crashed(file_system: &SimFileSystem) -> io::Result<()> {
+    if file_system.crashed { Err(world::SimDiskCallError::Crashed.into()) } else { Ok(()) }
 }
 
 /// An open file on the simulated disk. As on Unix, it stays usable after the file is unlinked.
@@ -316,21 +320,21 @@ struct SimFile {
 }
 
 impl SimFile {
-    fn new(shared: Arc<SimDiskInner>, world: &mut SimFileSystem, id: FileId) -> Self {
-        world.node(id).handles += 1;
+    fn new(shared: Arc<SimDiskInner>, file_system: &mut SimFileSystem, id: FileId) -> Self {
+        file_system.node(id).handles += 1;
         Self { shared, id }
     }
 
     fn path(&self) -> PathBuf {
-        self.shared.world().node(self.id).path.clone()
+        self.shared.file_system().node(self.id).path.clone()
     }
 }
 
 impl Drop for SimFile {
     fn drop(&mut self) {
-        let mut world = self.shared.world();
-        world.node(self.id).handles -= 1;
-        world.remove_if_unreferenced(self.id);
+        let mut file_system = self.shared.file_system();
+        file_system.node(self.id).handles -= 1;
+        file_system.remove_if_unreferenced(self.id);
     }
 }
 
@@ -342,31 +346,31 @@ impl fmt::Debug for SimFile {
 
 impl DiskFile for SimFile {
     fn len(&self) -> io::Result<u64> {
-        let mut world = self.shared.world();
-        check_not_crashed(&world)?;
-        Ok(world.node(self.id).seen.len())
+        let mut file_system = self.shared.file_system();
+        check_not_crashed(&file_system)?;
+        Ok(file_system.node(self.id).cached.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
-        let mut world = self.shared.world();
-        let path = world.node(self.id).path.clone();
+        let mut file_system = self.shared.file_system();
+        let path = file_system.node(self.id).path.clone();
         // Like `pread`, reject positions that no file can have.
         let end = position_bytes.checked_add(buffer.len() as u64);
         let end = end.ok_or(io::ErrorKind::InvalidInput)?;
-        world.begin(DiskCall::Read, &path, position_bytes..end)?;
-        let node = world.node(self.id);
-        if end > node.seen.len() {
+        file_system.begin(DiskCall::Read, &path, position_bytes..end)?;
+        let node = file_system.node(self.id);
+        if end > node.cached.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        node.seen.read(position_bytes, buffer);
-        for place in &world.bad_places {
+        node.cached.read(position_bytes, buffer);
+        for place in &file_system.damaged_ranges {
             place.apply_damage(&path, position_bytes, buffer)?;
         }
         Ok(())
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<bool> {
-        if self.shared.world().cold {
+        if self.shared.file_system().is_cache_cold {
             return Ok(false);
         }
         match self.read_at(buffer, position_bytes) {
@@ -376,7 +380,7 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
-        Ok(self.shared.world().write(self.id, parts, position_bytes)?)
+        Ok(self.shared.file_system().write(self.id, parts, position_bytes)?)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -384,32 +388,32 @@ impl DiskFile for SimFile {
         if let Some(hook) = hook {
             hook(&self.path());
         }
-        Ok(self.shared.world().sync(self.id, DiskCall::Sync)?)
+        Ok(self.shared.file_system().sync(self.id, DiskCall::Sync)?)
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        let mut world = self.shared.world();
-        check_not_crashed(&world)?;
-        world.node(self.id).drop_cache();
+        let mut file_system = self.shared.file_system();
+        check_not_crashed(&file_system)?;
+        file_system.node(self.id).drop_cache();
         Ok(())
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
-        Ok(self.shared.world().set_len(self.id, len_bytes)?)
+        Ok(self.shared.file_system().set_len(self.id, len_bytes)?)
     }
 
     fn allocate(&self, len_bytes: u64) -> io::Result<()> {
-        Ok(self.shared.world().allocate(self.id, len_bytes)?)
+        Ok(self.shared.file_system().allocate(self.id, len_bytes)?)
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
-        let mut world = self.shared.world();
-        let path = world.node(self.id).path.clone();
-        world.begin(DiskCall::Map, &path, 0..len_bytes as u64)?;
-        if world.node(self.id).seen.len() < len_bytes as u64 {
+        let mut file_system = self.shared.file_system();
+        let path = file_system.node(self.id).path.clone();
+        file_system.begin(DiskCall::Map, &path, 0..len_bytes as u64)?;
+        if file_system.node(self.id).cached.len() < len_bytes as u64 {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "map is longer than the file"));
         }
-        let file = SimFile::new(self.shared.clone(), &mut world, self.id);
+        let file = SimFile::new(self.shared.clone(), &mut file_system, self.id);
         Ok(Box::new(SimMap { file, len_bytes }))
     }
 }
@@ -435,16 +439,16 @@ impl Map for SimMap {
 
     fn load(&self, at: usize, target: &mut [u8]) {
         self.check(at, target.len());
-        self.file.shared.world().node(self.file.id).seen.read(at as u64, target);
+        self.file.shared.file_system().node(self.file.id).cached.read(at as u64, target);
     }
 
     fn store(&self, at: usize, source: &[u8]) {
         self.check(at, source.len());
-        self.file.shared.world().store(self.file.id, at as u64, source);
+        self.file.shared.file_system().store(self.file.id, at as u64, source);
     }
 
     fn sync(&self) -> io::Result<()> {
-        Ok(self.file.shared.world().sync(self.file.id, DiskCall::MapSync)?)
+        Ok(self.file.shared.file_system().sync(self.file.id, DiskCall::MapSync)?)
     }
 }
 

@@ -328,7 +328,7 @@ fn files_that_nothing_can_bring_back_are_forgotten() {
     disk.remove(Path::new(PATH)).unwrap();
     disk.remove(Path::new("/data/brief")).unwrap();
     disk.sync_dir(Path::new("/data")).unwrap();
-    assert_eq!(disk.shared.world().node_count(), 2, "handles keep them");
+    assert_eq!(disk.shared.file_system().node_count(), 2, "handles keep them");
     drop((file, brief));
-    assert_eq!(disk.shared.world().node_count(), 0);
+    assert_eq!(disk.shared.file_system().node_count(), 0);
 }

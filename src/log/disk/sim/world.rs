@@ -36,7 +36,7 @@ impl From<SimDiskCallError> for io::Error {
 pub(super) struct SimInode {
     pub(super) path: PathBuf,
     /// The content that programs read, as in the page cache.
-    pub(super) seen: SparseFileImage,
+    pub(super) cached: SparseFileImage,
     /// The content that is certain to be on the medium.
     durable: SparseFileImage,
     /// The sectors written since the last sync. A failed sync clears this set without making the sectors durable.
@@ -48,7 +48,7 @@ pub(super) struct SimInode {
 
 impl SimInode {
     fn charged_bytes(&self) -> u64 {
-        (self.allocated_pages + self.seen.pages_from(self.allocated_pages)) * PAGE_BYTES
+        (self.allocated_pages + self.cached.pages_from(self.allocated_pages)) * PAGE_BYTES
     }
 
     fn mark_dirty(&mut self, at: u64, count: usize) {
@@ -59,33 +59,33 @@ impl SimInode {
     }
 
     fn write(&mut self, at: u64, bytes: &[u8]) {
-        self.seen.write(at, bytes);
+        self.cached.write(at, bytes);
         self.mark_dirty(at, bytes.len());
     }
 
     fn set_len(&mut self, len: u64) {
-        if len < self.seen.len() {
+        if len < self.cached.len() {
             // The truncated part must read as zeros if the file grows again.
             let cut: Vec<u64> =
-                self.seen.sectors_from(len).chain(self.durable.sectors_from(len)).collect();
+                self.cached.sectors_from(len).chain(self.durable.sectors_from(len)).collect();
             self.dirty.extend(cut);
             self.allocated_pages = self.allocated_pages.min(len.div_ceil(PAGE_BYTES));
         }
-        self.seen.set_len(len);
+        self.cached.set_len(len);
     }
 
     fn sync(&mut self) {
-        self.durable.set_len(self.seen.len());
+        self.durable.set_len(self.cached.len());
         for sector in std::mem::take(&mut self.dirty) {
-            self.durable.copy_sector(&self.seen, sector);
+            self.durable.copy_sector(&self.cached, sector);
         }
     }
 
     pub(super) fn drop_cache(&mut self) {
         let mut image = self.durable.clone();
-        image.set_len(self.seen.len());
-        self.dirty.iter().for_each(|sector| image.copy_sector(&self.seen, *sector));
-        self.seen = image;
+        image.set_len(self.cached.len());
+        self.dirty.iter().for_each(|sector| image.copy_sector(&self.cached, *sector));
+        self.cached = image;
     }
 
     /// Returns the content that a crash leaves of this file.
@@ -96,11 +96,11 @@ impl SimInode {
         }
         let torn = mode == CrashMode::Torn;
         let new_len_survives = !torn || random.coin();
-        let len = if new_len_survives { self.seen.len() } else { self.durable.len() };
-        image.set_len(self.seen.len().max(self.durable.len()));
+        let len = if new_len_survives { self.cached.len() } else { self.durable.len() };
+        image.set_len(self.cached.len().max(self.durable.len()));
         for sector in &self.dirty {
             if !torn || random.coin() {
-                image.copy_sector(&self.seen, *sector);
+                image.copy_sector(&self.cached, *sector);
             }
         }
         image.set_len(len);
@@ -147,7 +147,7 @@ impl UnsyncedDirectoryChange {
 
 #[derive(Debug, Default)]
 pub(super) struct SimFileSystem {
-    nodes: HashMap<FileId, SimInode>,
+    inodes: HashMap<FileId, SimInode>,
     next_id: FileId,
     pub(super) names: BTreeMap<PathBuf, FileId>,
     durable_names: BTreeMap<PathBuf, FileId>,
@@ -156,14 +156,14 @@ pub(super) struct SimFileSystem {
     directories: BTreeSet<PathBuf>,
     pub(super) capacity_bytes: u64,
     pub(super) faults: Vec<Fault>,
-    pub(super) bad_places: Vec<DamagedFileRange>,
+    pub(super) damaged_ranges: Vec<DamagedFileRange>,
     pub(super) calls: HashMap<DiskCall, u64>,
     pub(super) calls_by_file: HashMap<(DiskCall, PathBuf), u64>,
     pub(super) mutations: u64,
     pub(super) stop_after: Option<u64>,
     pub(super) crashed: bool,
     pub(super) operations: Option<Vec<Operation>>,
-    pub(super) cold: bool,
+    pub(super) is_cache_cold: bool,
     /// Whether each write takes new pages, even where pages were already allocated.
     pub(super) copy_on_write: bool,
 }
@@ -175,7 +175,7 @@ impl SimFileSystem {
 
     #[cfg(test)]
     pub(super) fn node_count(&self) -> usize {
-        self.nodes.len()
+        self.inodes.len()
     }
 
     /// Records a disk call, and returns an error if a simulated crash or an injected fault makes it fail.
@@ -203,13 +203,13 @@ impl SimFileSystem {
             operations.push(Operation { call, file: path.to_owned(), range });
         }
         // Every fault counts the call, even if an earlier fault makes it fail.
-        let struck =
+        let injected_error =
             self.faults.iter_mut().filter_map(|fault| fault.error_for_call(call, path)).last();
-        struck.map_or(Ok(()), |errno| Err(SimDiskCallError::Fault(errno)))
+        injected_error.map_or(Ok(()), |errno| Err(SimDiskCallError::Fault(errno)))
     }
 
     pub(super) fn node(&mut self, id: FileId) -> &mut SimInode {
-        self.nodes.get_mut(&id).expect("a node lives as long as a handle or a name")
+        self.inodes.get_mut(&id).expect("a node lives as long as a handle or a name")
     }
 
     pub(super) fn is_dir(&self, path: &Path) -> bool {
@@ -221,11 +221,11 @@ impl SimFileSystem {
     }
 
     pub(super) fn handles(&self) -> usize {
-        self.nodes.values().map(|node| node.handles).sum()
+        self.inodes.values().map(|node| node.handles).sum()
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        self.names.values().map(|id| self.nodes[id].charged_bytes()).sum()
+        self.names.values().map(|id| self.inodes[id].charged_bytes()).sum()
     }
 
     fn reserve(&self, more_pages: u64) -> Result<(), SimDiskCallError> {
@@ -242,7 +242,7 @@ impl SimFileSystem {
         }
         let id = self.next_id;
         self.next_id += 1;
-        self.nodes.insert(id, SimInode { path: path.to_owned(), ..SimInode::default() });
+        self.inodes.insert(id, SimInode { path: path.to_owned(), ..SimInode::default() });
         self.names.insert(path.to_owned(), id);
         self.pending_names.push(UnsyncedDirectoryChange::Create { path: path.to_owned(), id });
         Ok(id)
@@ -279,7 +279,7 @@ impl SimFileSystem {
                 self.pending_names.push(change);
             }
         }
-        let all: Vec<FileId> = self.nodes.keys().copied().collect();
+        let all: Vec<FileId> = self.inodes.keys().copied().collect();
         for id in all {
             self.remove_if_unreferenced(id);
         }
@@ -288,14 +288,14 @@ impl SimFileSystem {
     /// Removes a file that no handle or name refers to, and that no crash could bring back.
     pub(super) fn remove_if_unreferenced(&mut self, id: FileId) {
         let named = |names: &BTreeMap<PathBuf, FileId>| names.values().any(|named| *named == id);
-        let unused = self.nodes.get(&id).is_some_and(|node| node.handles == 0);
+        let unused = self.inodes.get(&id).is_some_and(|node| node.handles == 0);
         let pending = self.pending_names.iter().any(|change| match change {
             UnsyncedDirectoryChange::Create { id: of, .. }
             | UnsyncedDirectoryChange::Rename { id: of, .. } => *of == id,
             UnsyncedDirectoryChange::Remove { .. } => false,
         });
         if unused && !pending && !named(&self.names) && !named(&self.durable_names) {
-            self.nodes.remove(&id);
+            self.inodes.remove(&id);
         }
     }
 
@@ -322,8 +322,8 @@ impl SimFileSystem {
     }
 
     fn reserve_for_write(&self, id: FileId, at: u64, end: u64) -> Result<(), SimDiskCallError> {
-        let node = &self.nodes[&id];
-        let is_there = |page| page < node.allocated_pages || node.seen.has_page(page);
+        let node = &self.inodes[&id];
+        let is_there = |page| page < node.allocated_pages || node.cached.has_page(page);
         let pages = at / PAGE_BYTES..end.div_ceil(PAGE_BYTES);
         let new_pages = pages.filter(|page| self.copy_on_write || !is_there(*page)).count();
         self.reserve(new_pages as u64)
@@ -343,7 +343,7 @@ impl SimFileSystem {
     /// pages as clean. Reads then still see the data and a second sync succeeds, but the data is not durable.
     pub(super) fn sync(&mut self, id: FileId, call: DiskCall) -> Result<(), SimDiskCallError> {
         let path = self.node(id).path.clone();
-        let len = self.node(id).seen.len();
+        let len = self.node(id).cached.len();
         let begun = self.begin(call, &path, 0..len);
         match begun {
             Ok(()) => self.node(id).sync(),
@@ -364,14 +364,15 @@ impl SimFileSystem {
         let path = self.node(id).path.clone();
         self.begin(DiskCall::Allocate, &path, 0..len)?;
         let pages = len.div_ceil(PAGE_BYTES);
-        let node = &self.nodes[&id];
+        let node = &self.inodes[&id];
         if pages > node.allocated_pages {
-            let present = node.seen.pages_from(node.allocated_pages) - node.seen.pages_from(pages);
+            let present =
+                node.cached.pages_from(node.allocated_pages) - node.cached.pages_from(pages);
             self.reserve(pages - node.allocated_pages - present)?;
             self.node(id).allocated_pages = pages;
         }
         let node = self.node(id);
-        if node.seen.len() < len {
+        if node.cached.len() < len {
             node.set_len(len);
         }
         Ok(())
@@ -381,8 +382,8 @@ impl SimFileSystem {
     pub(super) fn flip(&mut self, path: &Path, at: u64, bit: u8) {
         let id = *self.names.get(path).expect("the file to damage exists");
         let node = self.node(id);
-        assert!(at < node.seen.len(), "byte {at} is past the end of {}", path.display());
-        node.seen.flip(at, bit);
+        assert!(at < node.cached.len(), "byte {at} is past the end of {}", path.display());
+        node.cached.flip(at, bit);
         if at < node.durable.len() {
             node.durable.flip(at, bit);
         }
@@ -404,7 +405,7 @@ impl SimFileSystem {
         }
         let mut nodes = HashMap::new();
         for (path, id) in &names {
-            let old = &self.nodes[id];
+            let old = &self.inodes[id];
             let image = old.content_after_crash(&mut random, mode);
             let allocated_pages = old.allocated_pages.min(image.len().div_ceil(PAGE_BYTES));
             let path = path.clone();
@@ -412,17 +413,17 @@ impl SimFileSystem {
             let durable = image;
             nodes.insert(
                 *id,
-                SimInode { path, seen, durable, allocated_pages, ..SimInode::default() },
+                SimInode { path, cached: seen, durable, allocated_pages, ..SimInode::default() },
             );
         }
         Self {
-            nodes,
+            inodes: nodes,
             next_id: self.next_id,
             durable_names: names.clone(),
             names,
             directories: self.directories.clone(),
             capacity_bytes: self.capacity_bytes,
-            bad_places: self.bad_places.clone(),
+            damaged_ranges: self.damaged_ranges.clone(),
             copy_on_write: self.copy_on_write,
             ..Self::default()
         }

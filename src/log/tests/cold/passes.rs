@@ -2,7 +2,7 @@
 
 use super::replica::*;
 use crate::log::batch::{BatchBuilder, BatchHeader, Compression};
-use crate::log::compact::{Mode, Rules, Step};
+use crate::log::compact::{CompactionStepOutcome, Mode, Rules};
 use crate::log::disk::sim::{DiskCall, Errno, Fault};
 use crate::log::tests::harness::NOW;
 use duramen_model::{Offset, Timestamp};
@@ -143,7 +143,9 @@ fn a_full_disk_at_any_write_stops_a_pass_and_leaves_nothing_behind() {
             let mut pass = replica.pass(&by_key(), NOW).unwrap();
             replica.disk.fail(Fault::nth(call, nth).with(Errno::NoSpace));
             let mut run = || {
-                while let Step::Switch(change) = pass.step(NOW, &is_aborted, &mut |_| true)? {
+                while let CompactionStepOutcome::Switch(change) =
+                    pass.step(NOW, &is_aborted, &mut |_| true)?
+                {
                     replica.cold.switch(change, Offset(0))?;
                 }
                 Ok::<_, crate::log::LogError>(())
@@ -173,7 +175,7 @@ fn a_cancelled_pass_has_reported_progress_and_leaves_nothing_behind() {
         seen.push(progress);
         progress.done_bytes == 0
     });
-    assert!(matches!(step, Ok(Step::Cancelled)), "{step:?}");
+    assert!(matches!(step, Ok(CompactionStepOutcome::Cancelled)), "{step:?}");
     assert!(seen.len() == 2 && seen[1].done_bytes < seen[1].total_bytes, "{seen:?}");
     replica.check_tidy();
 }
@@ -183,14 +185,20 @@ fn a_change_is_refused_after_a_snapshot_or_retention_of_the_log() {
     for is_snapshot in [true, false] {
         let mut replica = Replica::with(&[plain("a=1 a=2")]);
         let mut pass = replica.pass(&by_key(), NOW).unwrap();
-        let Ok(Step::Switch(change)) = pass.step(NOW, &is_aborted, &mut |_| true) else { panic!() };
+        let Ok(CompactionStepOutcome::Switch(change)) = pass.step(NOW, &is_aborted, &mut |_| true)
+        else {
+            panic!()
+        };
         if is_snapshot {
             replica.cold.reload().unwrap();
         } else {
             replica.log.release(Offset(2)).unwrap();
         }
         assert!(!replica.cold.switch(change, replica.log.log_start()).unwrap());
-        assert!(matches!(pass.step(NOW, &is_aborted, &mut |_| true), Ok(Step::Superseded)));
+        assert!(matches!(
+            pass.step(NOW, &is_aborted, &mut |_| true),
+            Ok(CompactionStepOutcome::Superseded)
+        ));
         assert!(replica.files().is_empty());
         replica.check_tidy();
     }

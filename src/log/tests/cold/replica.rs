@@ -3,7 +3,7 @@
 use crate::log::batch::ValidBatches;
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits, Compression, Marker};
 use crate::log::cold::{ColdFile, ColdList, ColdStore};
-use crate::log::compact::{Backlog, Mode, Pass, Rules, Step};
+use crate::log::compact::{Backlog, CompactionRun, CompactionStepOutcome, Mode, Rules};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::tests::harness::{NOW, directory, open, small};
 use crate::log::{Entry, EntryPayload, Log, LogError, ReadMode, ReadOutcome, ResetTo};
@@ -19,7 +19,7 @@ pub const HOUR: Duration = Duration::from_secs(3600);
 pub const ALL: Offset = Offset(u64::MAX);
 
 /// The latest offset and value of each key that is not deleted. A record without a key uses its offset as the key.
-pub type Folded = BTreeMap<Vec<u8>, (Offset, Vec<u8>)>;
+pub type LatestValues = BTreeMap<Vec<u8>, (Offset, Vec<u8>)>;
 
 pub fn is_aborted(header: &BatchHeader) -> bool {
     header.producer_id == ABORTED && !header.is_control()
@@ -109,8 +109,8 @@ pub fn stamped(history: &[ValidBatches]) -> Vec<Bytes> {
     history.iter().map(stamp).collect()
 }
 
-pub fn fold(batches: Vec<Bytes>) -> Folded {
-    let mut map = Folded::new();
+pub fn fold(batches: Vec<Bytes>) -> LatestValues {
+    let mut map = LatestValues::new();
     for (offset, record) in committed(batches) {
         let key = record.key.map_or(offset.0.to_be_bytes().to_vec(), |key| key.to_vec());
         match record.value {
@@ -164,18 +164,20 @@ impl Replica {
     }
 
     /// Closes the open segment, and prepares a compaction run over all eligible records.
-    pub fn pass(&mut self, rules: &Rules, now: Timestamp) -> Result<Pass, LogError> {
+    pub fn pass(&mut self, rules: &Rules, now: Timestamp) -> Result<CompactionRun, LogError> {
         self.log.close_segment()?;
         let until = Backlog::measure(&self.log.view(), &self.cold.view(), rules, ALL, now)?.until;
-        Ok(Pass::new(self.log.view(), self.cold.clone(), rules.clone(), until))
+        Ok(CompactionRun::new(self.log.view(), self.cold.clone(), rules.clone(), until))
     }
 
     pub fn compact(&mut self, rules: &Rules, now: Timestamp) -> Result<(), LogError> {
         let mut pass = self.pass(rules, now)?;
         loop {
             match pass.step(now, &is_aborted, &mut |_| true)? {
-                Step::Switch(change) => assert!(self.cold.switch(change, self.log.log_start())?),
-                Step::Finished => return Ok(()),
+                CompactionStepOutcome::Switch(change) => {
+                    assert!(self.cold.switch(change, self.log.log_start())?)
+                }
+                CompactionStepOutcome::Finished => return Ok(()),
                 other => panic!("{other:?}"),
             }
             self.log.release(self.cold.view().end())?;

@@ -30,24 +30,25 @@ impl PartitionHandle {
         is_stale: bool,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
         self.readable()?;
-        let wanted = if is_stale { Offset(0) } else { self.read_index().await? };
+        let min_offset = if is_stale { Offset(0) } else { self.read_index().await? };
         let mut found = vec![None; keys.len()];
         let mut bytes = 0;
         let mut open: Vec<usize> = (0..keys.len()).collect();
         for _ in 0..ATTEMPTS_MAX {
-            let asked: Vec<Bytes> = open.iter().map(|place| keys[*place].clone()).collect();
-            let offsets = self.locate(&asked, wanted).await?;
-            for (place, offset) in std::mem::take(&mut open).into_iter().zip(offsets) {
+            let pending_keys: Vec<Bytes> =
+                open.iter().map(|position| keys[*position].clone()).collect();
+            let offsets = self.locate(&pending_keys, min_offset).await?;
+            for (position, offset) in std::mem::take(&mut open).into_iter().zip(offsets) {
                 let Some(offset) = offset else { continue };
-                let Some(record) = self.record_at(offset, keys[place].clone()).await? else {
-                    open.push(place);
+                let Some(record) = self.record_at(offset, keys[position].clone()).await? else {
+                    open.push(position);
                     continue;
                 };
                 bytes += record.len_bytes();
                 if bytes > ANSWER_BYTES_MAX && keys.len() > 1 {
                     return Err(KeyError::TooLarge);
                 }
-                found[place] = Some((offset, record));
+                found[position] = Some((offset, record));
             }
             if open.is_empty() {
                 return Ok(found);
@@ -56,18 +57,18 @@ impl PartitionHandle {
         Err(retriable_error("the key's record was replaced each time before it was read").into())
     }
 
-    /// Returns the offset of each key's newest record, as of offset `wanted` or later.
+    /// Returns the offset of each key's newest record, as of offset `min_offset` or later.
     async fn locate(
         &self,
         keys: &[Bytes],
-        wanted: Offset,
+        min_offset: Offset,
     ) -> Result<Vec<Option<Offset>>, KeyError> {
         if let Some(table) = self.inner.published.table()
-            && let Some(offsets) = self.look_up_in_index(table, keys, wanted).await?
+            && let Some(offsets) = self.look_up_in_index(table, keys, min_offset).await?
         {
             return Ok(offsets);
         }
-        Box::pin(self.search(keys, wanted)).await
+        Box::pin(self.search(keys, min_offset)).await
     }
 
     /// Looks the keys up in the table's index. Returns `None` unless the index is ready.
@@ -75,7 +76,7 @@ impl PartitionHandle {
         &self,
         table: &Table,
         keys: &[Bytes],
-        wanted: Offset,
+        min_offset: Offset,
     ) -> Result<Option<Vec<Option<Offset>>>, KeyError> {
         let mut changes = table.changes();
         let mut until = None;
@@ -84,7 +85,7 @@ impl PartitionHandle {
             loop {
                 changes.mark_unchanged();
                 let is_in_transaction =
-                    match table.look_up(key, wanted, self.inner.published.deleted_before()) {
+                    match table.look_up(key, min_offset, self.inner.published.deleted_before()) {
                         None => return Ok(None),
                         Some(KeyLookupResult::Known(offset)) => break offsets.push(offset),
                         Some(KeyLookupResult::InTransaction) => true,
@@ -111,8 +112,9 @@ impl PartitionHandle {
         };
         let find = move |batches: &Bytes| {
             let mut records = batch::records(batches.clone(), BatchLimits::STORED);
-            let next =
-                records.find(|one| !one.as_ref().is_ok_and(|(at, _)| *at < offset)).transpose()?;
+            let next = records
+                .find(|parsed| !parsed.as_ref().is_ok_and(|(at, _)| *at < offset))
+                .transpose()?;
             let is_it = |(at, record): &(Offset, Record)| {
                 *at == offset && record.key.as_deref() == Some(&key)
             };
@@ -153,8 +155,10 @@ impl PartitionHandle {
         Chunk { batches, base: offset, .. }: Chunk,
         work: impl FnOnce(&Bytes) -> Result<T, BatchError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let is_plain = |one: Result<(batch::BatchHeader, Bytes), _>| {
-            one.and_then(|(header, _)| header.compression()).is_ok_and(|it| it == Compression::None)
+        let is_plain = |parsed: Result<(batch::BatchHeader, Bytes), _>| {
+            parsed
+                .and_then(|(header, _)| header.compression())
+                .is_ok_and(|it| it == Compression::None)
         };
         let is_small = batches.len() <= INLINE_BYTES_MAX && batch::batches(&batches).all(is_plain);
         let work =
@@ -175,6 +179,6 @@ fn deep_copy_record(record: Record) -> Record {
     Record { key: copy(record.key), value: copy(record.value), headers, ..record }
 }
 
-fn retriable_error(why: &str) -> ReadError {
-    ReadError::Unavailable { message: format!("{why}: try again"), retry_after: RETRY_AFTER }
+fn retriable_error(reason: &str) -> ReadError {
+    ReadError::Unavailable { message: format!("{reason}: try again"), retry_after: RETRY_AFTER }
 }

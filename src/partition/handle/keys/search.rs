@@ -2,7 +2,7 @@
 //! offsets with each step.
 
 use super::{KeyError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::log::batch::{self, BatchError, Unpacked};
+use crate::log::batch::{self, BatchError, DecompressedBatch};
 use bytes::Bytes;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
 use duramen_model::Offset;
@@ -25,40 +25,44 @@ type KeyPositionMap = HashMap<Bytes, usize>;
 
 struct BackwardKeySearch<'p> {
     partition: &'p PartitionHandle,
-    places: Arc<KeyPositionMap>,
+    key_positions: Arc<KeyPositionMap>,
     newest: Vec<Option<KeySearchHit>>,
 }
 
 impl PartitionHandle {
-    /// Returns the offset of each key's newest record, as of offset `wanted` or later.
+    /// Returns the offset of each key's newest record, as of offset `min_offset` or later.
     pub(super) async fn search(
         &self,
         keys: &[Bytes],
-        wanted: Offset,
+        min_offset: Offset,
     ) -> Result<Vec<Option<Offset>>, KeyError> {
-        let mut places = KeyPositionMap::new();
+        let mut key_positions = KeyPositionMap::new();
         for key in keys {
-            let next = places.len();
-            places.entry(key.clone()).or_insert(next);
+            let next = key_positions.len();
+            key_positions.entry(key.clone()).or_insert(next);
         }
-        let newest = vec![None; places.len()];
-        let mut search = BackwardKeySearch { partition: self, places: Arc::new(places), newest };
-        let stable = search.search_unstable(wanted).await?;
+        let newest = vec![None; key_positions.len()];
+        let mut search =
+            BackwardKeySearch { partition: self, key_positions: Arc::new(key_positions), newest };
+        let stable = search.search_unstable(min_offset).await?;
         search.search_backwards(stable).await?;
         search.search_newly_stable(stable).await?;
         self.check_whole_history()?;
-        Ok(keys.iter().map(|key| search.newest[search.places[key]].map(|hit| hit.offset)).collect())
+        Ok(keys
+            .iter()
+            .map(|key| search.newest[search.key_positions[key]].map(|hit| hit.offset))
+            .collect())
     }
 }
 
 impl BackwardKeySearch<'_> {
-    /// Searches the records between the last stable offset and `wanted`, and returns that last stable offset. Waits for
+    /// Searches the records between the last stable offset and `min_offset`, and returns that last stable offset. Waits for
     /// an open transaction to end only if the transaction has written the newest record of a requested key.
-    async fn search_unstable(&mut self, wanted: Offset) -> Result<Offset, KeyError> {
+    async fn search_unstable(&mut self, min_offset: Offset) -> Result<Offset, KeyError> {
         let until = tokio::time::Instant::now() + WAIT_MAX;
         loop {
             let stable = self.partition.stable_offset();
-            self.read(stable..wanted, Isolation::Everything).await?;
+            self.read(stable..min_offset, Isolation::Everything).await?;
             let undecided = self.newest.iter().flatten().filter(|hit| hit.is_transactional);
             let Some(last) = undecided.map(|hit| hit.offset).max() else { return Ok(stable) };
             self.newest.fill(None);
@@ -116,12 +120,12 @@ impl BackwardKeySearch<'_> {
                 }
                 chunk => chunk?,
             };
-            let places = Arc::clone(&self.places);
+            let key_positions = Arc::clone(&self.key_positions);
             let offsets = from..range.end;
             from = chunk.next;
-            let hits = self
-                .partition
-                .run_decoder(chunk, move |batches| find_newest_hits(batches, &places, offsets));
+            let hits = self.partition.run_decoder(chunk, move |batches| {
+                find_newest_hits(batches, &key_positions, offsets)
+            });
             for (newest, hit) in self.newest.iter_mut().zip(hits.await?) {
                 *newest = hit.max(*newest);
             }
@@ -135,22 +139,22 @@ impl BackwardKeySearch<'_> {
 /// Returns the newest record of each key within `offsets`.
 fn find_newest_hits(
     batches: &Bytes,
-    places: &KeyPositionMap,
+    key_positions: &KeyPositionMap,
     offsets: Range<Offset>,
 ) -> Result<Vec<Option<KeySearchHit>>, BatchError> {
-    let mut newest = vec![None; places.len()];
+    let mut newest = vec![None; key_positions.len()];
     // A single key is compared directly, which is several times as fast as a hash lookup.
-    let only = if places.len() == 1 { places.keys().next() } else { None };
+    let only = if key_positions.len() == 1 { key_positions.keys().next() } else { None };
     let place_of = |key: &[u8]| match only {
         Some(only) => (key == only).then_some(0),
-        None => places.get(key).copied(),
+        None => key_positions.get(key).copied(),
     };
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
         if header.is_control() || header.base_offset >= offsets.end {
             continue;
         }
-        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+        DecompressedBatch::new(&header, &bytes)?.each(&mut |record| {
             if let Some(place) = record.key.and_then(place_of)
                 && offsets.contains(&record.offset)
             {

@@ -9,7 +9,7 @@ use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
-use duramen_api::keys::{KeyError, KeyWrite, Written};
+use duramen_api::keys::{KeyError, KeyWrite, KeyWriteOutcome};
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -18,8 +18,8 @@ impl PartitionHandle {
     pub(in crate::partition::handle) async fn write(
         &self,
         write: KeyWrite,
-    ) -> Result<Written, KeyError> {
-        let KeyWrite { record, condition, number } = write;
+    ) -> Result<KeyWriteOutcome, KeyError> {
+        let KeyWrite { record, condition, producer_sequence: number } = write;
         let mut builder = BatchBuilder::new().with_limits(self.inner.limits);
         if let Some((id, sequence)) = number {
             builder = builder.with_producer(id, 0, sequence);
@@ -29,7 +29,9 @@ impl PartitionHandle {
         let bytes = batch.len_bytes();
         check_request(&self.inner.limits, bytes)?;
         let Some(condition) = condition else {
-            return Ok(Written::Stored(self.propose(ProposalBody::Resumed(batch), bytes)?.await?));
+            return Ok(KeyWriteOutcome::Stored(
+                self.propose(ProposalBody::Resumed(batch), bytes)?.await?,
+            ));
         };
         let table = self.table_for_conditions()?;
         let key = KeyHash::of(record.key.as_deref().unwrap_or_default());
@@ -37,20 +39,20 @@ impl PartitionHandle {
         loop {
             self.check_writable()?;
             let body = self.apply_record_rules(ProposalBody::Resumed(batch.clone()))?;
-            let (answer, pending) = PendingAck::channel();
-            let (unmet, judged) = oneshot::channel();
-            let propose = Propose { body, bytes, answer, permit: self.admit(bytes)? };
+            let (reply, pending) = PendingAck::channel();
+            let (unmet, unmet_receiver) = oneshot::channel();
+            let propose = Propose { body, bytes, answer: reply, permit: self.admit(bytes)? };
             self.send_proposal(ProposeIf {
                 propose,
                 precondition: Precondition { key, condition, unmet },
             })?;
-            match judged.await {
-                Err(_) => return Ok(Written::Stored(pending.await?)),
+            match unmet_receiver.await {
+                Err(_) => return Ok(KeyWriteOutcome::Stored(pending.await?)),
                 Ok(UnmetPrecondition { found: Some(KeyLookupResult::Known(current)), term }) => {
                     let confirmed = confirm_leadership(self, term).await;
                     confirmed
                         .map_err(|_| retriable_error("no majority has confirmed this leader"))?;
-                    return Ok(Written::Conflict(current));
+                    return Ok(KeyWriteOutcome::Conflict(current));
                 }
                 Ok(_) => self.until_known(table, key, until).await?,
             }
@@ -65,9 +67,9 @@ impl PartitionHandle {
 
     fn table_for_conditions(&self) -> Result<&Table, KeyError> {
         if self.has_plugins() {
-            let why = "this table has plugins, which may change keys, so it takes no conditional writes: write \
+            let reason = "this table has plugins, which may change keys, so it takes no conditional writes: write \
                        without a condition, or remove the topic's plugins";
-            return Err(KeyError::NoConditions(why.into()));
+            return Err(KeyError::NoConditions(reason.into()));
         }
         let table = self.inner.published.table();
         Ok(table.ok_or_else(|| {
@@ -85,25 +87,25 @@ impl PartitionHandle {
         loop {
             changes.mark_unchanged();
             let start = self.inner.published.deleted_before();
-            let why = match table.look_up(key, self.high_watermark(), start) {
+            let reason = match table.look_up(key, self.high_watermark(), start) {
                 Some(KeyLookupResult::Known(_)) if Instant::now() < until => return Ok(()),
                 Some(KeyLookupResult::Known(_) | KeyLookupResult::InTransaction) => IN_TRANSACTION,
                 Some(KeyLookupResult::Behind) | None => "the index of keys is being built",
             };
-            if let Some((why, advice)) = table.status().state.trouble() {
+            if let Some((reason, advice)) = table.status().state.trouble() {
                 let message = format!(
-                    "the partition's leader cannot evaluate conditions, because {why}; {advice}"
+                    "the partition's leader cannot evaluate conditions, because {reason}; {advice}"
                 );
                 return Err(KeyError::NoConditions(message));
             }
             if Instant::now() >= until || timeout_at(until, changes.changed()).await.is_err() {
-                return Err(retriable_error(why).into());
+                return Err(retriable_error(reason).into());
             }
         }
     }
 }
 
-fn retriable_error(why: &str) -> ProduceError {
-    let message = format!("{why}; nothing was stored: try again");
+fn retriable_error(reason: &str) -> ProduceError {
+    let message = format!("{reason}; nothing was stored: try again");
     ProduceError::Restarting { message, retry_after: RETRY_AFTER }
 }

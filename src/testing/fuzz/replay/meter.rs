@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 /// The global allocator of the library's unit tests.
 #[derive(Debug)]
-pub struct Meter;
+pub struct CountingAllocator;
 
 thread_local! {
     static HELD: Cell<i64> = const { Cell::new(0) };
@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// Returns this thread's peak memory use during `work`, in bytes above its use before.
-pub fn most_bytes(work: impl FnOnce()) -> usize {
+pub fn peak_bytes(work: impl FnOnce()) -> usize {
     let before = HELD.get();
     MOST.set(before);
     work();
@@ -29,7 +29,7 @@ fn count(bytes: i64) {
 }
 
 // SAFETY: every call is passed on to the system's allocator.
-unsafe impl GlobalAlloc for Meter {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as i64);
         unsafe { System.alloc(layout) }

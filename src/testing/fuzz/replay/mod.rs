@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 #[global_allocator]
-static METER: meter::Meter = meter::Meter;
+static METER: meter::CountingAllocator = meter::CountingAllocator;
 
 /// The total number of mutations per target.
 const MUTATIONS: u64 = 1_500;
@@ -44,7 +44,7 @@ fn corpus(name: &str) -> Vec<(String, Vec<u8>)> {
 /// Runs a target once. On failure, returns a description that includes the input.
 fn fault_of(target: &Target, input: &[u8]) -> Option<String> {
     let mut outcome = Ok(());
-    let most_bytes = meter::most_bytes(|| {
+    let most_bytes = meter::peak_bytes(|| {
         outcome = catch_unwind(AssertUnwindSafe(|| (target.run)(input)));
     });
     let bytes_max = target.memory_bytes_max(input.len());
@@ -60,20 +60,20 @@ fn fault_of(target: &Target, input: &[u8]) -> Option<String> {
     Some(format!("target {}, input of {} bytes {hex}: {what}", target.name, input.len()))
 }
 
-fn mutated(from: &[(String, Vec<u8>)], chance: &mut Chance) -> Vec<u8> {
-    let pick = |chance: &mut Chance| &from[chance.below(from.len() as u64) as usize].1;
-    let mut input = pick(chance).clone();
-    for _ in 0..=chance.below(4) {
-        let at = chance.below(input.len() as u64 + 1) as usize;
-        let number = chance.next_u64();
-        let odd = [0, 1, 0x7f, 0x80, 0xff, number as u8][chance.below(6) as usize];
-        match chance.below(7) {
+fn mutated(from: &[(String, Vec<u8>)], rng: &mut Chance) -> Vec<u8> {
+    let pick = |rng: &mut Chance| &from[rng.below(from.len() as u64) as usize].1;
+    let mut input = pick(rng).clone();
+    for _ in 0..=rng.below(4) {
+        let at = rng.below(input.len() as u64 + 1) as usize;
+        let number = rng.next_u64();
+        let odd = [0, 1, 0x7f, 0x80, 0xff, number as u8][rng.below(6) as usize];
+        match rng.below(7) {
             0 => input.truncate(at),
             1 => input.insert(at, odd),
             2 if at < input.len() => drop(input.remove(at)),
             3 => {
-                let other = pick(chance);
-                let from = chance.below(other.len() as u64 + 1) as usize;
+                let other = pick(rng);
+                let from = rng.below(other.len() as u64 + 1) as usize;
                 let piece = other[from..].iter().take(1 + (number % 64) as usize);
                 let piece: Vec<u8> = piece.copied().collect();
                 input.splice(at..at, piece);
@@ -105,11 +105,11 @@ fn replay(target: &Target) {
             panic!("{}: {fault}", corpus_of(target.name).join(file).display());
         }
     }
-    let mut chance = Chance::new(seed);
+    let mut rng = Chance::new(seed);
     let is_slow = SLOW.contains(&target.name);
     let mutations = if is_slow { MUTATIONS_OF_SLOW } else { MUTATIONS };
     for number in 0..number_of("DURAMEN_FUZZ_MUTATIONS").unwrap_or(mutations) {
-        let input = mutated(&kept, &mut chance);
+        let input = mutated(&kept, &mut rng);
         if let Some(fault) = fault_of(target, &input) {
             panic!("mutation {number} with {SEED_VARIABLE}={seed}: {fault}");
         }
@@ -152,20 +152,20 @@ fn a_target_that_panics_or_takes_too_much_is_found_and_named() {
         memory_per_byte: 1,
     };
     assert_eq!(fault_of(&planted, b"fine"), None);
-    let told = fault_of(&planted, b"bug").unwrap();
-    assert!(told.contains("planted") && told.contains("627567"), "{told}");
+    let message = fault_of(&planted, b"bug").unwrap();
+    assert!(message.contains("planted") && message.contains("627567"), "{message}");
     let hungry = Target { run: |input| drop(vec![0_u8; 1024 * input.len()]), ..planted };
     assert_eq!(fault_of(&hungry, b"abc"), None);
-    let told = fault_of(&hungry, b"abcdef").unwrap();
-    assert!(told.contains("6144 bytes of memory where 4102"), "{told}");
+    let message = fault_of(&hungry, b"abcdef").unwrap();
+    assert!(message.contains("6144 bytes of memory where 4102"), "{message}");
 }
 
 #[test]
 fn mutations_reach_what_is_a_few_bytes_away() {
     let kept = vec![("seed".to_owned(), b"bag".to_vec())];
-    let mut chance = Chance::new(1);
+    let mut rng = Chance::new(1);
     let found = (0..20_000).any(|_| {
-        let input = mutated(&kept, &mut chance);
+        let input = mutated(&kept, &mut rng);
         input.len() > 3 && input.starts_with(b"ba") && input.contains(&0xff)
     });
     assert!(found, "no mutation did what it is for");

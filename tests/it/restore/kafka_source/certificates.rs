@@ -2,7 +2,7 @@
 
 use super::broker::Broker;
 use super::{Migration, typed};
-use duramen::backup::kafka::Security;
+use duramen::backup::kafka::KafkaSecurityConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -46,7 +46,9 @@ fn read_key_store(directory: &Path, files: &[&str], more: &str) -> Result<Vec<St
         "security.protocol=SSL\nssl.truststore.location={at}/ca.pem\nssl.keystore.location={at}/store\n{more}"
     );
     fs::write(directory.join("properties"), properties).unwrap();
-    Security::read(&directory.join("properties")).map(|(_, unused)| unused).map_err(|it| it.reason)
+    KafkaSecurityConfig::read(&directory.join("properties"))
+        .map(|(_, unused)| unused)
+        .map_err(|it| it.reason)
 }
 
 #[test]

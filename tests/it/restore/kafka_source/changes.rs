@@ -2,7 +2,7 @@
 
 use super::{Migration, ends, succeeds};
 use duramen::backup::ProgressReporter;
-use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
+use duramen::backup::kafka::{self, KafkaSecurityConfig, KafkaSource, TopicSelection};
 use duramen::log::batch::BatchLimits;
 use duramen::testing::block_on;
 use kafka_protocol::error::ResponseError as Code;
@@ -31,13 +31,13 @@ fn a_quota_slows_the_copy_and_does_not_end_it() {
     }));
     let source = KafkaSource {
         addresses: vec![migration.broker.address.to_string()],
-        security: Security::default(),
+        security: KafkaSecurityConfig::default(),
         topics: TopicSelection::default(),
         keep: None,
         is_full: false,
         is_final: false,
         limits: BatchLimits::default(),
-        patience: Duration::ZERO,
+        retry_timeout: Duration::ZERO,
     };
     let meter = ProgressReporter::default();
     block_on(kafka::create(&migration.store(), &source, &meter)).unwrap();

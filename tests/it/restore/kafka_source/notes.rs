@@ -69,7 +69,10 @@ fn a_topic_of_kafka_never_becomes_the_audit_log() {
     succeeds(&migration.copy(""));
     let output = succeeds(&migration.restore_to("node"));
     assert!(output.contains("--topic _audit --as NEW"), "{output}");
-    assert!(output.contains("left out, with the groups' committed offsets in them: _audit\n"), "{output}");
+    assert!(
+        output.contains("left out, with the groups' committed offsets in them: _audit\n"),
+        "{output}"
+    );
     ends(&format!("{} --topic _audit", migration.restore_to("other")), 64, "the audit log");
 }
 

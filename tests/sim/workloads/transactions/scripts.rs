@@ -200,7 +200,7 @@ impl Worker {
         let Some(held) = processor.client.held.take() else { return written.map(|()| None) };
         let turn = std::rc::Rc::clone(&self.turn);
         let _turn = turn.lock().await;
-        let delay = delay_call(processor.producer_id, DelayedDirection::Answer);
+        let delay = delay_call(processor.producer_id, DelayedDirection::Response);
         let mut delivery = std::pin::pin!(held.deliver());
         let caught = async {
             while !delay.is_holding() {

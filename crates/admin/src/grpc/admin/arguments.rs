@@ -80,7 +80,7 @@ pub(super) fn find_topic<'c>(
 ) -> Result<&'c Topic, Refusal> {
     catalogue.topics.get(name).ok_or_else(|| {
         Refusal::not_found(format!("{NO_TOPIC} {name}: `duramen topic list` shows all"))
-            .because(DetailedReason::UnknownTopic)
+            .with_detailed_reason(DetailedReason::UnknownTopic)
     })
 }
 
@@ -92,8 +92,8 @@ pub(super) struct AdminCaller {
 
 /// Splits a gRPC request into the information about its caller and the request message.
 pub(super) fn split_request<T>(request: Request<T>) -> (AdminCaller, T) {
-    let (metadata, extensions, asked) = request.into_parts();
-    (AdminCaller { auth: AuthContext::of(&extensions), metadata }, asked)
+    let (metadata, extensions, args) = request.into_parts();
+    (AdminCaller { auth: AuthContext::of(&extensions), metadata }, args)
 }
 
 pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
@@ -118,17 +118,21 @@ pub(super) fn test_resource_access(
     named: Named,
     name: &str,
 ) -> Result<pb::TestAccessResponse, Refusal> {
-    let judged = match auth.would_named(subject, action, named, name) {
+    let decision = match auth.check_named_as(subject, action, named, name) {
         Err(denied @ Denied::NotKnownYet { .. }) => return Err(denied.into()),
-        judged => judged,
+        decision => decision,
     };
     let permits = |rules: Evaluator| rules.permits_named(subject, action, named, name);
     Ok(pb::TestAccessResponse {
         permitted: Evaluator::of(policy).is_ok_and(permits),
-        passes: judged.is_ok(),
-        refusal: judged.err().map_or_else(String::new, |denied| denied.to_string()),
+        passes: decision.is_ok(),
+        refusal: decision.err().map_or_else(String::new, |denied| denied.to_string()),
         rules: policy.naming(named, name).into_iter().map(ToString::to_string).collect(),
-        why: if auth.is_judged() { String::new() } else { "access control is off".into() },
+        why: if auth.is_access_control_on() {
+            String::new()
+        } else {
+            "access control is off".into()
+        },
     })
 }
 
@@ -141,13 +145,13 @@ pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Resul
     }
     match by.subject.as_deref() {
         Some(subject) if policy.permits(subject, Action::Admin, ANYONE) => Ok(()),
-        Some(_) => Err(Refusal::not_now(format!(
+        Some(_) => Err(Refusal::failed_precondition(format!(
             "{} would be locked out: the policy does not give that name admin; give it first, as \
              in `duramen acl add NAME '*' admin`, or connect as a user who has it; a deny ACL \
              takes precedence",
             auth.caller()
         ))),
-        None => Err(Refusal::not_now(
+        None => Err(Refusal::failed_precondition(
             "this would lock you out: your connection is not authenticated, and a token that the \
              node rejects does not count; use the certificate (--tls-dir) or the token \
              (--token-file) of a user with admin",

@@ -7,7 +7,7 @@ use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult};
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_frontends::net::drain::Drain;
+use duramen_frontends::net::drain::DrainWatch;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action};
 use duramen_metadata::cluster::Catalogue;
@@ -19,24 +19,24 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The idle timeout of a backup's `Hold` call. The node stops retaining records for the backup if the client neither
+/// The idle timeout of a backup's `BackupHoldCall` call. The node stops retaining records for the backup if the client neither
 /// sends a step nor reads a response for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The description of a backup in the audit log.
-const ACT: &str = "back up all records, rules and users";
+const AUDIT_DESCRIPTION: &str = "back up all records, rules and users";
 
 /// The node components that serve backups and restores.
 #[derive(Debug, Clone)]
 pub struct BackupBackends {
     pub api: Arc<dyn BackupApi>,
     pub restores: Arc<dyn RestoreApi>,
-    /// The port's shutdown signal, which cancels the running `Hold` calls. The port sets this field.
-    pub drain: Option<Drain>,
+    /// The port's shutdown signal, which cancels the running `BackupHoldCall` calls. The port sets this field.
+    pub drain: Option<DrainWatch>,
 }
 
 impl AdminService {
-    /// Returns this service, configured to cancel the `Hold` calls of backups when `drain` begins.
-    pub(in crate::grpc) fn with_drain(mut self, drain: &Drain) -> Self {
+    /// Returns this service, configured to cancel the `BackupHoldCall` calls of backups when `drain` begins.
+    pub(in crate::grpc) fn with_drain(mut self, drain: &DrainWatch) -> Self {
         if let Some(backups) = &mut self.backups {
             backups.drain = Some(drain.clone());
         }
@@ -44,7 +44,8 @@ impl AdminService {
     }
 
     pub(super) fn backups(&self) -> Result<&BackupBackends, Refusal> {
-        let missing = || Refusal::not_now("a mirror has no backups: back up its source");
+        let missing =
+            || Refusal::failed_precondition("a mirror has no backups: back up its source");
         self.backups.as_ref().ok_or_else(missing)
     }
 }
@@ -65,13 +66,13 @@ pub(super) async fn hold(
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
     check_may_back_up(&auth, &catalogue)?;
     if catalogue.protocol < TIERING_SINCE {
-        let why = "no backup can be made before the upgrade is finished: upgrade all nodes, then \
+        let reason = "no backup can be made before the upgrade is finished: upgrade all nodes, then \
              run `duramen cluster finish-upgrade`";
-        return Err(Refusal::not_now(why).into());
+        return Err(Refusal::failed_precondition(reason).into());
     }
-    let (answers, answered) = mpsc::channel(2);
-    let mut call = HoldCall { admin: admin.clone(), auth, node: api.hold(), steps, answers };
-    call.auth.acted(ACT.into(), "begun".into());
+    let (responses, receiver) = mpsc::channel(2);
+    let mut call = BackupSession { admin: admin.clone(), auth, node: api.hold(), steps, responses };
+    call.auth.audit_admin_action(AUDIT_DESCRIPTION.into(), "begun".into());
     // The call runs in a separate task, because the response stream is not polled while the client is not reading.
     tokio::spawn(async move {
         let drained = async {
@@ -85,43 +86,48 @@ pub(super) async fn hold(
             () = drained => Err(Refusal::draining()),
         };
         match outcome {
-            Ok(backup) => call.auth.acted(ACT.into(), format!("stored as {backup}")),
+            Ok(backup) => call
+                .auth
+                .audit_admin_action(AUDIT_DESCRIPTION.into(), format!("stored as {backup}")),
             Err(refusal) => {
-                call.auth.acted(ACT.into(), format!("not finished: {}", refusal.message()));
+                call.auth.audit_admin_action(
+                    AUDIT_DESCRIPTION.into(),
+                    format!("not finished: {}", refusal.message()),
+                );
                 // Sending the error is best effort. If the channel is full because the client has stopped reading, the
                 // stream ends without the error.
-                let _ = call.answers.try_send(Err(refusal.into()));
+                let _ = call.responses.try_send(Err(refusal.into()));
             }
         }
     });
-    Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
+    Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
 }
 
-struct HoldCall {
+struct BackupSession {
     admin: AdminService,
     auth: AuthContext,
     node: Box<dyn BackupHoldHandle>,
     steps: Streaming<pb::HoldRequest>,
-    answers: mpsc::Sender<Result<pb::HoldResponse, Status>>,
+    responses: mpsc::Sender<Result<pb::HoldResponse, Status>>,
 }
 
-impl HoldCall {
+impl BackupSession {
     /// Responds to each step of a backup until the final step, and returns the name of the backup.
     async fn serve(&mut self) -> Result<String, Refusal> {
         let silent = || Refusal::unavailable("the client was silent for a minute");
         let gone = || Refusal::unavailable("the client has ended the call");
         loop {
-            let step = timeout(SILENCE_MAX, self.steps.message()).await.map_err(|_| silent())?;
+            let step = timeout(IDLE_TIMEOUT, self.steps.message()).await.map_err(|_| silent())?;
             let step = step.ok().flatten().ok_or_else(gone)?;
             self.auth.check(Action::Admin, ANYONE)?;
             let is_last = step.step() == pb::HoldStep::Finish;
             let backup =
                 is_last.then(|| check_text_length(step.backup.clone(), "backup")).transpose()?;
-            let answer = self.node.step(step).await?;
-            if !answer.catalogue.is_empty() {
+            let response = self.node.step(step).await?;
+            if !response.catalogue.is_empty() {
                 check_may_back_up(&self.auth, &self.admin.view.control.catalogue())?;
             }
-            let sent = timeout(SILENCE_MAX, self.answers.send(Ok(answer))).await;
+            let sent = timeout(IDLE_TIMEOUT, self.responses.send(Ok(response))).await;
             match backup {
                 Some(backup) => return Ok(backup),
                 None => sent.map_err(|_| silent())?.map_err(|_| gone())?,
@@ -134,31 +140,31 @@ pub(super) fn read_cut(
     admin: &AdminService,
     request: Request<pb::ReadCutRequest>,
 ) -> GrpcResult<GrpcResponseStream<pb::FetchResponse>> {
-    let (AdminCaller { auth, .. }, asked) = admin.split_mutating_request(request)?;
-    let name = topic_name(&asked.topic)?;
+    let (AdminCaller { auth, .. }, args) = admin.split_mutating_request(request)?;
+    let name = topic_name(&args.topic)?;
     auth.check(Action::Consume, name.as_str()).map_err(Refusal::from)?;
     let api = Arc::clone(&admin.backups()?.api);
-    let end = asked
+    let end = args
         .cut
         .as_ref()
         .ok_or_else(|| Refusal::invalid("the cut (the backup's end offset) is missing"))?
         .end;
-    let read = move |(api, auth, mut asked): (
+    let read = move |(api, auth, mut args): (
         Arc<dyn BackupApi>,
         AuthContext,
         pb::ReadCutRequest,
     )| async move {
-        if asked.from >= end {
+        if args.from >= end {
             return Ok(None);
         }
         auth.check(Action::Admin, ANYONE).map_err(Refusal::from)?;
-        auth.check(Action::Consume, &asked.topic).map_err(Refusal::from)?;
-        let response = api.read(&asked).await?;
-        asked.from = response.next_offset;
+        auth.check(Action::Consume, &args.topic).map_err(Refusal::from)?;
+        let response = api.read(&args).await?;
+        args.from = response.next_offset;
         // A read from the page cache completes without yielding. Yield explicitly, so that the backup does not
         // starve the produce requests on this thread.
         tokio::task::yield_now().await;
-        Ok::<_, Status>(Some((response, (api, auth, asked))))
+        Ok::<_, Status>(Some((response, (api, auth, args))))
     };
-    Ok(Response::new(Box::pin(futures_util::stream::try_unfold((api, auth, asked), read))))
+    Ok(Response::new(Box::pin(futures_util::stream::try_unfold((api, auth, args), read))))
 }

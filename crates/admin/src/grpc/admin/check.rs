@@ -20,21 +20,23 @@ impl AdminService {
         &self,
         request: Request<pb::CheckReplicasRequest>,
     ) -> Result<pb::ReplicaChecks, Refusal> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let catalogue = match topic_name(&asked.topic) {
-            Ok(name) if asked.topic != CONTROLLER => self.view.catalogue_with(&name).await?,
+        let (caller, args) = self.split_mutating_request(request)?;
+        let catalogue = match topic_name(&args.topic) {
+            Ok(name) if args.topic != CONTROLLER => self.view.catalogue_with(&name).await?,
             _ => self.view.whole_catalogue().await?,
         };
-        let groups = groups_of(&catalogue, &asked.topic, asked.partition)?;
-        let node = match asked.node {
+        let groups = groups_of(&catalogue, &args.topic, args.partition)?;
+        let node = match args.node {
             none if none.is_empty() => None,
             node => Some(self.member(node, None).await?.0),
         };
-        let starts = |at: NodeId| asked.start && node.is_none_or(|node| node == at);
+        let starts = |at: NodeId| args.start && node.is_none_or(|node| node == at);
         let replicas = self.checks_of(&catalogue, groups, &starts).await?;
-        if asked.start {
-            let topic = if asked.topic.is_empty() { "all topics" } else { &asked.topic };
-            by.auth.acted(format!("check the files of {topic}"), "requested".into());
+        if args.start {
+            let topic = if args.topic.is_empty() { "all topics" } else { &args.topic };
+            caller
+                .auth
+                .audit_admin_action(format!("check the files of {topic}"), "requested".into());
         }
         Ok(pb::ReplicaChecks { replicas, node: node.map_or(0, |node| node.0) })
     }
@@ -48,25 +50,28 @@ impl AdminService {
         starts: &(dyn Fn(NodeId) -> bool + Sync),
     ) -> Result<Vec<pb::ReplicaCheck>, Refusal> {
         let integrity = self.integrity.as_ref();
-        let integrity =
-            integrity.ok_or_else(|| Refusal::not_now("this node does not run integrity checks"))?;
+        let integrity = integrity.ok_or_else(|| {
+            Refusal::failed_precondition("this node does not run integrity checks")
+        })?;
         let mut all = replica_check_rows(catalogue, &groups);
-        let nodes: BTreeSet<u32> = all.iter().map(|one| one.node).collect();
-        let ask = |node: &u32| integrity.at(NodeId(*node), groups.clone(), starts(NodeId(*node)));
-        let answers = join_all(nodes.iter().map(ask)).await;
-        let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
-        for one in &mut all {
-            let found = answers[&one.node].as_ref().map(|there| {
-                let at = there.binary_search_by_key(&one.group, |it| it.group).ok()?;
-                Some(&there[at]).filter(|it| it.incarnation == one.incarnation)
+        let nodes: BTreeSet<u32> = all.iter().map(|row| row.node).collect();
+        let ask = |node: &u32| {
+            integrity.node_status(NodeId(*node), groups.clone(), starts(NodeId(*node)))
+        };
+        let responses = join_all(nodes.iter().map(ask)).await;
+        let responses: BTreeMap<_, _> = nodes.into_iter().zip(responses).collect();
+        for row in &mut all {
+            let found = responses[&row.node].as_ref().map(|there| {
+                let at = there.binary_search_by_key(&row.group, |it| it.group).ok()?;
+                Some(&there[at]).filter(|it| it.incarnation == row.incarnation)
             });
             match found {
                 Ok(Some(found)) => {
-                    let pb::ReplicaCheck { name, state, replicas_wanted, .. } = std::mem::take(one);
-                    *one = pb::ReplicaCheck { name, state, replicas_wanted, ..found.clone() };
+                    let pb::ReplicaCheck { name, state, replicas_wanted, .. } = std::mem::take(row);
+                    *row = pb::ReplicaCheck { name, state, replicas_wanted, ..found.clone() };
                 }
-                Ok(None) => one.error = "the node has not started this replica yet".into(),
-                Err(why) => one.error.clone_from(why),
+                Ok(None) => row.error = "the node has not started this replica yet".into(),
+                Err(reason) => row.error.clone_from(reason),
             }
         }
         Ok(all)
@@ -90,7 +95,7 @@ fn groups_of(
     let raw = |partition| GroupId::partition_of(topic.id, partition).raw();
     match partition {
         None => Ok(raw(0)..=raw(u32::MAX)),
-        Some(one) if (one as usize) < topic.partitions.len() => Ok(raw(one)..=raw(one)),
+        Some(index) if (index as usize) < topic.partitions.len() => Ok(raw(index)..=raw(index)),
         Some(_) => Err(Refusal::not_found(format!(
             "topic {name} has {} partitions",
             topic.partitions.len()

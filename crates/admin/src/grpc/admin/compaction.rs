@@ -22,8 +22,8 @@ impl AdminService {
         }
         let compaction = self.compaction.as_ref();
         let compaction =
-            compaction.ok_or_else(|| Refusal::not_now("this node does not compact"))?;
-        Ok(pb::TopicCompaction { replicas: compaction.everywhere(name, topic, start).await })
+            compaction.ok_or_else(|| Refusal::failed_precondition("this node does not compact"))?;
+        Ok(pb::TopicCompaction { replicas: compaction.cluster_status(name, topic, start).await })
     }
 }
 
@@ -33,7 +33,7 @@ fn check_supports_compaction(
     protocol: u32,
 ) -> Result<(), Refusal> {
     if protocol < COLD_FILES_SINCE {
-        return Err(Refusal::not_now(
+        return Err(Refusal::failed_precondition(
             "no topic is compacted before the upgrade is finished: upgrade all nodes, then run \
              `duramen cluster finish-upgrade`",
         ));
@@ -46,7 +46,7 @@ fn check_supports_compaction(
     } else {
         "compact"
     };
-    Err(Refusal::not_now(format!(
+    Err(Refusal::failed_precondition(format!(
         "the topic {name} is not compacted; to keep only the newest record of each key: duramen \
          topic alter {name} --set cleanup={cleanup}"
     )))

@@ -16,7 +16,7 @@ impl AdminService {
     /// Transfers leadership and returns the new leader.
     pub(super) async fn move_leader(
         &self,
-        by: &AdminCaller,
+        caller: &AdminCaller,
         request: pb::TransferLeaderRequest,
     ) -> Result<NodeId, Refusal> {
         let name = topic_name(&request.topic)?;
@@ -35,17 +35,17 @@ impl AdminService {
         };
         let successor = catalogue.node_name(to.node());
         let partition = catalogue.name_of(group);
-        if let Some(reason) = self.why_not_successor(group, to.node()) {
-            return Err(Refusal::not_now(format!(
+        if let Some(reason) = self.ineligibility_reason(group, to.node()) {
+            return Err(Refusal::failed_precondition(format!(
                 "{successor} cannot lead {partition} now, because {reason}; nothing was changed: \
                  choose another node, or run `duramen explain node` there"
             )));
         }
         // Make the target the preferred leader in the catalogue, or leadership would move back to the old one.
-        self.change(by, Command::PreferLeader { group: group.raw(), replica: to }).await?;
+        self.change(caller, Command::PreferLeader { group: group.raw(), replica: to }).await?;
         // This request only speeds up the transfer. If it is rejected or lost, or this node has no replica, the leader
         // hands over to the preferred replica by itself.
-        let _ = self.acts.transfer(group, Some(to));
+        let _ = self.replica_control.transfer(group, Some(to));
         let mut changes = self.view.leadership.changes();
         let moved = async {
             while self.view.leader(group).0 != Some(to.node()) {
@@ -53,7 +53,7 @@ impl AdminService {
                 let _ = changes.changed().await;
             }
         };
-        let wait = deadline::at_most(self.wait_max.min(MOVE_WAIT_MAX), &by.metadata);
+        let wait = deadline::at_most(self.wait_max.min(MOVE_WAIT_MAX), &caller.metadata);
         if tokio::time::timeout(wait, moved).await.is_err() {
             return Err(Refusal::effect_not_seen(format!(
                 "{successor} does not lead {partition} after {wait:.0?}: it is behind, or no majority \
@@ -75,10 +75,10 @@ impl AdminService {
         let successor = placement.staying().find(|replica| {
             replica.state == ReplicaState::Member
                 && Some(replica.id.node()) != leader
-                && self.why_not_successor(group, replica.id.node()).is_none()
+                && self.ineligibility_reason(group, replica.id.node()).is_none()
         });
         successor.map(|replica| replica.id).ok_or_else(|| {
-            Refusal::not_now(format!(
+            Refusal::failed_precondition(format!(
                 "partition {} has no other member that is reachable and healthy; `duramen cluster \
                  health` shows what is wrong",
                 catalogue.name_of(group)
@@ -86,7 +86,7 @@ impl AdminService {
         })
     }
 
-    fn why_not_successor(&self, group: GroupId, node: NodeId) -> Option<&'static str> {
+    fn ineligibility_reason(&self, group: GroupId, node: NodeId) -> Option<&'static str> {
         let (leader, _) = self.view.leader(group);
         if leader == Some(node) {
             return None;

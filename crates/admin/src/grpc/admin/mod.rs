@@ -41,7 +41,7 @@ use std::time::Duration;
 use tonic::{Request, Response, Streaming};
 
 /// The maximum time that a response waits for an access control change to take effect on this node.
-const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 type SettingNormalizer = fn(&str, &str) -> Result<String, String>;
 
@@ -53,9 +53,9 @@ pub struct AdminService {
     /// Detects unhealthy nodes and replicas.
     pub health: Arc<dyn HealthApi>,
     /// Controls the Raft groups that have a replica on this node, for example to transfer leadership.
-    pub acts: Arc<dyn ReplicaControl>,
+    pub replica_control: Arc<dyn ReplicaControl>,
     /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
-    pub anyone_may_act: bool,
+    pub allows_anonymous_admin: bool,
     /// The maximum time that a call waits for its change to complete.
     pub wait_max: Duration,
     /// The replication factor of a new topic, if the client does not specify one.
@@ -80,14 +80,14 @@ impl AdminService {
     /// Splits a request that changes the cluster into the information about its caller and the request message. Fails
     /// if the caller may not make changes from its network address.
     fn split_mutating_request<T>(&self, request: Request<T>) -> Result<(AdminCaller, T), Refusal> {
-        if !self.anyone_may_act {
+        if !self.allows_anonymous_admin {
             check_local_caller(request.extensions())?;
         }
         Ok(split_request(request))
     }
 
     /// Changes the catalogue, and records the caller in the audit log.
-    async fn change(&self, by: &AdminCaller, command: Command) -> Result<Outcome, Refusal> {
+    async fn change(&self, caller: &AdminCaller, command: Command) -> Result<Outcome, Refusal> {
         // Reject the change if this node's disk has stalled. The response is built from this node's copy of the
         // catalogue, and the node cannot update that copy during the stall.
         if self.view.leadership.conditions().is_own_disk_stalled()
@@ -97,8 +97,8 @@ impl AdminService {
                 "this node's disk has stalled; nothing was changed: send the request to another node",
             ));
         }
-        let time = deadline::at_most(self.wait_max, &by.metadata);
-        cluster::change(&*self.view.control, &by.auth, command, time, Refusal::action_deadline)
+        let time = deadline::at_most(self.wait_max, &caller.metadata);
+        cluster::change(&*self.view.control, &caller.auth, command, time, Refusal::action_deadline)
             .await
     }
 
@@ -115,7 +115,7 @@ impl AdminService {
         let access = &catalogue.access;
         let on = access.is_on;
         let generation = access.generation;
-        let here = auth.basis(on, generation);
+        let here = auth.describe_policy_source(on, generation);
         pb::AccessState { on, generation, policy: access.policy.to_string(), here }
     }
 }
@@ -143,45 +143,45 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::CreateTopicRequest>,
     ) -> GrpcResult<pb::TopicDescription> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let name = topic_name(&asked.name)?;
-        by.auth.check(Action::Create, name.as_str()).map_err(Refusal::from)?;
-        let or = |asked: u32, default: u32| if asked == 0 { default } else { asked };
-        let partitions = or(asked.partitions, 1);
+        let (caller, args) = self.split_mutating_request(request)?;
+        let name = topic_name(&args.name)?;
+        caller.auth.check(Action::Create, name.as_str()).map_err(Refusal::from)?;
+        let or = |args: u32, default: u32| if args == 0 { default } else { args };
+        let partitions = or(args.partitions, 1);
         self.check_partition_limit(partitions)?;
         let command = Command::CreateTopic {
             name: name.clone(),
             partitions,
-            replication_factor: or(asked.replication_factor, self.replication_default),
-            settings: settings(asked.settings, self.setting_to_store)?,
+            replication_factor: or(args.replication_factor, self.replication_default),
+            settings: settings(args.settings, self.setting_to_store)?,
         };
-        self.change(&by, command).await?;
-        Ok(Response::new(self.describe_new(&by, &name).await?))
+        self.change(&caller, command).await?;
+        Ok(Response::new(self.describe_new(&caller, &name).await?))
     }
 
     async fn alter_topic(
         &self,
         request: Request<pb::AlterTopicRequest>,
     ) -> GrpcResult<pb::TopicDescription> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let name = topic_name(&asked.name)?;
-        by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
-        let given = |asked: u32| (asked != 0).then_some(asked);
+        let (caller, args) = self.split_mutating_request(request)?;
+        let name = topic_name(&args.name)?;
+        caller.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
+        let non_zero = |args: u32| (args != 0).then_some(args);
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        check_internal_change(&by.auth, &catalogue, &name, &asked)?;
+        check_internal_change(&caller.auth, &catalogue, &name, &args)?;
         let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
         if let Some(more) =
-            has.and_then(|has| asked.partitions.checked_sub(has)).filter(|more| *more > 0)
+            has.and_then(|has| args.partitions.checked_sub(has)).filter(|more| *more > 0)
         {
             self.check_partition_limit(more)?;
         }
         let command = Command::AlterTopic {
             name: name.clone(),
-            partitions: given(asked.partitions),
-            replication_factor: given(asked.replication_factor),
-            settings: settings(asked.settings, self.setting_to_store)?,
+            partitions: non_zero(args.partitions),
+            replication_factor: non_zero(args.replication_factor),
+            settings: settings(args.settings, self.setting_to_store)?,
         };
-        self.change(&by, command).await?;
+        self.change(&caller, command).await?;
         Ok(Response::new(self.describe(&name).await?))
     }
 
@@ -189,12 +189,12 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DeleteTopicRequest>,
     ) -> GrpcResult<pb::DeleteTopicResponse> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let name = topic_name(&asked.name)?;
-        by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
+        let (caller, args) = self.split_mutating_request(request)?;
+        let name = topic_name(&args.name)?;
+        caller.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         check_not_internal(&catalogue, &name)?;
-        self.change(&by, Command::DeleteTopic { name }).await?;
+        self.change(&caller, Command::DeleteTopic { name }).await?;
         Ok(Response::new(pb::DeleteTopicResponse {}))
     }
 
@@ -202,9 +202,9 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DescribeTopicRequest>,
     ) -> GrpcResult<pb::TopicDescription> {
-        let (by, asked) = split_request(request);
-        let name = topic_name(&asked.name)?;
-        by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        let (caller, args) = split_request(request);
+        let name = topic_name(&args.name)?;
+        caller.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
         Ok(Response::new(self.describe(&name).await?))
     }
 
@@ -214,9 +214,9 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::ListTopicsResponse> {
         let auth = AuthContext::of(request.extensions());
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        let shown =
-            auth.permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
-        let topics = shown
+        let visible = auth
+            .filter_permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
+        let topics = visible
             .map_err(Refusal::from)?
             .into_iter()
             .map(|(name, topic)| self.view.topic(name, topic));
@@ -227,11 +227,11 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::CompactTopicRequest>,
     ) -> GrpcResult<pb::TopicCompaction> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let name = topic_name(&asked.name)?;
-        by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
+        let (caller, args) = self.split_mutating_request(request)?;
+        let name = topic_name(&args.name)?;
+        caller.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let started = self.compaction_of(&name, true).await?;
-        by.auth.acted(format!("compact the topic {name}"), "requested".into());
+        caller.auth.audit_admin_action(format!("compact the topic {name}"), "requested".into());
         Ok(Response::new(started))
     }
 
@@ -239,12 +239,12 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DescribeCompactionRequest>,
     ) -> GrpcResult<pb::TopicCompaction> {
-        let (by, asked) = split_request(request);
-        let name = topic_name(&asked.name)?;
+        let (caller, args) = split_request(request);
+        let name = topic_name(&args.name)?;
         // A client that may alter the topic needs no `Describe` permission here. It already gets the same report from
         // `CompactTopic`, and must poll this method to wait for the compaction runs that it has started.
-        if !by.auth.may(Action::Alter, name.as_str()) {
-            by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        if !caller.auth.may(Action::Alter, name.as_str()) {
+            caller.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
         }
         Ok(Response::new(self.compaction_of(&name, false).await?))
     }
@@ -262,9 +262,9 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::LeaveNodeRequest>,
     ) -> GrpcResult<pb::NodeActionResponse> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let (node, name) = self.member(asked.node, self.view.control.node()).await?;
-        self.change(&by, Command::Leave { node }).await?;
+        let (caller, args) = self.split_mutating_request(request)?;
+        let (node, name) = self.member(args.node, self.view.control.node()).await?;
+        self.change(&caller, Command::Leave { node }).await?;
         let mut warnings = Vec::new();
         if !self.is_alive(node) {
             warnings.push(format!(
@@ -282,24 +282,24 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::ReplaceNodeRequest>,
     ) -> GrpcResult<pb::NodeActionResponse> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let (dead, name) = self.member(asked.dead, None).await?;
-        let replacement = match asked.replacement {
+        let (caller, args) = self.split_mutating_request(request)?;
+        let (dead, name) = self.member(args.dead, None).await?;
+        let replacement = match args.replacement {
             none if none.is_empty() => None,
-            asked => Some(self.member(asked, None).await?),
+            args => Some(self.member(args, None).await?),
         };
         if replacement.as_ref().is_some_and(|(to, _)| *to == dead) {
             return Err(Refusal::invalid("a node cannot be its own replacement").into());
         }
         if self.is_alive(dead) && self.view.control.catalogue().nodes.len() > 1 {
-            return Err(Refusal::not_now(format!(
+            return Err(Refusal::failed_precondition(format!(
                 "{name} is still running: `duramen node leave {}` hands over its replicas",
                 self.view.control.catalogue().node_argument(dead)
             ))
             .into());
         }
         let lost = self.groups_losing_majority(dead);
-        self.change(&by, Command::Leave { node: dead }).await?;
+        self.change(&caller, Command::Leave { node: dead }).await?;
         let mut warnings = Vec::new();
         if !lost.is_empty() {
             warnings.push(format!(
@@ -308,14 +308,14 @@ impl pb::admin_server::Admin for AdminService {
                 join_names(&lost)
             ));
         }
-        let given = match replacement {
+        let reassignment = match replacement {
             Some((to, its_name)) => {
-                let count = self.add_replicas(&by, dead, to).await?;
+                let count = self.add_replicas(&caller, dead, to).await?;
                 format!("{count} of its replicas go to {its_name}")
             }
             None => "its replicas go to nodes with free capacity".into(),
         };
-        let message = format!("{name} is replaced: {given}; it is then removed");
+        let message = format!("{name} is replaced: {reassignment}; it is then removed");
         Ok(Response::new(pb::NodeActionResponse { node: dead.0, message, warnings }))
     }
 
@@ -323,14 +323,14 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::RemoveNodeRequest>,
     ) -> GrpcResult<pb::NodeActionResponse> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let (node, name) = self.member(asked.node, None).await?;
+        let (caller, args) = self.split_mutating_request(request)?;
+        let (node, name) = self.member(args.node, None).await?;
         let lost = self.groups_losing_majority(node);
         let mut warnings = Vec::new();
         if !lost.is_empty() {
             let which = join_names(&lost);
-            if !asked.force {
-                return Err(Refusal::not_now(format!(
+            if !args.force {
+                return Err(Refusal::failed_precondition(format!(
                     "without {name} these Raft groups are left without a majority: {which}; bring \
                      other members back first, or `duramen node leave {}`; --force removes it \
                      anyway",
@@ -347,7 +347,7 @@ impl pb::admin_server::Admin for AdminService {
                 "{name} is still running: stop it, because it is no longer a member"
             ));
         }
-        self.change(&by, Command::Remove { node }).await?;
+        self.change(&caller, Command::Remove { node }).await?;
         let message = format!("{name} is no longer a member");
         Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
     }
@@ -356,8 +356,8 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> GrpcResult<pb::TransferLeaderResponse> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let leader = self.move_leader(&by, asked).await?;
+        let (caller, args) = self.split_mutating_request(request)?;
+        let leader = self.move_leader(&caller, args).await?;
         Ok(Response::new(pb::TransferLeaderResponse { leader: leader.0 }))
     }
 
@@ -379,10 +379,10 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::FinishUpgradeRequest>,
     ) -> GrpcResult<pb::FinishUpgradeResponse> {
-        let (by, _) = self.split_mutating_request(request)?;
+        let (caller, _) = self.split_mutating_request(request)?;
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         if let Some(protocol) = catalogue.protocol_to_raise() {
-            self.change(&by, Command::RaiseProtocol { protocol }).await?;
+            self.change(&caller, Command::RaiseProtocol { protocol }).await?;
             return Ok(Response::new(pb::FinishUpgradeResponse { protocol }));
         }
         nodes::check_all_upgraded(&catalogue)?;
@@ -403,31 +403,34 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::ChangeAccessRequest>,
     ) -> GrpcResult<pb::AccessState> {
         use pb::change_access_request::Change;
-        let (by, asked) = self.split_mutating_request(request)?;
-        let change = match asked.change {
+        let (caller, args) = self.split_mutating_request(request)?;
+        let change = match args.change {
             Some(Change::Add(text)) => AccessChange::Add(new_policy(&text)?),
             Some(Change::Remove(text)) => AccessChange::Remove(policy(&text)?),
             Some(Change::Load(text)) => AccessChange::Load(new_policy(&text)?),
             Some(Change::Switch(on)) => {
                 if on {
-                    check_not_locked_out(&by.auth, &self.view.control.catalogue().access.policy)?;
+                    check_not_locked_out(
+                        &caller.auth,
+                        &self.view.control.catalogue().access.policy,
+                    )?;
                 }
                 AccessChange::Switch { on }
             }
             None => return Err(Refusal::invalid("the request specifies no change").into()),
         };
-        self.change(&by, Command::Access(change)).await?;
+        self.change(&caller, Command::Access(change)).await?;
         // The change should be in effect, at least on this node, by the time the client gets its response.
         let generation = self.view.control.catalogue().access.generation;
-        by.auth.until_in_force(generation, IN_FORCE_MAX).await;
-        Ok(Response::new(self.access(&by.auth)))
+        caller.auth.wait_for_policy(generation, APPLY_TIMEOUT).await;
+        Ok(Response::new(self.access(&caller.auth)))
     }
 
     async fn test_access(
         &self,
         request: Request<pb::TestAccessRequest>,
     ) -> GrpcResult<pb::TestAccessResponse> {
-        let (by, pb::TestAccessRequest { subject, action, object }) = split_request(request);
+        let (caller, pb::TestAccessRequest { subject, action, object }) = split_request(request);
         let subject = check_text_length(subject, "subject")?;
         let action: Action = action.parse().map_err(|()| {
             let known = Action::ALL.map(Action::name).join(", ");
@@ -442,23 +445,28 @@ impl pb::admin_server::Admin for AdminService {
         if let Some((named, name)) = Named::split(&object) {
             let policy = &catalogue.access.policy;
             return Ok(Response::new(test_resource_access(
-                &by.auth, policy, &subject, action, named, name,
+                &caller.auth,
+                policy,
+                &subject,
+                action,
+                named,
+                name,
             )?));
         }
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
-        let judged = match by.auth.would(&subject, action, &object) {
+        let decision = match caller.auth.check_as(&subject, action, &object) {
             Err(denied @ duramen_metadata::access::Denied::NotKnownYet { .. }) => {
                 return Err(Refusal::from(denied).into());
             }
-            judged => judged,
+            decision => decision,
         };
         Ok(Response::new(pb::TestAccessResponse {
             permitted: !speaking.is_empty() && !is_taken,
-            passes: judged.is_ok(),
-            refusal: judged.err().map_or_else(String::new, |denied| denied.to_string()),
+            passes: decision.is_ok(),
+            refusal: decision.err().map_or_else(String::new, |denied| denied.to_string()),
             rules: speaking.into_iter().map(ToString::to_string).collect(),
-            why: by.auth.ground(&subject, action, &object),
+            why: caller.auth.explain_decision(&subject, action, &object),
         }))
     }
 
@@ -505,27 +513,29 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::RegisterServiceRequest>,
     ) -> GrpcResult<pb::RegisterServiceResponse> {
-        let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
-        let answer = services::register(self.directory.as_deref(), asked);
-        directory::run_if_authorized(&auth, &metadata, Action::Produce, self.wait_max, answer).await
+        let (AdminCaller { auth, metadata }, args) = self.split_mutating_request(request)?;
+        let response = services::register(self.directory.as_deref(), args);
+        directory::run_if_authorized(&auth, &metadata, Action::Produce, self.wait_max, response)
+            .await
     }
 
     async fn deregister_service(
         &self,
         request: Request<pb::DeregisterServiceRequest>,
     ) -> GrpcResult<pb::ServiceRegistrations> {
-        let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
-        let answer = services::deregister(self.directory.as_deref(), asked);
-        directory::run_if_authorized(&auth, &metadata, Action::Produce, self.wait_max, answer).await
+        let (AdminCaller { auth, metadata }, args) = self.split_mutating_request(request)?;
+        let response = services::deregister(self.directory.as_deref(), args);
+        directory::run_if_authorized(&auth, &metadata, Action::Produce, self.wait_max, response)
+            .await
     }
 
     async fn list_services(
         &self,
         request: Request<pb::ListServicesRequest>,
     ) -> GrpcResult<pb::ServiceRegistrations> {
-        let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
-        let answer = services::list(self.directory.as_deref(), asked);
-        directory::run_if_authorized(&auth, &metadata, Action::Describe, self.wait_max, answer)
+        let (AdminCaller { auth, metadata }, args) = self.split_mutating_request(request)?;
+        let response = services::list(self.directory.as_deref(), args);
+        directory::run_if_authorized(&auth, &metadata, Action::Describe, self.wait_max, response)
             .await
     }
 }

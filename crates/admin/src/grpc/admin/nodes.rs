@@ -15,19 +15,19 @@ impl AdminService {
     /// name, the node given in `empty` is used as the default.
     pub(super) async fn member(
         &self,
-        asked: String,
+        name_or_id: String,
         empty: Option<NodeId>,
     ) -> Result<(NodeId, String), Refusal> {
-        let asked = check_text_length(asked, "node")?;
+        let name_or_id = check_text_length(name_or_id, "node")?;
         // Wait until this node has the complete catalogue. Otherwise it might not know a node named `n3` yet, and would
         // misread that name as node id 3.
         let catalogue = self.view.whole_catalogue().await?;
-        let found = match (asked.is_empty(), empty) {
+        let found = match (name_or_id.is_empty(), empty) {
             (true, Some(node)) => {
                 catalogue.nodes.get(&node).map(|known| (node, known)).ok_or(NodeNotFound::Unknown)
             }
             (true, None) => return Err(Refusal::invalid("specify a node by its name or id")),
-            (false, _) => catalogue.find_node(&asked),
+            (false, _) => catalogue.find_node(&name_or_id),
         };
         match found {
             Ok((id, node)) => Ok((id, id.named(&node.name))),
@@ -55,7 +55,7 @@ impl AdminService {
     /// Adds a replica on `to` for each partition that has one on `from` and none on `to`.
     pub(super) async fn add_replicas(
         &self,
-        by: &AdminCaller,
+        caller: &AdminCaller,
         from: NodeId,
         to: NodeId,
     ) -> Result<usize, Refusal> {
@@ -66,7 +66,7 @@ impl AdminService {
             .map(|(group, ..)| group.raw())
             .collect();
         for group in &groups {
-            self.change(by, Command::AddReplica { group: *group, node: to }).await?;
+            self.change(caller, Command::AddReplica { group: *group, node: to }).await?;
         }
         Ok(groups.len())
     }
@@ -88,7 +88,7 @@ impl AdminService {
                 .filter(|replica| replica.state == ReplicaState::Member)
                 .map(|replica| catalogue.node_name(replica.id.node()))
                 .collect();
-            Refusal::not_now(format!(
+            Refusal::failed_precondition(format!(
                 "{} is not a member of partition {name}: its members are {}",
                 catalogue.node_name(node),
                 join_names(&members)
@@ -115,7 +115,7 @@ pub(super) fn check_all_upgraded(catalogue: &Catalogue) -> Result<(), Refusal> {
         return Ok(());
     }
     let them = if behind.len() == 1 { "it" } else { "them" };
-    Err(Refusal::not_now(format!(
+    Err(Refusal::failed_precondition(format!(
         "the upgrade to protocol {newest} is held back by {}: upgrade {them} first",
         behind.join(", ")
     )))

@@ -13,10 +13,10 @@ pub(super) async fn set(
     admin: &AdminService,
     request: Request<pb::SetQuotaRequest>,
 ) -> GrpcResult<pb::UserQuota> {
-    let (by, asked) = admin.split_mutating_request(request)?;
-    let user = user_of(asked.user, asked.is_default)?;
+    let (caller, args) = admin.split_mutating_request(request)?;
+    let user = user_of(args.user, args.is_default)?;
     let [write, read] =
-        [asked.write_bytes_per_second, asked.read_bytes_per_second].map(|rate| match rate {
+        [args.write_bytes_per_second, args.read_bytes_per_second].map(|rate| match rate {
             None => RateChange::Keep,
             Some(0) => RateChange::Remove,
             Some(rate) => RateChange::Set(rate),
@@ -24,7 +24,7 @@ pub(super) async fn set(
     if [write, read] == [RateChange::Keep; 2] {
         return Err(Refusal::invalid("give a rate for writing, for reading, or both").into());
     }
-    change(admin, &by, QuotaChange::Alter { user: user.clone(), write, read }).await?;
+    change(admin, &caller, QuotaChange::Alter { user: user.clone(), write, read }).await?;
     let rates = admin.view.control.users().quotas().stored(user.as_deref());
     Ok(Response::new(quota_to_pb(user, rates)))
 }
@@ -33,9 +33,9 @@ pub(super) async fn delete(
     admin: &AdminService,
     request: Request<pb::DeleteQuotaRequest>,
 ) -> GrpcResult<pb::DeleteQuotaResponse> {
-    let (by, asked) = admin.split_mutating_request(request)?;
-    let user = user_of(asked.user, asked.is_default)?;
-    change(admin, &by, QuotaChange::Delete { user }).await?;
+    let (caller, args) = admin.split_mutating_request(request)?;
+    let user = user_of(args.user, args.is_default)?;
+    change(admin, &caller, QuotaChange::Delete { user }).await?;
     Ok(Response::new(pb::DeleteQuotaResponse {}))
 }
 
@@ -54,11 +54,11 @@ pub(super) async fn list(
 
 async fn change(
     admin: &AdminService,
-    by: &AdminCaller,
+    caller: &AdminCaller,
     change: QuotaChange,
 ) -> Result<(), Refusal> {
-    let time = deadline::at_most(admin.wait_max, &by.metadata);
-    Ok(users::change_quota(&*admin.view.control, &by.auth, change, time).await?)
+    let time = deadline::at_most(admin.wait_max, &caller.metadata);
+    Ok(users::change_quota(&*admin.view.control, &caller.auth, change, time).await?)
 }
 
 /// Returns the user whose quota a request refers to, or `None` for the default quota. The default quota must be

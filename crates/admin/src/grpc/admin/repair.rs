@@ -15,10 +15,10 @@ use std::time::Duration;
 use tonic::Request;
 
 /// The maximum number of polls while a repair waits for an intact replica to catch up.
-const LOOKS_MAX: u32 = 10;
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLLS_MAX: u32 = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The advice given when there is no intact replica to copy from.
-const WITHOUT_SOURCE: &str = "restore the topic from a backup (`duramen backup list URL`, `duramen \
+const NO_INTACT_REPLICA_ADVICE: &str = "restore the topic from a backup (`duramen backup list URL`, `duramen \
     restore`), or give up the damaged records: docs/runbooks.md, \"A replica is damaged\"";
 
 /// The decision on a repair request.
@@ -37,16 +37,15 @@ impl AdminService {
         &self,
         request: Request<pb::RepairReplicaRequest>,
     ) -> Result<pb::RepairReplicaResponse, Refusal> {
-        let (by, asked) = self.split_mutating_request(request)?;
-        let group = GroupId::from_raw(asked.group);
-        let replica =
-            ReplicaId::from_raw(u64::from(asked.node) << 32 | u64::from(asked.incarnation));
+        let (caller, args) = self.split_mutating_request(request)?;
+        let group = GroupId::from_raw(args.group);
+        let replica = ReplicaId::from_raw(u64::from(args.node) << 32 | u64::from(args.incarnation));
         let (Some(group), Some(replica)) = (group, replica) else {
             return Err(Refusal::invalid("identify the replica as CheckReplicas reports it"));
         };
         let confirmed = self.view.control.confirm();
         let confirmed =
-            tokio::time::timeout(deadline::at_most(self.wait_max, &by.metadata), confirmed);
+            tokio::time::timeout(deadline::at_most(self.wait_max, &caller.metadata), confirmed);
         confirmed.await.map_err(|_| Refusal::action_deadline())??;
         let catalogue = self.view.control.catalogue();
         let name = catalogue.name_of(group);
@@ -54,17 +53,17 @@ impl AdminService {
         let what = format!("repair {name} on {node}");
         let refusal = match self.decide(group, replica).await? {
             RepairDecision::Drop => {
-                self.change(&by, Command::DropReplica { group: group.raw(), replica }).await?;
-                by.auth.acted(what, "begun".into());
+                self.change(&caller, Command::DropReplica { group: group.raw(), replica }).await?;
+                caller.auth.audit_admin_action(what, "begun".into());
                 return Ok(pb::RepairReplicaResponse {});
             }
             RepairDecision::Dropped => return Ok(pb::RepairReplicaResponse {}),
-            RepairDecision::Wait => Refusal::not_now(
+            RepairDecision::Wait => Refusal::failed_precondition(
                 "no intact replica has all committed records yet; try again when one has caught up",
             ),
-            RepairDecision::Refuse(why) => Refusal::not_now(why),
+            RepairDecision::Refuse(reason) => Refusal::failed_precondition(reason),
         };
-        by.auth.acted(what, refusal.message().to_owned());
+        caller.auth.audit_admin_action(what, refusal.message().to_owned());
         Err(refusal)
     }
 
@@ -76,12 +75,12 @@ impl AdminService {
         // An intact replica only has to reach the high watermark seen at the first poll. Under load a follower is
         // always slightly behind, so it might never reach the latest high watermark.
         let mut committed = None;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             let catalogue = self.view.control.catalogue();
             let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
-            let highest = all.iter().map(|one| one.high_watermark).max().unwrap_or(0);
+            let highest = all.iter().map(|check| check.high_watermark).max().unwrap_or(0);
             match decision(&catalogue, &all, replica, *committed.get_or_insert(highest)) {
-                RepairDecision::Wait => tokio::time::sleep(LOOK_INTERVAL).await,
+                RepairDecision::Wait => tokio::time::sleep(POLL_INTERVAL).await,
                 decided => return Ok(decided),
             }
         }
@@ -104,17 +103,19 @@ fn decision(
     replica: ReplicaId,
     committed: u64,
 ) -> RepairDecision {
-    let is_it = |one: &&pb::ReplicaCheck| {
-        (one.node, one.incarnation) == (replica.node().0, replica.incarnation())
+    let is_it = |check: &&pb::ReplicaCheck| {
+        (check.node, check.incarnation) == (replica.node().0, replica.incarnation())
     };
-    let Some(target) = all.iter().find(is_it).filter(|one| one.state != "leaving") else {
+    let Some(target) = all.iter().find(is_it).filter(|check| check.state != "leaving") else {
         return RepairDecision::Dropped;
     };
-    let others: Vec<_> = all.iter().filter(|one| !is_it(one)).collect();
+    let others: Vec<_> = all.iter().filter(|check| !is_it(check)).collect();
     if others.is_empty() {
-        return RepairDecision::Refuse(format!("it is the only replica; {WITHOUT_SOURCE}"));
+        return RepairDecision::Refuse(format!(
+            "it is the only replica; {NO_INTACT_REPLICA_ADVICE}"
+        ));
     }
-    if let Some(other) = others.iter().find(|one| one.state != "member") {
+    if let Some(other) = others.iter().find(|check| check.state != "member") {
         let node = catalogue.node_name(NodeId(other.node));
         let state = &other.state;
         return RepairDecision::Refuse(format!(
@@ -129,25 +130,27 @@ fn decision(
         ));
     }
     // The current voters must be able to commit the removal, and the remaining voters must have a majority afterwards.
-    let serving: Vec<_> = others.iter().filter(|one| one.serving).collect();
+    let serving: Vec<_> = others.iter().filter(|check| check.serving).collect();
     let votes = usize::from(target.state == "member");
     let serving_now = serving.len() + usize::from(target.serving) * votes;
     if serving.len() * 2 <= others.len() || serving_now * 2 <= others.len() + votes {
-        let down =
-            all.iter().filter(|one| !one.serving).map(|one| catalogue.node_name(NodeId(one.node)));
+        let down = all
+            .iter()
+            .filter(|check| !check.serving)
+            .map(|check| catalogue.node_name(NodeId(check.node)));
         return RepairDecision::Refuse(format!(
             "the other replicas are not a live majority (not in service: {}); bring them back \
              first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
             down.collect::<Vec<_>>().join(", ")
         ));
     }
-    let mut intact = serving.iter().filter(|one| one.damage.is_empty()).peekable();
+    let mut intact = serving.iter().filter(|check| check.damage.is_empty()).peekable();
     if intact.peek().is_none() {
         return RepairDecision::Refuse(format!(
-            "all other replicas that are in service are damaged too; {WITHOUT_SOURCE}"
+            "all other replicas that are in service are damaged too; {NO_INTACT_REPLICA_ADVICE}"
         ));
     }
-    if intact.any(|one| one.high_watermark >= committed) {
+    if intact.any(|check| check.high_watermark >= committed) {
         RepairDecision::Drop
     } else {
         RepairDecision::Wait
@@ -185,7 +188,7 @@ mod tests {
         for replicas in ["dii", "qii", "ddi", "dbi", "di", "qiiiu", "jii"] {
             assert_eq!(decide(replicas), RepairDecision::Drop, "{replicas}");
         }
-        for (replicas, why) in [
+        for (replicas, reason) in [
             ("d", "only replica; restore"),
             ("diu", "majority (not in service: node 3)"),
             ("diq", "majority"),
@@ -198,7 +201,7 @@ mod tests {
         ] {
             let decided = decide(replicas);
             assert!(
-                matches!(&decided, RepairDecision::Refuse(it) if it.contains(why)),
+                matches!(&decided, RepairDecision::Refuse(it) if it.contains(reason)),
                 "{replicas}: {decided:?}"
             );
         }

@@ -20,7 +20,7 @@ use tonic::{Request, Response};
 
 /// The maximum total size of one topic's settings.
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
-const OTHER_TYPE: &str =
+const GROUP_TYPE_CONFLICT: &str =
     "a consumer group and a share group cannot have one name, and the other has it here";
 
 /// Serves `duramen.v1.Restores`.
@@ -60,7 +60,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::DescribeRestoreRequest>,
     ) -> GrpcResult<pb::RestoreState> {
-        let (_, asked) = self.admin.split_mutating_request(request)?;
+        let (_, args) = self.admin.split_mutating_request(request)?;
         self.admin.backups()?;
         let control = &self.admin.view.control;
         if !is_confirmed(control.confirm()).await || !control.catalogue().is_founded() {
@@ -68,7 +68,7 @@ impl pb::restores_server::Restores for RestoresService {
         }
         let catalogue = control.catalogue_with_restoring();
         let alive = self.admin.view.alive(&catalogue);
-        let found = asked.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
+        let found = args.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
         Ok(Response::new(pb::RestoreState {
             rpc_addrs: catalogue.active_nodes().map(|(_, node)| node.rpc_addr.clone()).collect(),
             topics: found
@@ -81,11 +81,11 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::BeginRestoreRequest>,
     ) -> GrpcResult<pb::RestoreStepDone> {
-        let (by, asked) = self.admin.split_mutating_request(request)?;
-        let pb::BeginRestoreRequest { origin, partitions, replication_factor, .. } = asked;
-        let name = topic_name(&asked.topic)?;
-        let term = Term(asked.term);
-        let settings = TopicSettings(asked.settings.into_iter().collect());
+        let (caller, args) = self.admin.split_mutating_request(request)?;
+        let pb::BeginRestoreRequest { origin, partitions, replication_factor, .. } = args;
+        let name = topic_name(&args.topic)?;
+        let term = Term(args.term);
+        let settings = TopicSettings(args.settings.into_iter().collect());
         let bytes: usize = settings.0.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes + origin.len() > SETTINGS_BYTES_MAX {
             let message =
@@ -97,7 +97,7 @@ impl pb::restores_server::Restores for RestoresService {
         }
         let step =
             RestoreStep::Begin { name, origin, partitions, replication_factor, settings, term };
-        self.admin.change(&by, Command::Restore(step)).await?;
+        self.admin.change(&caller, Command::Restore(step)).await?;
         done()
     }
 
@@ -105,20 +105,21 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::FillPartitionRequest>,
     ) -> GrpcResult<pb::FillPartitionResponse> {
-        let (by, asked) = self.admin.split_mutating_request(request)?;
-        let topic = TopicId(asked.topic_id);
-        let partition = asked.partition;
-        let start = Offset(asked.deleted_before);
-        let missing = self.admin.backups()?.restores.seal(asked).await?;
+        let (caller, args) = self.admin.split_mutating_request(request)?;
+        let topic = TopicId(args.topic_id);
+        let partition = args.partition;
+        let start = Offset(args.deleted_before);
+        let missing = self.admin.backups()?.restores.seal(args).await?;
         if missing.is_empty() {
             let control = &self.admin.view.control;
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
             let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start });
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
             // cover all its partitions.
-            let filled =
-                async { Ok::<_, Refusal>(control.change_for(by.auth.on_behalf(), step).await?) };
-            let time = deadline::at_most(self.admin.wait_max, &by.metadata);
+            let filled = async {
+                Ok::<_, Refusal>(control.change_for(caller.auth.on_behalf(), step).await?)
+            };
+            let time = deadline::at_most(self.admin.wait_max, &caller.metadata);
             deadline::within(time, filled, Refusal::action_deadline).await?;
         }
         Ok(Response::new(pb::FillPartitionResponse { missing }))
@@ -128,8 +129,8 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::UploadPartRequest>,
     ) -> GrpcResult<pb::RestoreStepDone> {
-        let (_, asked) = self.admin.split_mutating_request(request)?;
-        self.admin.backups()?.restores.upload(asked).await?;
+        let (_, args) = self.admin.split_mutating_request(request)?;
+        self.admin.backups()?.restores.upload(args).await?;
         done()
     }
 
@@ -137,30 +138,30 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::RestorePositionsRequest>,
     ) -> GrpcResult<pb::RestoreStepDone> {
-        let (by, asked) = self.admin.split_mutating_request(request)?;
+        let (caller, args) = self.admin.split_mutating_request(request)?;
         let catalogue = self.admin.view.control.catalogue_with_restoring();
-        let found = catalogue.restoring().find(|(_, topic, _)| topic.id.0 == asked.topic_id);
+        let found = catalogue.restoring().find(|(_, topic, _)| topic.id.0 == args.topic_id);
         let (name, topic, _) = found
             .ok_or_else(|| Refusal::unavailable("this node knows of no restore of the topic"))?;
-        if asked.positions.iter().any(|it| it.partition as usize >= topic.partitions.len()) {
+        if args.positions.iter().any(|it| it.partition as usize >= topic.partitions.len()) {
             return Err(Refusal::invalid(format!("{name} has no such partition")).into());
         }
-        let positions = asked.positions.into_iter().map(|it| {
+        let offsets = args.positions.into_iter().map(|it| {
             (it.partition, CommittedOffset { offset: it.offset, leader_epoch: -1, text: it.text })
         });
         let topic = (name.clone(), topic.id);
-        let is_share = asked.is_share_group;
-        let settings = ShareSettings(asked.share_settings.into_iter().collect());
+        let is_share = args.is_share_group;
+        let settings = ShareSettings(args.share_settings.into_iter().collect());
         settings.to_config().map_err(Refusal::invalid)?;
         let restored =
-            RestoredGroupOffsets { topic, is_share, positions: positions.collect(), settings };
+            RestoredGroupOffsets { topic, is_share, offsets: offsets.collect(), settings };
         let stored = async {
-            self.groups.restore(&asked.group, restored).await.map_err(|error| match error {
-                GroupError::InconsistentProtocol => Refusal::invalid(OTHER_TYPE),
+            self.groups.restore(&args.group, restored).await.map_err(|error| match error {
+                GroupError::InconsistentProtocol => Refusal::invalid(GROUP_TYPE_CONFLICT),
                 error => error.into(),
             })
         };
-        let time = deadline::at_most(self.admin.wait_max, &by.metadata);
+        let time = deadline::at_most(self.admin.wait_max, &caller.metadata);
         deadline::within(time, stored, Refusal::action_deadline).await?;
         done()
     }
@@ -169,12 +170,12 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::FinishRestoreRequest>,
     ) -> GrpcResult<pb::RestoreStepDone> {
-        let (by, asked) = self.admin.split_mutating_request(request)?;
-        let topics: Vec<_> = asked.topic_ids.into_iter().map(TopicId).collect();
+        let (caller, args) = self.admin.split_mutating_request(request)?;
+        let topics: Vec<_> = args.topic_ids.into_iter().map(TopicId).collect();
         if !(1..=PARTITIONS_MAX as usize).contains(&topics.len()) {
             return Err(Refusal::invalid(format!("name 1 to {PARTITIONS_MAX} topics")).into());
         }
-        self.admin.change(&by, Command::Restore(RestoreStep::Finish { topics })).await?;
+        self.admin.change(&caller, Command::Restore(RestoreStep::Finish { topics })).await?;
         done()
     }
 }

@@ -10,7 +10,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
 use duramen_frontends::grpc::ConnectedClient;
-use duramen_frontends::net::connections::ConnectionSlot;
+use duramen_frontends::net::connections::ConnectionUsageTracker;
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_metadata::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
 use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
@@ -114,14 +114,14 @@ fn node_self(number: u32) -> NodeReport {
     }
 }
 
-struct Cluster {
+struct AdminServiceFixture {
     service: AdminService,
     control: Arc<InMemoryControl>,
     acts: Arc<TransferRecorder>,
     missed: Arc<UnreachableNodeSet>,
 }
 
-impl Cluster {
+impl AdminServiceFixture {
     /// Creates a cluster of three nodes with the given gossip states. Each node has a replica of the topic `log`, and
     /// node 1 serves the requests.
     fn of(seen: [Seen; 3]) -> Self {
@@ -176,8 +176,8 @@ impl Cluster {
             transactions: None,
             health: Arc::new(AlwaysHealthy),
             view,
-            acts: acts.clone() as _,
-            anyone_may_act: false,
+            replica_control: acts.clone() as _,
+            allows_anonymous_admin: false,
             wait_max: Duration::from_secs(10),
             replication_default: 2,
             setting_to_store: |_, value| Ok(value.into()),
@@ -199,8 +199,8 @@ fn first_of(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId(node), 1)
 }
 
-fn all_alive() -> Cluster {
-    Cluster::of([Seen::Alive; 3])
+fn all_alive() -> AdminServiceFixture {
+    AdminServiceFixture::of([Seen::Alive; 3])
 }
 
 fn create(name: &str) -> Request<pb::CreateTopicRequest> {
@@ -281,20 +281,20 @@ async fn by_default_only_callers_on_the_nodes_machine_change_the_cluster() {
             peer,
             caller: Caller::nobody(),
             invalid_requests,
-            slot: ConnectionSlot::default(),
+            slot: ConnectionUsageTracker::default(),
         });
         request
     };
     let refused = cluster.service.create_topic(stranger()).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
     assert_eq!(cluster.control.catalogue().topics.len(), 1);
-    cluster.service.anyone_may_act = true;
+    cluster.service.allows_anonymous_admin = true;
     cluster.service.create_topic(stranger()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_node_is_not_removed_where_a_group_needs_it_unless_forced() {
-    let cluster = Cluster::of([Seen::Alive, Seen::Alive, Seen::Dead]);
+    let cluster = AdminServiceFixture::of([Seen::Alive, Seen::Alive, Seen::Dead]);
     let remove =
         |node: &str, force| Request::new(pb::RemoveNodeRequest { node: node.into(), force });
     let refused = cluster.service.remove_node(remove("name-2", false)).await.unwrap_err();
@@ -328,7 +328,7 @@ async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_ca
 
 #[tokio::test]
 async fn only_a_dead_node_is_replaced_and_its_replicas_go_to_the_named_node() {
-    let cluster = Cluster::of([Seen::Alive, Seen::Alive, Seen::Dead]);
+    let cluster = AdminServiceFixture::of([Seen::Alive, Seen::Alive, Seen::Dead]);
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let replace = |dead: &str, replacement: &str| {
         let dead = dead.into();
@@ -387,7 +387,7 @@ fn a_status_lists_the_problems() {
     assert_eq!((well.controller_leader, well.nodes[2].replicas, well.nodes[0].leaders), (1, 1, 1));
     assert!(well.nodes.iter().all(|node| node.controller_voter));
 
-    let cluster = Cluster::of([Seen::Alive, Seen::Suspect, Seen::Dead]);
+    let cluster = AdminServiceFixture::of([Seen::Alive, Seen::Suspect, Seen::Dead]);
     let newer = NodeReport { version: "2.0.0".into(), ..node_self(2) };
     cluster.control.apply(&Command::Register(newer)).unwrap();
     cluster.control.apply(&Command::Leave { node: NodeId(3) }).unwrap();

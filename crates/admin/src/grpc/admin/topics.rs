@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The maximum time that the response for a new topic waits for its partitions to elect leaders.
-const LEADERS_MAX: Duration = Duration::from_secs(20);
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The interval between polls for the leaders of a new topic's partitions.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminService {
     pub(super) async fn describe(&self, name: &TopicName) -> Result<pb::TopicDescription, Refusal> {
@@ -25,11 +25,11 @@ impl AdminService {
         Ok(self.view.topic(name, topic))
     }
 
-    /// Describes a topic that the client `by` has just created. If the client lacks permission to describe the topic,
+    /// Describes a topic that the client `caller` has just created. If the client lacks permission to describe the topic,
     /// it cannot poll until the partitions have leaders, so this function waits for the leaders on its behalf.
     pub(super) async fn describe_new(
         &self,
-        by: &AdminCaller,
+        caller: &AdminCaller,
         name: &TopicName,
     ) -> Result<pb::TopicDescription, Refusal> {
         let mut topic = match self.describe(name).await {
@@ -41,13 +41,15 @@ impl AdminService {
             }
             described => described?,
         };
-        if by.auth.may(Action::Describe, name.as_str()) {
+        if caller.auth.may(Action::Describe, name.as_str()) {
             return Ok(topic);
         }
         // Wait for only half of the call's timeout, because creating the topic has already used part of it.
-        let until = Instant::now() + deadline::at_most(2 * LEADERS_MAX, &by.metadata) / 2;
-        while topic.partitions.iter().any(|one| one.leader == 0) && Instant::now() < until {
-            sleep(LOOK_INTERVAL).await;
+        let until = Instant::now() + deadline::at_most(2 * ELECTION_WAIT_MAX, &caller.metadata) / 2;
+        while topic.partitions.iter().any(|partition| partition.leader == 0)
+            && Instant::now() < until
+        {
+            sleep(POLL_INTERVAL).await;
             // Another client may have deleted the topic by now. The creation still succeeded, so ignore the error.
             let Ok(newer) = self.describe(name).await else { break };
             topic = newer;

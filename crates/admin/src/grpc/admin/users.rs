@@ -17,13 +17,13 @@ pub(super) async fn set(
     admin: &AdminService,
     request: Request<pb::SetUserRequest>,
 ) -> GrpcResult<pb::SetUserResponse> {
-    let (by, pb::SetUserRequest { name, password }) = admin.split_mutating_request(request)?;
+    let (caller, pb::SetUserRequest { name, password }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     check_password(&password)?;
-    let keys = by.auth.keys_of_new(password).await.map_err(Refusal::from)?;
+    let keys = caller.auth.derive_password_keys(password).await.map_err(Refusal::from)?;
     let change = alter_user(name, Vec::new(), keys);
-    let time = deadline::at_most(admin.wait_max, &by.metadata);
-    users::change(&*admin.view.control, &by.auth, change, time).await.map_err(Refusal::from)?;
+    let time = deadline::at_most(admin.wait_max, &caller.metadata);
+    users::change(&*admin.view.control, &caller.auth, change, time).await.map_err(Refusal::from)?;
     Ok(Response::new(pb::SetUserResponse {}))
 }
 
@@ -31,11 +31,11 @@ pub(super) async fn delete(
     admin: &AdminService,
     request: Request<pb::DeleteUserRequest>,
 ) -> GrpcResult<pb::DeleteUserResponse> {
-    let (by, pb::DeleteUserRequest { name }) = admin.split_mutating_request(request)?;
+    let (caller, pb::DeleteUserRequest { name }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     let change = UserChange::Delete { name };
-    let time = deadline::at_most(admin.wait_max, &by.metadata);
-    users::change(&*admin.view.control, &by.auth, change, time).await.map_err(Refusal::from)?;
+    let time = deadline::at_most(admin.wait_max, &caller.metadata);
+    users::change(&*admin.view.control, &caller.auth, change, time).await.map_err(Refusal::from)?;
     Ok(Response::new(pb::DeleteUserResponse {}))
 }
 

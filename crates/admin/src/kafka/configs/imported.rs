@@ -7,7 +7,7 @@ use super::{
 use duramen_metadata::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
 
 /// Settings that describe Kafka's own replicas and files, and are therefore not imported.
-const OF_BROKERS: [&str; 6] = [
+const BROKER_SPECIFIC_SETTINGS: [&str; 6] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
     "min.insync.replicas",
@@ -56,7 +56,7 @@ pub fn imported_settings(
             || name == TOMBSTONE_RETENTION;
         let matters = name != DURABILITY && (!has_no_effect(name) || is_compacted && of_compaction);
         let is_carried = names().any(|known| known == name)
-            && !OF_BROKERS.contains(&name)
+            && !BROKER_SPECIFIC_SETTINGS.contains(&name)
             && !tiering::is_setting(name)
             && !name.starts_with("remote.");
         if is_carried && (is_own || matters && !is_default) {
@@ -73,7 +73,7 @@ pub fn imported_settings(
         edits.push((name, ConfigEdit::Set(Some(value))));
         match configs.create(&edits) {
             Ok(accepted) => settings = accepted,
-            Err((_, why)) if name == CLEANUP_POLICY => return Err(why),
+            Err((_, reason)) if name == CLEANUP_POLICY => return Err(reason),
             Err(_) => {
                 edits.pop();
                 left_out.push(format!("{name}={value}"));

@@ -37,30 +37,38 @@ pub struct KafkaConfigEntry {
     pub name: &'static str,
     pub value: String,
     /// Whether the setting is set on this topic rather than inherited.
-    pub is_own: bool,
+    pub is_override: bool,
     /// Whether the setting is read-only for clients.
-    pub is_fixed: bool,
+    pub is_read_only: bool,
     pub kind: ConfigType,
     /// The name and value of the broker setting that applies unless the topic overrides it.
-    pub of_broker: Option<(&'static str, String)>,
+    pub broker_default: Option<(&'static str, String)>,
 }
 
 impl KafkaConfigEntry {
     /// Returns Kafka's `ConfigSource` code, which says whether the value is set on the topic or is a default.
     pub fn source(&self) -> i8 {
-        if self.is_own { SOURCE_TOPIC } else { SOURCE_DEFAULT }
+        if self.is_override { SOURCE_TOPIC } else { SOURCE_DEFAULT }
     }
 
     /// Creates a read-only entry for a node setting.
     pub fn of_node(name: &'static str, kind: ConfigType, value: String) -> Self {
         let of_broker = Some((name, value.clone()));
-        Self { name, value, is_own: false, is_fixed: true, kind, of_broker }
+        Self {
+            name,
+            value,
+            is_override: false,
+            is_read_only: true,
+            kind,
+            broker_default: of_broker,
+        }
     }
 
     /// Returns the name, value and source of each setting that could supply the value, in order of precedence.
     pub fn synonyms(&self) -> impl Iterator<Item = (&'static str, &str, i8)> {
-        let own = self.is_own.then_some((self.name, self.value.as_str(), SOURCE_TOPIC));
-        let default = self.of_broker.iter().map(|(name, value)| (*name, &**value, SOURCE_DEFAULT));
+        let own = self.is_override.then_some((self.name, self.value.as_str(), SOURCE_TOPIC));
+        let default =
+            self.broker_default.iter().map(|(name, value)| (*name, &**value, SOURCE_DEFAULT));
         own.into_iter().chain(default)
     }
 }
@@ -102,7 +110,14 @@ impl TopicConfigs<'_> {
             let (kind, default) = types::type_and_default(name);
             let is_own = own.contains_key(name);
             let of_broker = default.zip(self.default_of(name));
-            Some(KafkaConfigEntry { name, value, is_own, is_fixed: false, kind, of_broker })
+            Some(KafkaConfigEntry {
+                name,
+                value,
+                is_override: is_own,
+                is_read_only: false,
+                kind,
+                broker_default: of_broker,
+            })
         });
         configs.collect()
     }
@@ -129,9 +144,9 @@ impl TopicConfigs<'_> {
         )?;
         let after = self.settings_to_store(&wanted)?;
         let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
-        let shown = TopicConfigs { stored: &after, ..*self }.describe();
+        let resulting = TopicConfigs { stored: &after, ..*self }.describe();
         let is_shown = |name: &str, value: &str| {
-            shown.iter().any(|config| config.name == name && config.value == value)
+            resulting.iter().any(|config| config.name == name && config.value == value)
         };
         // During an upgrade, fail if a requested value cannot be stored yet. Settings without effect are exempt, so
         // that applications that set them at startup keep working.
@@ -213,8 +228,9 @@ impl TopicConfigs<'_> {
             } else if value.is_empty() && (is_list || name == DURABILITY) {
                 continue;
             } else {
-                let one = TopicSettings([(name.into(), value.clone())].into());
-                check_settings(&one, false, CLEANUP_SINCE).map_err(|no| invalid(no.message))?;
+                let single_setting = TopicSettings([(name.into(), value.clone())].into());
+                check_settings(&single_setting, false, CLEANUP_SINCE)
+                    .map_err(|error| invalid(error.message))?;
             }
             values.insert(name, value);
         }
@@ -248,9 +264,9 @@ impl TopicConfigs<'_> {
             after.0.insert(UNLIMITED_BYTES.0.into(), UNLIMITED_BYTES.1.into());
         }
         let checked = check_settings(&after, false, self.protocol);
-        checked.map_err(|no| (Code::PolicyViolation, no.message))?;
+        checked.map_err(|error| (Code::PolicyViolation, error.message))?;
         let before = Some(self.stored).filter(|stored| stored.is_tiered());
-        after.check_together(before, self.protocol).map_err(|no| invalid(no.message))?;
+        after.check_together(before, self.protocol).map_err(|error| invalid(error.message))?;
         Ok(after)
     }
 

@@ -19,10 +19,17 @@ const NO_LIMIT: &str = "-1";
 
 /// Stores the value of a Kafka setting in the equivalent native setting. If the conversion is lossy, the original
 /// number is stored too, so that the client reads back what it has set.
-pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &TopicDefaults) {
-    let effect = to_native_value(name, given, defaults);
-    if effect.as_ref().and_then(|effect| to_kafka_value(name, effect)).as_deref() != Some(given) {
-        settings.0.insert(name.into(), given.into());
+pub fn write(
+    settings: &mut TopicSettings,
+    name: &str,
+    kafka_value: &str,
+    defaults: &TopicDefaults,
+) {
+    let effect = to_native_value(name, kafka_value, defaults);
+    if effect.as_ref().and_then(|effect| to_kafka_value(name, effect)).as_deref()
+        != Some(kafka_value)
+    {
+        settings.0.insert(name.into(), kafka_value.into());
     }
     settings.0.extend(effect.map(|effect| (key_of(name).to_owned(), effect)));
 }
@@ -31,11 +38,12 @@ pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &T
 /// long as that number still corresponds to the native setting. Otherwise it is converted from the native setting.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
     let now = settings.0.get(key_of(name)).and_then(|effect| to_kafka_value(name, effect));
-    let given = settings.0.get(name).filter(|given| {
-        to_native_value(name, given, defaults).and_then(|effect| to_kafka_value(name, &effect))
+    let kafka_value = settings.0.get(name).filter(|kafka_value| {
+        to_native_value(name, kafka_value, defaults)
+            .and_then(|effect| to_kafka_value(name, &effect))
             == now
     });
-    given.cloned().or(now)
+    kafka_value.cloned().or(now)
 }
 
 /// Returns the Kafka value that a topic inherits from the node.
@@ -50,8 +58,8 @@ pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
 }
 
 /// Converts a Kafka value to a native value. Returns `None` if the node's default applies.
-pub fn to_native_value(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
-    let number = given.parse::<u64>().ok();
+pub fn to_native_value(name: &str, kafka_value: &str, defaults: &TopicDefaults) -> Option<String> {
+    let number = kafka_value.parse::<u64>().ok();
     if let Some((unlimited, from)) = unlimited(name)
         && number.is_none_or(|number| number >= from)
     {
@@ -82,8 +90,8 @@ fn unlimited(name: &str) -> Option<(&'static str, u64)> {
 
 /// Parses a size into bytes, or a duration into milliseconds.
 fn number(value: &str) -> Option<u64> {
-    let one = TopicSettings([(String::new(), value.to_owned())].into());
-    one.bytes("").or_else(|| one.duration("").map(millis))
+    let single_setting = TopicSettings([(String::new(), value.to_owned())].into());
+    single_setting.bytes("").or_else(|| single_setting.duration("").map(millis))
 }
 
 fn millis(age: Duration) -> u64 {

@@ -17,21 +17,21 @@ pub fn is_setting(name: &str) -> bool {
 /// Returns the topic's own value for Kafka's tiered storage setting `name`. This is the value that the client
 /// originally set, unless the native setting has been changed directly since then.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
-    let given = settings.0.get(name);
+    let kafka_value = settings.0.get(name);
     let Some((_, ours)) = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name) else {
         let is_tiered = settings.is_tiered();
-        return (is_tiered || given.is_some()).then(|| is_tiered.to_string());
+        return (is_tiered || kafka_value.is_some()).then(|| is_tiered.to_string());
     };
     if !settings.is_tiered() {
-        return given.cloned();
+        return kafka_value.cloned();
     }
     let limit =
         |effect: &String| to_kafka_value(total_of(name), effect).filter(|number| number != "-1");
     let now = settings.0.get(*ours).and_then(limit);
-    let given = given.filter(|given| {
-        to_native_value(total_of(name), given, defaults).as_ref().and_then(limit) == now
+    let kafka_value = kafka_value.filter(|kafka_value| {
+        to_native_value(total_of(name), kafka_value, defaults).as_ref().and_then(limit) == now
     });
-    given.cloned().or(now)
+    kafka_value.cloned().or(now)
 }
 
 /// Returns the name of Kafka's total (local plus remote) retention setting that corresponds to a local one.
@@ -58,15 +58,16 @@ impl TopicConfigs<'_> {
         for (name, ours) in LOCAL_RENAMED {
             let is_changed = |name: &str| is_new || own.get(name) != wanted.get(name);
             let total = total_of(name);
-            let given = wanted.get(name);
+            let kafka_value = wanted.get(name);
             if is_changed(name) || is_changed(total) {
                 let all = wanted.get(total).cloned().or_else(|| self.default_of(total));
-                check_within(name, given, all.as_ref())?;
+                check_within(name, kafka_value, all.as_ref())?;
             }
             if is_changed(name) {
                 after.0.remove(ours);
-                let limit = given.filter(|given| !given.starts_with('-'));
-                let limit = limit.and_then(|given| to_native_value(total, given, self.defaults));
+                let limit = kafka_value.filter(|kafka_value| !kafka_value.starts_with('-'));
+                let limit = limit
+                    .and_then(|kafka_value| to_native_value(total, kafka_value, self.defaults));
                 after.0.extend(limit.map(|limit| (ours.to_owned(), limit)));
             }
         }

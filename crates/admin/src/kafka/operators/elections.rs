@@ -20,7 +20,7 @@ const PREFERRED: i8 = 0;
 const UNCLEAN_TYPE: i8 = 1;
 /// The maximum time to wait for new leaders. It is shorter than the request timeout of clients.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The first version of `ElectLeaders` whose response has a top-level error code.
 const ERROR_SINCE: i16 = 1;
 
@@ -65,10 +65,10 @@ fn result(partition: i32, failure: Option<ElectionFailure>) -> PartitionResult {
 /// all partitions that need an election.
 pub async fn elect_leaders(
     session: &mut KafkaSession,
-    asked: ElectLeadersRequest,
+    request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let allowed = match session.may_administer() {
-        Ok(()) if ![PREFERRED, UNCLEAN_TYPE].contains(&asked.election_type) => Err((
+        Ok(()) if ![PREFERRED, UNCLEAN_TYPE].contains(&request.election_type) => Err((
             Code::InvalidRequest,
             "the election type must be preferred (0) or unclean (1)".into(),
         )),
@@ -76,13 +76,14 @@ pub async fn elect_leaders(
         denied => denied,
     };
     if let Err((code, message)) = allowed {
-        return rejection_response(asked, code, message.into(), session.version);
+        return rejection_response(request, code, message.into(), session.version);
     }
     let catalogue = session.app.control.catalogue();
     let topics = &session.app.topics;
     let leader = |topic: &str, partition: i32| Some(topics.leader(topic, partition as u32)?.node);
     let nodes = topics.nodes();
-    let is_there = |replica: ReplicaId| nodes.iter().any(|n| n.id == replica.node() && n.is_there);
+    let is_reachable =
+        |replica: ReplicaId| nodes.iter().any(|n| n.id == replica.node() && n.is_there);
     let is_worse_leader = |topic: &str, partition: i32, to: ReplicaId| {
         let of_leader = leader(topic, partition).map(|node| topics.condition_of(node));
         catalogue.topics.get(topic).is_some_and(|known| {
@@ -91,21 +92,21 @@ pub async fn elect_leaders(
             topics.condition_of(to.node()).why_not_successor_of(&of_leader, group).is_some()
         })
     };
-    let are_all = asked.topic_partitions.is_none();
+    let are_all = request.topic_partitions.is_none();
     let mut results = Vec::new();
     let mut awaited = Vec::new();
-    for named in asked.topic_partitions.unwrap_or_else(|| all_partitions(&catalogue)) {
+    for named in request.topic_partitions.unwrap_or_else(|| all_partitions(&catalogue)) {
         let topic = &**named.topic;
         let mut of_topic = Vec::new();
         for partition in named.partitions {
             let failure = match preferred(&catalogue, topic, partition) {
                 None => UNKNOWN,
-                Some(_) if asked.election_type != PREFERRED => {
+                Some(_) if request.election_type != PREFERRED => {
                     leader(topic, partition).map_or(UNCLEAN, |_| NOT_NEEDED)
                 }
                 Some(to) if leader(topic, partition) == Some(to.node()) => NOT_NEEDED,
                 Some(to) => {
-                    if is_there(to) && !is_worse_leader(topic, partition, to) {
+                    if is_reachable(to) && !is_worse_leader(topic, partition, to) {
                         topics.hand_over(topic, partition as u32, to);
                         awaited.push((results.len(), of_topic.len(), to.node()));
                     }
@@ -119,10 +120,10 @@ pub async fn elect_leaders(
         let result = ReplicaElectionResult::default().with_partition_result(of_topic);
         results.push(result.with_topic(named.topic));
     }
-    let time = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
+    let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let until = Instant::now() + time.min(WAIT_MAX).min(session.app.limits.request_deadline);
     while !awaited.is_empty() && Instant::now() < until {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         awaited.retain(|&(topic, at, node)| {
             let of = &mut results[topic];
             let partition = of.partition_result[at].partition_id;
@@ -137,12 +138,12 @@ pub async fn elect_leaders(
     let all = || results.iter().flat_map(|of| &of.partition_result);
     let elected = all().filter(|partition| partition.error_code == OK).count();
     let what = format!("elect the leaders of {} partitions", all().count());
-    session.auth.acted(what, format!("{elected} have a new leader"));
+    session.auth.audit_admin_action(what, format!("{elected} have a new leader"));
     ElectLeadersResponse::default().with_replica_election_results(results)
 }
 
 fn rejection_response(
-    asked: ElectLeadersRequest,
+    request: ElectLeadersRequest,
     code: Code,
     message: StrBytes,
     version: i16,
@@ -152,7 +153,7 @@ fn rejection_response(
             .with_error_code(code.code())
             .with_error_message(Some(message.clone()))
     };
-    let results = asked.topic_partitions.into_iter().flatten().map(|named| {
+    let results = request.topic_partitions.into_iter().flatten().map(|named| {
         ReplicaElectionResult::default()
             .with_topic(named.topic)
             .with_partition_result(named.partitions.into_iter().map(failed).collect())

@@ -16,8 +16,8 @@ const DISK_SINCE: i16 = 4;
 /// Returns the total size of a directory's file system and the space available to this process, in bytes. Returns
 /// `None` if the file system reports no size.
 async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
-    let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(directory));
-    let status = asked.await.ok()?.ok().filter(|status| status.f_blocks > 0)?;
+    let statvfs_task = tokio::task::spawn_blocking(move || rustix::fs::statvfs(directory));
+    let status = statvfs_task.await.ok()?.ok().filter(|status| status.f_blocks > 0)?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(status.f_frsize)).ok();
     bytes(status.f_blocks).zip(bytes(status.f_bavail))
 }
@@ -25,21 +25,21 @@ async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
 /// Describes the node's single data directory, with all replicas or only those that the client names.
 pub async fn describe_log_dirs(
     session: &mut KafkaSession,
-    asked: DescribeLogDirsRequest,
+    request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     if let Err((code, _)) = session.may_describe_cluster() {
         let code = if session.version >= ERROR_SINCE { code.code() } else { OK };
         return DescribeLogDirsResponse::default().with_error_code(code);
     }
     let mut wanted = BTreeSet::new();
-    for named in asked.topics.iter().flatten() {
+    for named in request.topics.iter().flatten() {
         wanted.extend(named.partitions.iter().map(|partition| (&**named.topic, *partition)));
     }
     let catalogue = session.app.control.catalogue();
     let topics = catalogue.topics.keys().filter_map(|name| {
-        let here = session.app.topics.here(name.as_str()).ok()?.into_iter();
+        let here = session.app.topics.local_partitions(name.as_str()).ok()?.into_iter();
         let here = here.filter(|(partition, _)| {
-            asked.topics.is_none() || wanted.contains(&(name.as_str(), *partition as i32))
+            request.topics.is_none() || wanted.contains(&(name.as_str(), *partition as i32))
         });
         let partitions = here.map(|(partition, status)| {
             DescribeLogDirsPartition::default()

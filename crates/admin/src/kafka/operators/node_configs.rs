@@ -36,14 +36,14 @@ pub fn configs_of_node(
     }
     .describe();
     let defaults = of_new_topic.into_iter().filter_map(|of_topics| {
-        let (name, value) = of_topics.of_broker?;
+        let (name, value) = of_topics.broker_default?;
         Some((name, of_topics.kind, value))
     });
-    let all = of_node(session).into_iter().chain(of_coordinators(session)).chain(defaults);
+    let all = node_entries(session).into_iter().chain(coordinator_entries(session)).chain(defaults);
     Ok(all.map(|(name, kind, value)| KafkaConfigEntry::of_node(name, kind, value)).collect())
 }
 
-fn of_node(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
+fn node_entries(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
     let id = session.own_id();
     let limits = &session.app.limits;
     let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
@@ -70,7 +70,7 @@ fn of_node(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
     all
 }
 
-fn of_coordinators(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
+fn coordinator_entries(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
     let limits = &session.app.limits;
     let ms = |name: &'static str, time: Duration| (name, Int, time.as_millis().to_string());
     vec![

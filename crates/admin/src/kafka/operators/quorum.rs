@@ -2,7 +2,7 @@
 
 use super::until_confirmed;
 use duramen_api::partition::PartitionStatus;
-use duramen_api::topics::NodeAt;
+use duramen_api::topics::NodeEndpoint;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, broker_id, epoch, split};
 use duramen_model::{Clock, ReplicaId, SystemClock};
 use kafka_protocol::messages::describe_quorum_response::{
@@ -17,10 +17,10 @@ const UNKNOWN: i64 = -1;
 
 async fn quorum(
     session: &mut KafkaSession,
-    asked: &DescribeQuorumRequest,
+    request: &DescribeQuorumRequest,
 ) -> Result<PartitionData, KafkaError> {
     session.may_describe_cluster()?;
-    let is_it = matches!(&asked.topics[..], [topic] if &**topic.topic_name == TOPIC
+    let is_it = matches!(&request.topics[..], [topic] if &**topic.topic_name == TOPIC
         && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
     if !is_it {
         return Err((
@@ -36,7 +36,7 @@ async fn quorum(
     if Some(leader.node()) != control.node() {
         // Only the leader can serve this request, because only it knows the followers' progress. Close the connection,
         // so that the client retries on a new connection to another node.
-        session.is_ending = true;
+        session.close_after_response = true;
         let message = format!(
             "send the request to {}, which leads the controller",
             control.catalogue().node_name(leader.node())
@@ -72,7 +72,7 @@ async fn quorum(
         .with_observers(members.learners.iter().map(state).collect()))
 }
 
-fn to_quorum_node(node: &NodeAt) -> Node {
+fn to_quorum_node(node: &NodeEndpoint) -> Node {
     let listener = split(&node.rpc_addr).map(|(host, port)| {
         Listener::default().with_name("GRPC".into()).with_host(host.into()).with_port(port as u16)
     });
@@ -83,14 +83,14 @@ fn to_quorum_node(node: &NodeAt) -> Node {
 /// Describes the leader, the voters and the learners of the controller's Raft group.
 pub async fn describe_quorum(
     session: &mut KafkaSession,
-    asked: DescribeQuorumRequest,
+    request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     let mut response = DescribeQuorumResponse::default();
     let has_nodes = session.version >= NODES_SINCE;
-    match quorum(session, &asked).await {
+    match quorum(session, &request).await {
         Ok(partition) => {
             let topic = TopicData::default().with_partitions(vec![partition]);
-            response.topics.push(topic.with_topic_name(asked.topics[0].topic_name.clone()));
+            response.topics.push(topic.with_topic_name(request.topics[0].topic_name.clone()));
             if has_nodes {
                 response.nodes = session.app.topics.nodes().iter().map(to_quorum_node).collect();
             }

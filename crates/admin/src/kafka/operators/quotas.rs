@@ -36,13 +36,13 @@ fn invalid(message: &str) -> KafkaError {
 /// Returns the quotas that match the request's filter.
 pub async fn describe_quotas(
     session: &mut KafkaSession,
-    asked: DescribeClientQuotasRequest,
+    request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let limits = &session.app.limits;
-    let entries = match session.may_describe_cluster().and_then(|()| check_filter(&asked)) {
+    let entries = match session.may_describe_cluster().and_then(|()| check_filter(&request)) {
         Ok(()) => users::read_confirmed_users(&*session.app.control, limits.request_deadline)
             .await
-            .map(|users| entries(users.quotas(), limits.quota_bytes, &asked))
+            .map(|users| entries(users.quotas(), limits.quota_bytes, &request))
             .map_err(|error| cluster_error_to_kafka(&error)),
         Err(refusal) => Err(refusal),
     };
@@ -53,9 +53,9 @@ pub async fn describe_quotas(
         .with_entries(entries.ok())
 }
 
-fn check_filter(asked: &DescribeClientQuotasRequest) -> Result<(), KafkaError> {
+fn check_filter(request: &DescribeClientQuotasRequest) -> Result<(), KafkaError> {
     let mut kinds = BTreeSet::new();
-    for part in &asked.components {
+    for part in &request.components {
         let kind = &*part.entity_type;
         if kind.is_empty() || !kinds.insert(kind) {
             return Err(invalid("a filter must not repeat an entity type"));
@@ -80,10 +80,10 @@ fn check_filter(asked: &DescribeClientQuotasRequest) -> Result<(), KafkaError> {
 fn entries(
     quotas: &UserQuotas,
     setting: Option<u64>,
-    asked: &DescribeClientQuotasRequest,
+    request: &DescribeClientQuotasRequest,
 ) -> Vec<EntryData> {
-    let is_asked = |user: Option<&str>| match &asked.components[..] {
-        [] => !asked.strict,
+    let is_requested = |user: Option<&str>| match &request.components[..] {
+        [] => !request.strict,
         [part] if &*part.entity_type == USER => {
             part.match_type == ANY || part._match.as_deref() == user
         }
@@ -93,7 +93,7 @@ fn entries(
     let default = (None, ByteRates { write: write.or(setting), read: read.or(setting) });
     let named = quotas.by_name.iter().map(|(user, rates)| (Some(user.as_str()), *rates));
     let all = std::iter::once(default).chain(named);
-    let entries = all.filter(|(user, rates)| !rates.is_empty() && is_asked(*user));
+    let entries = all.filter(|(user, rates)| !rates.is_empty() && is_requested(*user));
     let entries = entries.map(|(user, rates)| {
         let name = user.map(|user| StrBytes::from_string(user.into()));
         let entity = EntityData::default().with_entity_type(USER.into()).with_entity_name(name);
@@ -109,18 +109,18 @@ fn entries(
 /// Sets and removes users' byte rate quotas. The changes for each user are applied atomically.
 pub async fn alter_quotas(
     session: &mut KafkaSession,
-    asked: AlterClientQuotasRequest,
+    request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut allowed = session.may_administer();
-    if allowed.is_ok() && asked.entries.len() > QUOTAS_MAX {
+    if allowed.is_ok() && request.entries.len() > QUOTAS_MAX {
         allowed = Err(invalid(&format!("a request changes at most {QUOTAS_MAX} quotas")));
     }
     let control = &*session.app.control;
     let until = Instant::now() + session.app.limits.request_deadline;
-    let mut trial = asked.validate_only.then(|| control.users().quotas().clone());
+    let mut trial = request.validate_only.then(|| control.users().quotas().clone());
     let mut named = BTreeSet::new();
     let mut results = Vec::new();
-    for entry in asked.entries {
+    for entry in request.entries {
         let outcome = match (allowed.clone().and_then(|()| change(&entry)), &mut trial) {
             (Err(refusal), _) => Err(refusal),
             (Ok(change), _) if !named.insert(change.user().map(str::to_owned)) => {

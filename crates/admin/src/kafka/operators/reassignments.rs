@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 
-const OWN_WAY: &str = "duramen places replicas by itself. `duramen node leave NODE` moves them off a \
+const REASSIGNMENT_UNSUPPORTED: &str = "duramen places replicas by itself. `duramen node leave NODE` moves them off a \
     node, `duramen topic alter TOPIC --replication-factor N` changes their number, and `duramen topic \
     transfer TOPIC/PARTITION` chooses a leader";
 
@@ -38,7 +38,7 @@ fn ongoing(partition: i32, placement: &Placement) -> Option<OngoingPartitionReas
 /// Lists the reassignments of all partitions, or of those that the client names.
 pub async fn list_reassignments(
     session: &mut KafkaSession,
-    asked: ListPartitionReassignmentsRequest,
+    request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let allowed = session.may_describe_cluster();
     let (code, message) = code_and_text(&allowed);
@@ -50,14 +50,14 @@ pub async fn list_reassignments(
     }
     let catalogue = session.app.control.catalogue();
     let topics = catalogue.topics.iter().filter_map(|(name, topic)| {
-        let is_asked = |moving: &OngoingPartitionReassignment| {
-            asked.topics.as_ref().is_none_or(|topics| {
+        let is_requested = |moving: &OngoingPartitionReassignment| {
+            request.topics.as_ref().is_none_or(|topics| {
                 let mut named = topics.iter().filter(|named| &**named.name == name.as_str());
                 named.any(|named| named.partition_indexes.contains(&moving.partition_index))
             })
         };
         let moves = (0..).zip(&topic.partitions).filter_map(|(at, placed)| ongoing(at, placed));
-        let moves: Vec<_> = moves.filter(is_asked).collect();
+        let moves: Vec<_> = moves.filter(is_requested).collect();
         (!moves.is_empty()).then(|| {
             let topic = OngoingTopicReassignment::default().with_partitions(moves);
             topic.with_name(TopicName(name.to_string().into()))
@@ -69,20 +69,21 @@ pub async fn list_reassignments(
 /// Rejects every requested reassignment.
 pub async fn alter_reassignments(
     session: &mut KafkaSession,
-    asked: AlterPartitionReassignmentsRequest,
+    request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let refusal =
-        session.may_administer().and(Err::<(), _>((Code::PolicyViolation, OWN_WAY.into())));
+    let refusal = session
+        .may_administer()
+        .and(Err::<(), _>((Code::PolicyViolation, REASSIGNMENT_UNSUPPORTED.into())));
     let (code, message) = code_and_text(&refusal);
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             ReassignablePartitionResponse::default()
                 .with_partition_index(partition.partition_index)
                 .with_error_code(code)
                 .with_error_message(message.clone())
         });
-        let answer = ReassignableTopicResponse::default().with_partitions(partitions.collect());
-        answer.with_name(topic.name)
+        let response = ReassignableTopicResponse::default().with_partitions(partitions.collect());
+        response.with_name(topic.name)
     });
     AlterPartitionReassignmentsResponse::default()
         .with_error_message(None)

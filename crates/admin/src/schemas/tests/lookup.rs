@@ -83,7 +83,7 @@ fn a_lookup_says_so_if_it_did_not_search_all_versions() {
         api.load("a", number, number as u32, json!({"schema": large}), "large");
     }
     assert_eq!(api.look_up("a", &wanted), Err(40403));
-    let error = super::super::lookup::SearchResult::GaveUpAt(2).into_result().unwrap_err();
+    let error = super::super::lookup::SchemaSearchResult::GaveUpAt(2).into_result().unwrap_err();
     assert!(error.message().contains("version 2 and older"));
 }
 

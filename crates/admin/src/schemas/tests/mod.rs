@@ -4,16 +4,16 @@ mod lookup;
 mod protobuf;
 
 use super::error::RegistryApiError;
-use super::request::Request;
+use super::request::RegistryRequest;
 use super::work::RegistryRequestContext;
-use duramen_api::schemas::Registry;
+use duramen_api::schemas::RegistryState;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::AuthContext;
 use serde_json::{Value, json};
 
 #[derive(Default)]
 struct RegistryFixture {
-    registry: Registry,
+    registry: RegistryState,
     restores: u64,
 }
 
@@ -39,7 +39,7 @@ impl RegistryFixture {
         };
         let auth = AuthContext::of(&http::Extensions::new());
         let restores = self.restores;
-        let worked = Request::parse(&asked).and_then(|request| {
+        let worked = RegistryRequest::parse(&asked).and_then(|request| {
             RegistryRequestContext {
                 registry: &self.registry,
                 auth: &auth,

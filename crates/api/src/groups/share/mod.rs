@@ -127,22 +127,22 @@ impl SharePartition {
     pub fn in_flight(&self) -> u64 {
         self.unsettled
             .iter()
-            .filter(|one| one.lock.is_some())
+            .filter(|range| range.lock.is_some())
             .map(UnsettledRecordRange::count)
             .sum()
     }
 
     /// Returns the group's lag in a partition whose offset range is `extent`. The group's isolation level decides
     /// whether the lag is measured up to the last stable offset or up to the high watermark.
-    pub fn lag_in(&self, extent: PartitionExtent, terms: &ShareGroupConfig) -> Option<u64> {
-        self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(terms.reads_committed).0)
+    pub fn lag_in(&self, extent: PartitionExtent, config: &ShareGroupConfig) -> Option<u64> {
+        self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(config.reads_committed).0)
     }
 
     /// Returns the number of records that the group has yet to settle, including those that were never delivered.
     /// `held` is the partition's offset range. After `next`, offsets without a record are counted too.
     pub fn lag(&self, held: Range<u64>) -> Option<u64> {
-        let kept = |one: &UnsettledRecordRange| {
-            one.offsets.end.saturating_sub(one.offsets.start.max(held.start))
+        let kept = |range: &UnsettledRecordRange| {
+            range.offsets.end.saturating_sub(range.offsets.start.max(held.start))
         };
         let unsettled: u64 = self.unsettled.iter().map(kept).sum();
         Some(held.end.saturating_sub(self.next?.max(held.start)) + unsettled)

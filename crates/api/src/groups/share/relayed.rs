@@ -115,9 +115,9 @@ pub struct AvailableOffsets {
 }
 
 impl AvailableOffsets {
-    /// Returns the end offset for a group with the isolation level in `terms`.
-    pub const fn end_for(&self, terms: &ShareGroupConfig) -> u64 {
-        if terms.reads_committed { self.stable } else { self.end }
+    /// Returns the end offset for a group with the isolation level in `config`.
+    pub const fn end_for(&self, config: &ShareGroupConfig) -> u64 {
+        if config.reads_committed { self.stable } else { self.end }
     }
 }
 

@@ -23,19 +23,28 @@ const fn setting(
     ShareSetting { name, default, bounds }
 }
 
-const BEGIN: ShareSetting = setting("share.auto.offset.reset", "latest", None);
-const DELIVERIES: ShareSetting = setting("share.delivery.count.limit", "5", Some(2..=25));
+const AUTO_OFFSET_RESET: ShareSetting = setting("share.auto.offset.reset", "latest", None);
+const DELIVERY_COUNT_LIMIT: ShareSetting = setting("share.delivery.count.limit", "5", Some(2..=25));
 const HEARTBEAT: ShareSetting = setting("share.heartbeat.interval.ms", "5000", Some(100..=15_000));
 const ISOLATION: ShareSetting = setting("share.isolation.level", "read_uncommitted", None);
-const LOCKS: ShareSetting = setting("share.partition.max.record.locks", "2000", Some(100..=4_000));
-const LOCK: ShareSetting =
+const RECORD_LOCKS_MAX: ShareSetting =
+    setting("share.partition.max.record.locks", "2000", Some(100..=4_000));
+const LOCK_DURATION: ShareSetting =
     setting("share.record.lock.duration.ms", "30000", Some(1_000..=3_600_000));
 const RENEW: ShareSetting = setting("share.renew.acknowledge.enable", "true", None);
 const SESSION: ShareSetting = setting("share.session.timeout.ms", "45000", Some(1_000..=60_000));
 
 /// All share group settings, sorted by name.
-pub static SHARE_SETTINGS: [ShareSetting; 8] =
-    [BEGIN, DELIVERIES, HEARTBEAT, ISOLATION, LOCKS, LOCK, RENEW, SESSION];
+pub static SHARE_SETTINGS: [ShareSetting; 8] = [
+    AUTO_OFFSET_RESET,
+    DELIVERY_COUNT_LIMIT,
+    HEARTBEAT,
+    ISOLATION,
+    RECORD_LOCKS_MAX,
+    LOCK_DURATION,
+    RENEW,
+    SESSION,
+];
 
 /// The maximum length of a value, in bytes.
 const VALUE_BYTES_MAX: usize = 64;
@@ -94,28 +103,28 @@ impl ShareSettings {
             return Err(format!("{name:.64} would have no effect here; groups have: {all}"));
         }
         let millis = |of| self.number(of).map(|number| Duration::from_millis(number.into()));
-        let terms = ShareGroupConfig {
-            begin: parse_offset_reset(self.text(&BEGIN)).ok_or_else(|| {
+        let config = ShareGroupConfig {
+            begin: parse_offset_reset(self.text(&AUTO_OFFSET_RESET)).ok_or_else(|| {
                 invalid_value_message(
-                    &BEGIN,
+                    &AUTO_OFFSET_RESET,
                     "latest, earliest, or by_duration: with a duration such as PT1H",
                 )
             })?,
-            deliveries_max: self.number(&DELIVERIES)? as u16,
+            deliveries_max: self.number(&DELIVERY_COUNT_LIMIT)? as u16,
             heartbeat: millis(&HEARTBEAT)?,
             reads_committed: self.choice(&ISOLATION, "read_committed", "read_uncommitted")?,
-            locks_max: self.number(&LOCKS)?,
-            lock: millis(&LOCK)?,
+            locks_max: self.number(&RECORD_LOCKS_MAX)?,
+            lock: millis(&LOCK_DURATION)?,
             may_renew: self.choice(&RENEW, "true", "false")?,
             session_timeout: millis(&SESSION)?,
         };
-        if terms.session_timeout <= terms.heartbeat {
+        if config.session_timeout <= config.heartbeat {
             return Err(invalid_value_message(
                 &SESSION,
                 &format!("greater than {}", HEARTBEAT.name),
             ));
         }
-        Ok(terms)
+        Ok(config)
     }
 
     /// Returns the effective value, or an empty string if the value is too long to be valid.
@@ -195,12 +204,12 @@ mod tests {
     #[test]
     fn a_wrong_setting_is_named_with_what_it_may_be() {
         for (name, value, expected) in [
-            (LOCK.name, "10", "from 1000 to"),
+            (LOCK_DURATION.name, "10", "from 1000 to"),
             (ISOLATION.name, "all", "read_committed or"),
             (SESSION.name, "5000", "greater than"),
-            (BEGIN.name, "by_duration:P1Y", "such as PT1H"),
-            (BEGIN.name, "by_duration:PT-1H", "such as PT1H"),
-            (BEGIN.name, "by_duration:PT", "such as PT1H"),
+            (AUTO_OFFSET_RESET.name, "by_duration:P1Y", "such as PT1H"),
+            (AUTO_OFFSET_RESET.name, "by_duration:PT-1H", "such as PT1H"),
+            (AUTO_OFFSET_RESET.name, "by_duration:PT", "such as PT1H"),
             ("errors.deadletterqueue.topic.name", "dead", "no effect"),
         ] {
             let error = terms(name, value).unwrap_err();
@@ -211,7 +220,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_duration_is_the_sum_of_its_parts(d in 0..99_u64, h in 0..99_u64, s in 0..999_u64) {
-            let read = terms(BEGIN.name, &format!("by_duration:P{d}DT{h}H{s}.5S")).unwrap().begin;
+            let read = terms(AUTO_OFFSET_RESET.name, &format!("by_duration:P{d}DT{h}H{s}.5S")).unwrap().begin;
             let expected = Duration::from_millis(((d * 24 + h) * 3_600 + s) * 1_000 + 500);
             prop_assert_eq!(read, ShareOffsetReset::Ago(expected));
         }

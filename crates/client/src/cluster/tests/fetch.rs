@@ -11,14 +11,14 @@ const OPTIONS: FetchOptions = FetchOptions {
     follow: false,
     consistency: Consistency::Committed,
 };
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn filled(batches: u32) -> World {
+async fn filled(batches: u32) -> ScriptedCluster {
     filled_with(3, batches).await
 }
 
-async fn filled_with(nodes: u32, batches: u32) -> World {
-    let world = World::start(nodes);
+async fn filled_with(nodes: u32, batches: u32) -> ScriptedCluster {
+    let world = ScriptedCluster::start(nodes);
     world.lead(1);
     let cluster = world.client(&[1]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
@@ -48,7 +48,7 @@ async fn a_lone_node_is_read_where_it_answers_whatever_address_it_tells() {
     let world = filled_with(1, 3).await;
     let given = std::mem::replace(&mut world.lock().addresses[0], "127.0.0.1:1".into());
     let cluster = ClusterClient::connect(&[given], ClusterOptions::default(), None).await.unwrap();
-    let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+    let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
     assert_eq!(read_all(&mut chunks).await.unwrap(), all(3));
 }
 
@@ -57,7 +57,7 @@ async fn reads_go_to_followers_in_turn() {
     let world = filled(3).await;
     let cluster = world.client(&[1]).await;
     for _ in 0..4 {
-        let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+        let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
         assert_eq!(read_all(&mut chunks).await.unwrap(), all(3));
     }
     let mut readers: Vec<u32> = world.lock().reads.iter().map(|(node, _)| *node).collect();
@@ -71,7 +71,7 @@ async fn a_read_finds_the_only_replica_that_is_left() {
         let world = filled(3).await;
         let cluster = world.client(&[left]).await;
         (1..=3).filter(|node| *node != left).for_each(|node| world.stop(node));
-        let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+        let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
         assert_eq!(read_all(&mut chunks).await.unwrap(), all(3), "node {left}");
     }
 }
@@ -81,7 +81,7 @@ async fn a_read_that_is_cut_goes_on_elsewhere_at_the_next_offset() {
     let world = filled(10).await;
     let cluster = world.client(&[1]).await;
     world.lock().cut_reads_after = Some(4);
-    let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+    let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
     assert_eq!(read_all(&mut chunks).await.unwrap(), all(10), "none twice, none left out");
     let reads = world.lock().reads.clone();
     assert_eq!((reads.len(), reads[1].1), (2, 8));
@@ -92,7 +92,7 @@ async fn a_reader_over_its_quota_waits_and_reads_on() {
     let world = filled_with(1, 3).await;
     let cluster = world.client(&[1]).await;
     world.lock().busy_reads = 3;
-    let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+    let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
     assert_eq!(read_all(&mut chunks).await.unwrap(), all(3));
     assert_eq!(world.lock().busy_reads, 0);
 }
@@ -106,7 +106,7 @@ async fn a_follower_that_lags_behind_what_was_read_is_passed_over() {
         state.cut_reads_after = Some(4);
         state.lag = 0;
     }
-    let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+    let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
     for _ in 0..4 {
         chunks.next().await.unwrap();
     }
@@ -121,7 +121,7 @@ async fn what_no_replica_has_is_refused_and_not_asked_for_ever() {
     let world = filled(1).await;
     let cluster = world.client(&[1]).await;
     let options = FetchOptions { position: Position::Offset(duramen_model::Offset(99)), ..OPTIONS };
-    let error = cluster.fetch(&log(), options, PATIENCE).await.unwrap_err();
+    let error = cluster.fetch(&log(), options, RETRY_TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ClientError::Refused(r) if r.code == tonic::Code::OutOfRange));
     let reads = world.lock().reads.clone();
     assert!(reads.iter().any(|(node, _)| *node == 1), "the leader's word is the last: {reads:?}");
@@ -132,8 +132,8 @@ async fn a_read_ends_after_its_patience_if_all_nodes_are_down() {
     let world = filled(1).await;
     let cluster = world.client(&[1]).await;
     (1..=3).for_each(|node| world.stop(node));
-    let patience = Duration::from_millis(200);
-    let error = cluster.fetch(&log(), OPTIONS, patience).await.unwrap_err();
+    let retry_timeout = Duration::from_millis(200);
+    let error = cluster.fetch(&log(), OPTIONS, retry_timeout).await.unwrap_err();
     assert!(!matches!(error, ClientError::Refused(_)), "{error}");
 }
 
@@ -150,23 +150,24 @@ const FOLLOW: FetchOptions = FetchOptions { position: Position::End, follow: tru
 async fn the_end_is_resolved_once_whichever_node_answers_later() {
     let world = filled(3).await;
     let cluster = world.client(&[1]).await;
-    let mut chunks = cluster.fetch(&log(), FOLLOW, PATIENCE).await.unwrap();
+    let mut chunks = cluster.fetch(&log(), FOLLOW, RETRY_TIMEOUT).await.unwrap();
     assert_eq!(chunks.first(), Some(duramen_model::Offset(6)));
     append(&cluster, "while nobody reads").await;
     world.lock().stopping.notify_one();
     let chunk = chunks.next().await.unwrap().unwrap();
     assert_eq!(chunk.base.0, 6, "what came before another replica took over is not left out");
-    let before_end = cluster.offset_of(&log(), Position::BeforeEnd(3), PATIENCE).await.unwrap();
+    let before_end =
+        cluster.offset_of(&log(), Position::BeforeEnd(3), RETRY_TIMEOUT).await.unwrap();
     assert_eq!(before_end.0, 5);
 }
 
 #[tokio::test]
 async fn a_reader_that_follows_outlives_planned_restarts_of_the_only_node() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     world.lead(1);
     let cluster = world.client(&[1]).await;
     append(&cluster, "first").await;
-    let mut chunks = cluster.fetch(&log(), FOLLOW, PATIENCE).await.unwrap();
+    let mut chunks = cluster.fetch(&log(), FOLLOW, RETRY_TIMEOUT).await.unwrap();
     for round in 0..3 {
         let reading = async {
             append(&cluster, "before a stop").await;
@@ -183,7 +184,7 @@ async fn a_topic_that_is_deleted_ends_its_readers_also_when_another_has_its_name
     world.lock().topic_id = 7;
     let cluster = world.client(&[1]).await;
     for is_made_anew in [false, true] {
-        let mut chunks = cluster.fetch(&log(), FOLLOW, PATIENCE).await.unwrap();
+        let mut chunks = cluster.fetch(&log(), FOLLOW, RETRY_TIMEOUT).await.unwrap();
         {
             let mut state = world.lock();
             state.is_deleted = !is_made_anew;

@@ -8,7 +8,7 @@ mod world;
 use super::*;
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::{ManualClock, Timestamp};
-use world::World;
+use world::ScriptedCluster;
 
 fn log() -> Target {
     Target::topic("log")
@@ -16,7 +16,7 @@ fn log() -> Target {
 
 #[tokio::test]
 async fn from_any_one_address_all_nodes_and_leaders_are_found() {
-    let world = World::start(3);
+    let world = ScriptedCluster::start(3);
     world.lead(2);
     for seed in 1..=3 {
         let cluster = world.client(&[seed]).await;
@@ -34,7 +34,7 @@ async fn from_any_one_address_all_nodes_and_leaders_are_found() {
 
 #[tokio::test]
 async fn a_node_that_cannot_be_reached_is_soon_left_alone_and_tried_again_later() {
-    let world = World::start(2);
+    let world = ScriptedCluster::start(2);
     world.lead(1);
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
     let seeds = [world.address(2)];
@@ -57,7 +57,7 @@ async fn a_node_that_cannot_be_reached_is_soon_left_alone_and_tried_again_later(
 
 #[tokio::test]
 async fn each_partition_is_described_by_the_node_that_leads_it() {
-    let world = World::start(3);
+    let world = ScriptedCluster::start(3);
     world.lead(2);
     let cluster = world.client(&[1]).await;
     let described = cluster.describe("log").await.unwrap();
@@ -68,7 +68,7 @@ async fn each_partition_is_described_by_the_node_that_leads_it() {
 
 #[tokio::test]
 async fn topics_are_looked_after_over_any_node() {
-    let world = World::start(2);
+    let world = ScriptedCluster::start(2);
     let mut admin = world.client(&[2]).await.admin().await.unwrap();
     let request = pb::CreateTopicRequest { name: "orders".into(), ..Default::default() };
     assert_eq!(admin.create_topic(request).await.unwrap().name, "orders");
@@ -80,14 +80,14 @@ async fn topics_are_looked_after_over_any_node() {
 
 #[tokio::test]
 async fn a_new_topic_is_awaited_until_it_has_leaders_or_the_time_is_up() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     world.lead(1);
     let mut admin = world.client(&[1]).await.admin().await.unwrap();
     let make = || pb::CreateTopicRequest { name: "orders".into(), ..Default::default() };
-    world.lock().looks_until_led = 3;
+    world.lock().polls_until_leader = 3;
     let made = admin.create_led_topic(make(), Duration::from_secs(60)).await.unwrap();
-    assert_eq!((made.partitions[0].leader, world.lock().looks_until_led), (1, 0));
-    world.lock().looks_until_led = u32::MAX;
+    assert_eq!((made.partitions[0].leader, world.lock().polls_until_leader), (1, 0));
+    world.lock().polls_until_leader = u32::MAX;
     let made = admin.create_led_topic(make(), Duration::from_millis(50)).await.unwrap();
     assert_eq!((made.name.as_str(), made.partitions[0].leader), ("orders", 0), "made all the same");
 }

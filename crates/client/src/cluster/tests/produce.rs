@@ -1,7 +1,7 @@
 // Tests that, across leader changes, each append is either stored once and in order, or reported as failed.
 
 use super::super::stamp::tests::batch;
-use super::world::Fault::{self, Invalid, Later, Lead, StoreAndEnd, StoreAndHang};
+use super::world::AppendFault::{self, Invalid, Later, Lead, StoreAndEnd, StoreAndHang};
 use super::*;
 use crate::Refusal;
 use tonic::Code;
@@ -12,7 +12,7 @@ fn names(count: usize) -> Vec<String> {
 
 /// Sends `count` batches of two records, and returns the outcome of each.
 async fn send(
-    world: &World,
+    world: &ScriptedCluster,
     cluster: &ClusterClient,
     count: usize,
     options: ProducerOptions,
@@ -23,18 +23,21 @@ async fn send(
         let bytes = batch(2, name.as_bytes()).freeze();
         receipts.push(producer.send(Partitioning::Partition(0), bytes).await.unwrap());
     }
-    let mut fates = Vec::new();
+    let mut outcomes = Vec::new();
     for receipt in receipts {
-        let patience = Duration::from_secs(120);
-        fates.push(tokio::time::timeout(patience, receipt).await.expect("every batch has a fate"));
+        let retry_timeout = Duration::from_secs(120);
+        outcomes.push(
+            tokio::time::timeout(retry_timeout, receipt).await.expect("every batch has a fate"),
+        );
     }
     assert!(world.lock().faults.is_empty(), "the script was played to its end");
-    fates
+    outcomes
 }
 
 /// Checks that all batches are acknowledged at their offsets, once and in order.
-fn assert_stored_once(world: &World, fates: Vec<Result<Delivered, ClientError>>) {
-    let offsets: Vec<u64> = fates.into_iter().map(|fate| fate.unwrap().ack.base_offset.0).collect();
+fn assert_stored_once(world: &ScriptedCluster, outcomes: Vec<Result<Delivered, ClientError>>) {
+    let offsets: Vec<u64> =
+        outcomes.into_iter().map(|outcome| outcome.unwrap().ack.base_offset.0).collect();
     let state = world.lock();
     assert_eq!(state.bodies(), names(offsets.len()));
     assert_eq!(offsets, state.stored.iter().map(|(_, base)| *base).collect::<Vec<_>>());
@@ -42,34 +45,45 @@ fn assert_stored_once(world: &World, fates: Vec<Result<Delivered, ClientError>>)
 
 #[tokio::test]
 async fn a_change_of_leaders_in_the_middle_is_followed_and_nothing_is_stored_twice() {
-    let world = World::start(3);
+    let world = ScriptedCluster::start(3);
     world.lead(1);
     let cluster = world.client(&[3]).await;
-    world.faults(&[Fault::None, Fault::None, Lead(2), Fault::None, Fault::None, Lead(3)]);
-    let fates = send(&world, &cluster, 30, ProducerOptions::default()).await;
-    assert_stored_once(&world, fates);
-    assert_eq!(world.lock().asked, [1, 2, 3], "each hint leads straight to the next leader");
+    world.faults(&[
+        AppendFault::None,
+        AppendFault::None,
+        Lead(2),
+        AppendFault::None,
+        AppendFault::None,
+        Lead(3),
+    ]);
+    let outcomes = send(&world, &cluster, 30, ProducerOptions::default()).await;
+    assert_stored_once(&world, outcomes);
+    assert_eq!(
+        world.lock().produce_stream_nodes,
+        [1, 2, 3],
+        "each hint leads straight to the next leader"
+    );
 }
 
 #[tokio::test]
 async fn what_a_broken_stream_left_unknown_is_sent_again_and_stored_once() {
-    let world = World::start(2);
+    let world = ScriptedCluster::start(2);
     world.lead(1);
     let cluster = world.client(&[1]).await;
-    world.faults(&[Fault::None, StoreAndEnd, Later, StoreAndEnd]);
-    let fates = send(&world, &cluster, 20, ProducerOptions::default()).await;
-    assert_stored_once(&world, fates);
+    world.faults(&[AppendFault::None, StoreAndEnd, Later, StoreAndEnd]);
+    let outcomes = send(&world, &cluster, 20, ProducerOptions::default()).await;
+    assert_stored_once(&world, outcomes);
     assert!(world.lock().duplicates >= 2, "the server had to distinguish them");
 }
 
 #[tokio::test]
 async fn a_dead_leader_and_a_time_without_one_hold_appends_up_and_lose_none() {
-    let world = World::start(3);
+    let world = ScriptedCluster::start(3);
     world.lead(1);
     let cluster = world.client(&[2]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
     let first = producer.send(Partitioning::Any, batch(2, b"batch 0").freeze()).await.unwrap();
-    let mut fates = vec![first.await];
+    let mut outcomes = vec![first.await];
     world.stop(1);
     {
         let mut state = world.lock();
@@ -79,48 +93,48 @@ async fn a_dead_leader_and_a_time_without_one_hold_appends_up_and_lose_none() {
     for name in &names(5)[1..] {
         let receipt =
             producer.send(Partitioning::Any, batch(2, name.as_bytes()).freeze()).await.unwrap();
-        fates.push(receipt.await);
+        outcomes.push(receipt.await);
     }
-    assert_stored_once(&world, fates);
+    assert_stored_once(&world, outcomes);
 }
 
 #[tokio::test]
 async fn a_leader_that_takes_and_does_not_answer_is_left_for_another() {
-    let world = World::start(2);
+    let world = ScriptedCluster::start(2);
     world.lead(1);
     let cluster = world.client(&[1]).await;
     world.faults(&[StoreAndHang]);
     let options =
         ProducerOptions { answer_max: Duration::from_millis(200), ..ProducerOptions::default() };
-    let fates = send(&world, &cluster, 3, options).await;
-    assert_stored_once(&world, fates);
+    let outcomes = send(&world, &cluster, 3, options).await;
+    assert_stored_once(&world, outcomes);
     assert!(world.lock().duplicates >= 1);
 }
 
 #[tokio::test]
 async fn unnumbered_batches_are_never_sent_again_where_they_may_be_stored() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     world.lead(1);
     let cluster = world.client(&[1]).await;
     world.faults(&[Later, StoreAndEnd]);
     let options =
         ProducerOptions { idempotent: false, outstanding_max: 1, ..ProducerOptions::default() };
-    let fates = send(&world, &cluster, 3, options).await;
-    assert!(!fates[0].as_ref().unwrap_err().is_definite());
-    assert!(fates[1].is_ok() && fates[2].is_ok());
+    let outcomes = send(&world, &cluster, 3, options).await;
+    assert!(!outcomes[0].as_ref().unwrap_err().is_definite());
+    assert!(outcomes[1].is_ok() && outcomes[2].is_ok());
     assert_eq!(world.lock().bodies(), names(3), "it was stored, and not twice");
 }
 
 #[tokio::test]
 async fn a_batch_that_is_refused_for_good_fails_alone() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     world.lead(1);
     let cluster = world.client(&[1]).await;
-    world.faults(&[Fault::None, Invalid]);
-    let mut fates = send(&world, &cluster, 8, ProducerOptions::default()).await;
-    let ClientError::Refused(refusal) = fates.remove(1).unwrap_err() else { panic!("refused") };
+    world.faults(&[AppendFault::None, Invalid]);
+    let mut outcomes = send(&world, &cluster, 8, ProducerOptions::default()).await;
+    let ClientError::Refused(refusal) = outcomes.remove(1).unwrap_err() else { panic!("refused") };
     assert_eq!((refusal.code, refusal.definite), (Code::InvalidArgument, true));
-    assert!(fates.iter().all(Result::is_ok), "{fates:?}");
+    assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     let mut left = names(8);
     left.remove(1);
     assert_eq!(world.lock().bodies(), left, "in order, each once");
@@ -128,40 +142,45 @@ async fn a_batch_that_is_refused_for_good_fails_alone() {
 
 #[tokio::test]
 async fn where_order_is_to_have_no_gap_nothing_is_stored_behind_a_failure() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     world.lead(1);
     let cluster = world.client(&[1]).await;
-    world.faults(&[Fault::None, Invalid]);
+    world.faults(&[AppendFault::None, Invalid]);
     let options = ProducerOptions { stop_at_failure: true, ..ProducerOptions::default() };
-    let fates = send(&world, &cluster, 8, options).await;
-    assert!(fates[0].is_ok());
-    assert!(fates[1..].iter().all(|fate| fate.as_ref().is_err_and(ClientError::is_definite)));
+    let outcomes = send(&world, &cluster, 8, options).await;
+    assert!(outcomes[0].is_ok());
+    assert!(
+        outcomes[1..].iter().all(|outcome| outcome.as_ref().is_err_and(ClientError::is_definite))
+    );
     assert_eq!(world.lock().bodies(), names(1));
 }
 
 #[tokio::test]
 async fn a_deadline_tells_whether_the_batch_may_be_stored() {
-    let world = World::start(2);
+    let world = ScriptedCluster::start(2);
     let cluster = world.client(&[1]).await;
     // The deadline must be long enough for one round trip on a busy machine.
     let options =
         || ProducerOptions { deadline: Duration::from_secs(2), ..ProducerOptions::default() };
-    let fates = send(&world, &cluster, 1, options()).await;
-    let Err(error @ ClientError::Deadline { definite: true, .. }) = &fates[0] else {
-        panic!("{fates:?}")
+    let outcomes = send(&world, &cluster, 1, options()).await;
+    let Err(error @ ClientError::Deadline { definite: true, .. }) = &outcomes[0] else {
+        panic!("{outcomes:?}")
     };
     assert!(duramen_model::with_causes(error).contains("nobody leads"), "why it took so long");
 
     world.lead(1);
     world.faults(&[StoreAndHang]);
-    let fates = send(&world, &cluster, 1, options()).await;
-    assert!(matches!(fates[0], Err(ClientError::Deadline { definite: false, .. })), "{fates:?}");
+    let outcomes = send(&world, &cluster, 1, options()).await;
+    assert!(
+        matches!(outcomes[0], Err(ClientError::Deadline { definite: false, .. })),
+        "{outcomes:?}"
+    );
     assert_eq!(world.lock().stored.len(), 1);
 }
 
 #[tokio::test]
 async fn a_producer_that_the_server_has_forgotten_gets_an_error_and_is_not_renumbered() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     world.lead(1);
     let cluster = world.client(&[1]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
@@ -176,25 +195,25 @@ async fn a_producer_that_the_server_has_forgotten_gets_an_error_and_is_not_renum
 
 #[tokio::test]
 async fn without_following_the_first_address_refuses_what_it_does_not_lead() {
-    let world = World::start(2);
+    let world = ScriptedCluster::start(2);
     world.lead(2);
     let cluster = world.client(&[1]).await;
     let options = ProducerOptions { follow_leader: false, ..ProducerOptions::default() };
-    let fates = send(&world, &cluster, 1, options).await;
-    let Err(ClientError::Refused(Refusal { leader: Some(leader), .. })) = &fates[0] else {
-        panic!("{fates:?}")
+    let outcomes = send(&world, &cluster, 1, options).await;
+    let Err(ClientError::Refused(Refusal { leader: Some(leader), .. })) = &outcomes[0] else {
+        panic!("{outcomes:?}")
     };
     assert_eq!(leader.address, world.address(2), "the answer names the leader");
 }
 
 #[tokio::test]
 async fn what_is_no_batch_is_refused_before_it_is_sent() {
-    let world = World::start(1);
+    let world = ScriptedCluster::start(1);
     let cluster = world.client(&[1]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
     let error =
         producer.send(Partitioning::Any, bytes::Bytes::from_static(b"text")).await.unwrap_err();
-    assert!(error.is_definite() && world.lock().asked.is_empty(), "{error}");
+    assert!(error.is_definite() && world.lock().produce_stream_nodes.is_empty(), "{error}");
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ type ScriptedResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + 
 
 /// The fault to inject into the next append that a leader receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum AppendFault {
     /// No fault.
     None,
     /// The given node becomes the leader just before this append is handled.
@@ -34,10 +34,10 @@ pub enum Fault {
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct ScriptedClusterState {
     pub leader: u32,
     pub term: u64,
-    pub faults: VecDeque<Fault>,
+    pub faults: VecDeque<AppendFault>,
     /// A simulated election. It holds the number of further requests to refuse because there is no leader, and the node
     /// that becomes the leader afterwards.
     pub election: Option<(u32, u32)>,
@@ -47,7 +47,7 @@ pub struct State {
     producers: BTreeMap<i64, (i32, BTreeMap<i32, u64>)>,
     pub duplicates: u32,
     /// The nodes that received a stream of appends.
-    pub asked: Vec<u32>,
+    pub produce_stream_nodes: Vec<u32>,
     /// The number of batches that a node sends to a reader before the stream fails.
     pub cut_reads_after: Option<usize>,
     /// The number of upcoming reads that will be rejected with a retry delay.
@@ -63,7 +63,7 @@ pub struct State {
     /// A signal that sends a retriable error to every reader that is waiting at the log end, which ends its stream.
     pub stopping: Arc<tokio::sync::Notify>,
     /// The number of times that a new topic will still be described as having no leader.
-    pub looks_until_led: u32,
+    pub polls_until_leader: u32,
     /// The addresses that the nodes advertise.
     pub addresses: Vec<String>,
     /// Bound sockets that prevent other tests from taking the port of a stopped node.
@@ -74,12 +74,12 @@ pub struct State {
 type ScriptedNodeHandle = (oneshot::Sender<()>, std::thread::JoinHandle<()>);
 
 #[derive(Clone)]
-pub struct World {
-    pub state: Arc<Mutex<State>>,
+pub struct ScriptedCluster {
+    pub state: Arc<Mutex<ScriptedClusterState>>,
     stops: Arc<Mutex<BTreeMap<u32, ScriptedNodeHandle>>>,
 }
 
-impl World {
+impl ScriptedCluster {
     pub fn start(nodes: u32) -> Self {
         let world = Self { state: Arc::default(), stops: Arc::default() };
         world.lock().term = 1;
@@ -92,7 +92,7 @@ impl World {
         world
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, State> {
+    pub fn lock(&self) -> MutexGuard<'_, ScriptedClusterState> {
         self.state.lock()
     }
 
@@ -102,7 +102,7 @@ impl World {
         state.term += 1;
     }
 
-    pub fn faults(&self, faults: &[Fault]) {
+    pub fn faults(&self, faults: &[AppendFault]) {
         self.lock().faults.extend(faults);
     }
 
@@ -149,7 +149,7 @@ impl World {
     }
 }
 
-impl State {
+impl ScriptedClusterState {
     fn leader(&self) -> Option<pb::Leader> {
         let rpc_addr = self.addresses.get((self.leader as usize).checked_sub(1)?)?.clone();
         Some(pb::Leader { node: self.leader, rpc_addr, term: self.term })
@@ -202,7 +202,7 @@ impl State {
 #[derive(Clone)]
 struct ScriptedClusterNode {
     node: u32,
-    world: World,
+    world: ScriptedCluster,
 }
 
 enum ScriptedProduceAction {
@@ -244,7 +244,7 @@ impl ScriptedClusterNode {
         }
         let leads = state.leader == self.node;
         let fault = if leads { state.faults.pop_front() } else { None };
-        if let Some(Fault::Lead(node)) = fault {
+        if let Some(AppendFault::Lead(node)) = fault {
             state.leader = node;
             state.term += 1;
         }
@@ -255,17 +255,17 @@ impl ScriptedClusterNode {
             return refused(Code::FailedPrecondition, "not the leader", 0, state.leader());
         }
         match fault {
-            Some(Fault::Later) => return refused(Code::ResourceExhausted, "full", 5, None),
-            Some(Fault::Invalid) => return refused(Code::InvalidArgument, "bad", 0, None),
+            Some(AppendFault::Later) => return refused(Code::ResourceExhausted, "full", 5, None),
+            Some(AppendFault::Invalid) => return refused(Code::InvalidArgument, "bad", 0, None),
             _ => {}
         }
         let base_offset = match state.store(request.batch.clone()) {
             Ok(offset) => offset,
-            Err(why) => return refused(Code::FailedPrecondition, why, 0, None),
+            Err(reason) => return refused(Code::FailedPrecondition, reason, 0, None),
         };
         match fault {
-            Some(Fault::StoreAndEnd) => ScriptedProduceAction::End,
-            Some(Fault::StoreAndHang) => ScriptedProduceAction::Hang,
+            Some(AppendFault::StoreAndEnd) => ScriptedProduceAction::End,
+            Some(AppendFault::StoreAndHang) => ScriptedProduceAction::Hang,
             _ => ScriptedProduceAction::Answer(pb::ProduceResponse {
                 correlation_id: request.correlation_id,
                 base_offset,
@@ -287,22 +287,22 @@ impl Log for ScriptedClusterNode {
         &self,
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
-        self.world.lock().asked.push(self.node);
+        self.world.lock().produce_stream_nodes.push(self.node);
         let node = self.clone();
-        let (answers, answered) = tokio::sync::mpsc::channel(100);
+        let (responses, result) = tokio::sync::mpsc::channel(100);
         let mut requests = request.into_inner();
         tokio::spawn(async move {
             while let Some(Ok(request)) = requests.next().await {
                 match node.append(&request) {
-                    ScriptedProduceAction::Answer(answer) => {
-                        answers.send(Ok(answer)).await.unwrap_or(())
+                    ScriptedProduceAction::Answer(response) => {
+                        responses.send(Ok(response)).await.unwrap_or(())
                     }
                     ScriptedProduceAction::End => return,
                     ScriptedProduceAction::Hang => std::future::pending().await,
                 }
             }
         });
-        Ok(Response::new(Box::pin(tokio_stream::wrappers::ReceiverStream::new(answered))))
+        Ok(Response::new(Box::pin(tokio_stream::wrappers::ReceiverStream::new(result))))
     }
 
     async fn produce_once(
@@ -458,8 +458,8 @@ macro_rules! unscripted {
                 request: Request<pb::DescribeTopicRequest>,
             ) -> Result<Response<pb::TopicDescription>, Status> {
                 let mut state = self.world.lock();
-                let left = state.looks_until_led.checked_sub(1);
-                state.looks_until_led = left.unwrap_or_default();
+                let left = state.polls_until_leader.checked_sub(1);
+                state.polls_until_leader = left.unwrap_or_default();
                 let leader = if left.is_none() { state.leader } else { 0 };
                 Ok(Response::new(described(request.into_inner().name, leader)))
             }

@@ -185,7 +185,7 @@ pub mod plugin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.plugin.v1.Plugin/Transform",
             );
@@ -307,7 +307,7 @@ pub mod plugin_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.plugin.v1.Plugin/Do" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Plugin>::r#do(service, request),
                     );
@@ -320,7 +320,7 @@ pub mod plugin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.plugin.v1.Plugin/Docs" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Plugin>::docs(service, request),
                     );
@@ -360,7 +360,7 @@ pub mod plugin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransformSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

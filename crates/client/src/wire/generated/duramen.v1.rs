@@ -640,7 +640,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/Produce");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "Produce"));
@@ -662,7 +662,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Log/ProduceOnce",
             );
@@ -693,7 +693,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/Fetch");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "Fetch"));
@@ -712,7 +712,7 @@ pub mod log_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Log/FetchOnce");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Log", "FetchOnce"));
@@ -925,7 +925,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -968,7 +968,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceOnceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1014,7 +1014,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1057,7 +1057,7 @@ pub mod log_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchOnceSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1073,7 +1073,7 @@ pub mod log_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Log/Describe" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::describe(service, request),
                     );
@@ -1086,7 +1086,7 @@ pub mod log_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Log/Metadata" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Log>::metadata(service, request),
                     );
@@ -1779,7 +1779,7 @@ pub mod observe_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Observe/Tap");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Observe", "Tap"));
@@ -2144,7 +2144,7 @@ pub mod observe_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Observe/Tree" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::tree(service, request),
                     );
@@ -2187,7 +2187,7 @@ pub mod observe_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TapSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2203,7 +2203,7 @@ pub mod observe_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Observe/Explain" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::explain(service, request),
                     );
@@ -2216,7 +2216,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Command" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::command(service, request),
                     );
@@ -2229,7 +2229,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/GetLogLevels" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::get_log_levels(service, request),
                     );
@@ -2242,7 +2242,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/SetLogLevels" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::set_log_levels(service, request),
                     );
@@ -2255,7 +2255,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListDnsFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_dns_faults(service, request),
                     );
@@ -2268,7 +2268,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/AddDnsFault" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::add_dns_fault(service, request),
                     );
@@ -2281,7 +2281,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ClearDnsFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::clear_dns_faults(service, request),
                     );
@@ -2294,7 +2294,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListKafkaFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_kafka_faults(service, request),
                     );
@@ -2307,7 +2307,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/AddKafkaFault" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::add_kafka_fault(service, request),
                     );
@@ -2320,7 +2320,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ClearKafkaFaults" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::clear_kafka_faults(service, request),
                     );
@@ -2333,7 +2333,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Alerts" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::alerts(service, request),
                     );
@@ -2346,7 +2346,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/Usage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::usage(service, request),
                     );
@@ -2359,7 +2359,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/ListPlugins" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::list_plugins(service, request),
                     );
@@ -2372,7 +2372,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/CallPlugin" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::call_plugin(service, request),
                     );
@@ -2385,7 +2385,7 @@ pub mod observe_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Observe/PluginDocs" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::plugin_docs(service, request),
                     );
@@ -3665,7 +3665,7 @@ pub mod admin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Admin/Hold");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Admin", "Hold"));
@@ -3687,7 +3687,7 @@ pub mod admin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Admin/ReadCut");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Admin", "ReadCut"));
@@ -4002,7 +4002,7 @@ pub mod admin_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Admin/CreateTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::create_topic(service, request),
                     );
@@ -4015,7 +4015,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/AlterTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::alter_topic(service, request),
                     );
@@ -4028,7 +4028,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_topic(service, request),
                     );
@@ -4041,7 +4041,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DescribeTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::describe_topic(service, request),
                     );
@@ -4054,7 +4054,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListTopics" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_topics(service, request),
                     );
@@ -4067,7 +4067,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/CompactTopic" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::compact_topic(service, request),
                     );
@@ -4080,7 +4080,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DescribeCompaction" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::describe_compaction(service, request),
                     );
@@ -4093,7 +4093,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ClusterStatus" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::cluster_status(service, request),
                     );
@@ -4106,7 +4106,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/LeaveNode" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::leave_node(service, request),
                     );
@@ -4119,7 +4119,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ReplaceNode" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::replace_node(service, request),
                     );
@@ -4132,7 +4132,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RemoveNode" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::remove_node(service, request),
                     );
@@ -4145,7 +4145,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/TransferLeader" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::transfer_leader(service, request),
                     );
@@ -4158,7 +4158,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/CheckReplicas" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::check_replicas(service, request),
                     );
@@ -4171,7 +4171,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RepairReplica" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::repair_replica(service, request),
                     );
@@ -4184,7 +4184,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/FinishUpgrade" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::finish_upgrade(service, request),
                     );
@@ -4197,7 +4197,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/GetAccess" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::get_access(service, request),
                     );
@@ -4210,7 +4210,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ChangeAccess" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::change_access(service, request),
                     );
@@ -4223,7 +4223,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/TestAccess" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::test_access(service, request),
                     );
@@ -4236,7 +4236,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/SetUser" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::set_user(service, request),
                     );
@@ -4249,7 +4249,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteUser" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_user(service, request),
                     );
@@ -4262,7 +4262,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListUsers" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_users(service, request),
                     );
@@ -4275,7 +4275,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/SetQuota" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::set_quota(service, request),
                     );
@@ -4288,7 +4288,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeleteQuota" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_quota(service, request),
                     );
@@ -4301,7 +4301,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListQuotas" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_quotas(service, request),
                     );
@@ -4314,7 +4314,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/RegisterService" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::register_service(service, request),
                     );
@@ -4327,7 +4327,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/DeregisterService" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::deregister_service(service, request),
                     );
@@ -4340,7 +4340,7 @@ pub mod admin_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Admin/ListServices" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_services(service, request),
                     );
@@ -4381,7 +4381,7 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HoldSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4427,7 +4427,7 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadCutSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4922,7 +4922,7 @@ pub mod groups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Groups/ListGroups",
             );
@@ -4989,7 +4989,7 @@ pub mod groups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Groups/Join");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Groups", "Join"));
@@ -5164,7 +5164,7 @@ pub mod groups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListGroupsSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5180,7 +5180,7 @@ pub mod groups_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Groups/DescribeGroup" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::describe_group(service, request),
                     );
@@ -5193,7 +5193,7 @@ pub mod groups_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Groups/CommitPositions" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::commit_positions(service, request),
                     );
@@ -5206,7 +5206,7 @@ pub mod groups_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Groups/DeleteGroup" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Groups>::delete_group(service, request),
                     );
@@ -5249,7 +5249,7 @@ pub mod groups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5847,7 +5847,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Enqueue");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Enqueue"));
@@ -5869,7 +5869,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Dequeue");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Dequeue"));
@@ -5894,7 +5894,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/duramen.v1.Queue/DequeueStream",
             );
@@ -5916,7 +5916,7 @@ pub mod queue_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Queue/Settle");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Queue", "Settle"));
@@ -6260,7 +6260,7 @@ pub mod queue_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Queue/CreateNamespace" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::create_namespace(service, request),
                     );
@@ -6273,7 +6273,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ResizeNamespace" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::resize_namespace(service, request),
                     );
@@ -6286,7 +6286,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/DeleteNamespace" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::delete_namespace(service, request),
                     );
@@ -6299,7 +6299,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ListNamespaces" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::list_namespaces(service, request),
                     );
@@ -6339,7 +6339,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EnqueueSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6382,7 +6382,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DequeueSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6430,7 +6430,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DequeueStreamSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6473,7 +6473,7 @@ pub mod queue_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SettleSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6489,7 +6489,7 @@ pub mod queue_server {
                     Box::pin(fut)
                 }
                 "/duramen.v1.Queue/DescribeQueues" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::describe_queues(service, request),
                     );
@@ -6502,7 +6502,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/PeekQueue" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::peek_queue(service, request),
                     );
@@ -6515,7 +6515,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/PurgeQueue" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::purge_queue(service, request),
                     );
@@ -6528,7 +6528,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/RedriveQueue" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::redrive_queue(service, request),
                     );
@@ -6541,7 +6541,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/GetMessage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::get_message(service, request),
                     );
@@ -6554,7 +6554,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/RedriveMessage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::redrive_message(service, request),
                     );
@@ -6567,7 +6567,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/DeleteMessage" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::delete_message(service, request),
                     );
@@ -6580,7 +6580,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/ListMessages" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::list_messages(service, request),
                     );
@@ -6593,7 +6593,7 @@ pub mod queue_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Queue/GetOffer" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Queue>::get_offer(service, request),
                     );
@@ -6955,7 +6955,7 @@ pub mod transactions_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Transactions/ListTransactions" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Transactions>::list_transactions(service, request),
                     );
@@ -6968,7 +6968,7 @@ pub mod transactions_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Transactions/AbortTransaction" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Transactions>::abort_transaction(service, request),
                     );
@@ -7246,7 +7246,7 @@ pub mod schemas_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Schemas/Send" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Schemas>::send(service, request),
                     );
@@ -7490,7 +7490,7 @@ pub mod keys_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Keys/GetKeys");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Keys", "GetKeys"));
@@ -7510,7 +7510,7 @@ pub mod keys_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = crate::wire::codec::LeanCodec::default();
+            let codec = crate::wire::codec::SmallBufferCodec::default();
             let path = http::uri::PathAndQuery::from_static("/duramen.v1.Keys/PutKey");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("duramen.v1.Keys", "PutKey"));
@@ -7647,7 +7647,7 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetKeysSvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7690,7 +7690,7 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutKeySvc(inner);
-                        let codec = crate::wire::codec::LeanCodec::default();
+                        let codec = crate::wire::codec::SmallBufferCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8168,7 +8168,7 @@ pub mod restores_server {
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
                 "/duramen.v1.Restores/DescribeRestore" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::describe_restore(service, request),
                     );
@@ -8181,7 +8181,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/BeginRestore" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::begin_restore(service, request),
                     );
@@ -8194,7 +8194,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/FillPartition" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::fill_partition(service, request),
                     );
@@ -8207,7 +8207,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/UploadPart" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::upload_part(service, request),
                     );
@@ -8220,7 +8220,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/RestorePositions" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::restore_positions(service, request),
                     );
@@ -8233,7 +8233,7 @@ pub mod restores_server {
                     crate::wire::unary::serve(handler, options, req)
                 }
                 "/duramen.v1.Restores/FinishRestore" => {
-                    let handler = crate::wire::unary::Handler::new(
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Restores>::finish_restore(service, request),
                     );

@@ -49,7 +49,7 @@ const DATA_BYTES_MIN: usize = 61;
 
 /// The reason that a message is rejected before it is decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unbounded {
+pub enum MessageBoundsError {
     /// The message is longer than its type allows.
     #[error("{bytes} bytes where at most {bytes_max} are accepted")]
     Bytes {
@@ -78,30 +78,34 @@ pub enum Unbounded {
 }
 
 /// A message between nodes that is checked before it is decoded.
-pub trait Bounded: Message + Default + 'static {
+pub trait BoundedMessage: Message + Default + 'static {
     /// Checks whether the message may be decoded. `first` is true for the first message of a call.
     ///
     /// # Errors
     /// Fails if the message exceeds a limit or is malformed.
-    fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded>;
+    fn check(bytes: &[u8], first: bool) -> Result<(), MessageBoundsError>;
 }
 
-fn at_most(bytes: &[u8], bytes_max: usize) -> Result<(), Unbounded> {
+fn at_most(bytes: &[u8], bytes_max: usize) -> Result<(), MessageBoundsError> {
     let bytes = bytes.len();
-    if bytes > bytes_max { Err(Unbounded::Bytes { bytes, bytes_max }) } else { Ok(()) }
+    if bytes > bytes_max { Err(MessageBoundsError::Bytes { bytes, bytes_max }) } else { Ok(()) }
 }
 
-fn count(counted: &mut usize, what: &'static str, count_max: usize) -> Result<(), Unbounded> {
+fn count(
+    counted: &mut usize,
+    what: &'static str,
+    count_max: usize,
+) -> Result<(), MessageBoundsError> {
     *counted += 1;
-    if *counted > count_max { Err(Unbounded::Count { what, count_max }) } else { Ok(()) }
+    if *counted > count_max { Err(MessageBoundsError::Count { what, count_max }) } else { Ok(()) }
 }
 
 /// Calls `visit` with the field number and content of each length-delimited field in an encoded protobuf message.
 fn fields<'b>(
     mut rest: &'b [u8],
-    mut visit: impl FnMut(u32, &'b [u8]) -> Result<(), Unbounded>,
-) -> Result<(), Unbounded> {
-    let unreadable = |_| Unbounded::Unreadable;
+    mut visit: impl FnMut(u32, &'b [u8]) -> Result<(), MessageBoundsError>,
+) -> Result<(), MessageBoundsError> {
+    let unreadable = |_| MessageBoundsError::Unreadable;
     while !rest.is_empty() {
         let (number, kind) = decode_key(&mut rest).map_err(unreadable)?;
         if kind != WireType::LengthDelimited {
@@ -110,16 +114,16 @@ fn fields<'b>(
         }
         let len = decode_varint(&mut rest).map_err(unreadable)?;
         let len = usize::try_from(len).ok().filter(|len| *len <= rest.len());
-        let (field, behind) = rest.split_at(len.ok_or(Unbounded::Unreadable)?);
+        let (field, behind) = rest.split_at(len.ok_or(MessageBoundsError::Unreadable)?);
         rest = behind;
         visit(number, field)?;
     }
     Ok(())
 }
 
-impl Bounded for pb::PeerFrame {
+impl BoundedMessage for pb::PeerFrame {
     /// Checks the frame's size and element counts. The numbers in the patterns are the field numbers in `peer.proto`.
-    fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded> {
+    fn check(bytes: &[u8], first: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
         let mut messages = 0;
         let mut leads = 0;
@@ -136,7 +140,7 @@ impl Bounded for pb::PeerFrame {
                     count(&mut entries, "entries", FRAME_ENTRIES_MAX)?;
                     fields(entry, |number, data| match number {
                         3 if data.len() < DATA_BYTES_MIN => {
-                            Err(Unbounded::Short { bytes: data.len() })
+                            Err(MessageBoundsError::Short { bytes: data.len() })
                         }
                         _ => Ok(()),
                     })
@@ -153,20 +157,20 @@ impl Bounded for pb::PeerFrame {
     }
 }
 
-impl Bounded for pb::JoinRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::JoinRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, JOIN_BYTES_MAX)
     }
 }
 
-impl Bounded for pb::ChangeRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::ChangeRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, CHANGE_BYTES_MAX)
     }
 }
 
-impl Bounded for pb::EndsRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::EndsRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, ENDS_BYTES_MAX)?;
         let mut partitions = 0;
         fields(bytes, |number, _| match number {
@@ -176,26 +180,26 @@ impl Bounded for pb::EndsRequest {
     }
 }
 
-impl Bounded for pb::ReadColdRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::ReadColdRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, COLD_BYTES_MAX)
     }
 }
 
-impl Bounded for pb::CheckRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::CheckRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, COLD_BYTES_MAX)
     }
 }
 
-impl Bounded for pb::CompactRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::CompactRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, COLD_BYTES_MAX)
     }
 }
 
 /// Checks the size and participant count of an encoded transaction request. The participants are in protobuf field 2.
-fn check_participants(bytes: &[u8]) -> Result<(), Unbounded> {
+fn check_participants(bytes: &[u8]) -> Result<(), MessageBoundsError> {
     at_most(bytes, TRANSACTION_BYTES_MAX)?;
     let mut participants = 0;
     fields(bytes, |number, _| match number {
@@ -204,36 +208,36 @@ fn check_participants(bytes: &[u8]) -> Result<(), Unbounded> {
     })
 }
 
-impl Bounded for pb::EnlistRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::EnlistRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         check_participants(bytes)
     }
 }
 
-impl Bounded for pb::ShareRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::ShareRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, SHARE_BYTES_MAX)
     }
 }
 
-impl Bounded for pb::MarkRequest {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::MarkRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         check_participants(bytes)
     }
 }
 
-impl Bounded for pb::PeerNotice {
-    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+impl BoundedMessage for pb::PeerNotice {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
         at_most(bytes, NOTICE_BYTES_MAX)
     }
 }
 
-/// Implements `Bounded` for responses. They come from a node that this node chose to call, so only their size is
+/// Implements `BoundedMessage` for responses. They come from a node that this node chose to call, so only their size is
 /// checked.
 macro_rules! answers {
     ($($answer:ty),+) => {
-        $(impl Bounded for $answer {
-            fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+        $(impl BoundedMessage for $answer {
+            fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
                 at_most(bytes, FRAME_BYTES_MAX)
             }
         })+
@@ -254,7 +258,7 @@ impl<T, U> Default for PeerCodec<T, U> {
     }
 }
 
-impl<T: Message + 'static, U: Bounded> Codec for PeerCodec<T, U> {
+impl<T: Message + 'static, U: BoundedMessage> Codec for PeerCodec<T, U> {
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
@@ -276,17 +280,17 @@ pub struct BoundedDecoder<U> {
     kind: PhantomData<U>,
 }
 
-impl<U: Bounded> Decoder for BoundedDecoder<U> {
+impl<U: BoundedMessage> Decoder for BoundedDecoder<U> {
     type Item = U;
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let invalid = |why: String| Status::invalid_argument(format!("a node sent {why}"));
+        let invalid = |reason: String| Status::invalid_argument(format!("a node sent {reason}"));
         let is_first = std::mem::take(&mut self.is_first);
         // This copies nothing: the decoded message shares the received bytes.
         let bytes = bytes::Buf::copy_to_bytes(buffer, bytes::Buf::remaining(buffer));
-        U::check(&bytes, is_first).map_err(|why| invalid(why.to_string()))?;
-        U::decode(bytes).map(Some).map_err(|_| invalid(Unbounded::Unreadable.to_string()))
+        U::check(&bytes, is_first).map_err(|reason| invalid(reason.to_string()))?;
+        U::decode(bytes).map(Some).map_err(|_| invalid(MessageBoundsError::Unreadable.to_string()))
     }
 }
 
@@ -295,7 +299,7 @@ mod tests {
     use super::*;
     use prost::bytes::Bytes;
 
-    fn check(frame: &pb::PeerFrame, first: bool) -> Result<(), Unbounded> {
+    fn check(frame: &pb::PeerFrame, first: bool) -> Result<(), MessageBoundsError> {
         pb::PeerFrame::check(&frame.encode_to_vec(), first)
     }
 
@@ -325,7 +329,10 @@ mod tests {
             check(&pb::PeerFrame { condition, ..Default::default() }, false)
         };
         assert_eq!(naming(CONDITION_REPLICAS_MAX), Ok(()));
-        assert!(matches!(naming(2 * CONDITION_REPLICAS_MAX), Err(Unbounded::Bytes { .. })));
+        assert!(matches!(
+            naming(2 * CONDITION_REPLICAS_MAX),
+            Err(MessageBoundsError::Bytes { .. })
+        ));
     }
 
     #[test]
@@ -333,7 +340,7 @@ mod tests {
         let bytes_max = INTRODUCTION_BYTES_MAX;
         let frame = of_entries(vec![pb::GroupEntry::default(); bytes_max]);
         let refused = check(&frame, true).unwrap_err();
-        assert!(matches!(refused, Unbounded::Bytes { .. }), "{refused}");
+        assert!(matches!(refused, MessageBoundsError::Bytes { .. }), "{refused}");
     }
 
     #[test]
@@ -341,35 +348,44 @@ mod tests {
         let messages = vec![pb::GroupMessage::default(); MESSAGES_MAX + 1];
         let frame = pb::PeerFrame { messages, ..Default::default() };
         let count_max = MESSAGES_MAX;
-        assert_eq!(check(&frame, false), Err(Unbounded::Count { what: "messages", count_max }));
+        assert_eq!(
+            check(&frame, false),
+            Err(MessageBoundsError::Count { what: "messages", count_max })
+        );
         let message = of_entries(vec![pb::GroupEntry::default(); ENTRIES_MAX]).messages.remove(0);
         let mut frame = pb::PeerFrame { messages: vec![message; 2], ..Default::default() };
         assert_eq!(check(&frame, false), Ok(()));
         frame.messages.extend(of_entries(vec![pb::GroupEntry::default()]).messages);
         let count_max = FRAME_ENTRIES_MAX;
-        assert_eq!(check(&frame, false), Err(Unbounded::Count { what: "entries", count_max }));
+        assert_eq!(
+            check(&frame, false),
+            Err(MessageBoundsError::Count { what: "entries", count_max })
+        );
         let leads = vec![pb::Leads::default(); LEADS_MAX + 1];
         let frame = pb::PeerFrame { leads, ..Default::default() };
         let count_max = LEADS_MAX;
-        assert_eq!(check(&frame, false), Err(Unbounded::Count { what: "leaders", count_max }));
+        assert_eq!(
+            check(&frame, false),
+            Err(MessageBoundsError::Count { what: "leaders", count_max })
+        );
         let data = vec![Bytes::from_static(b""); 10];
         let frame = of_entries(vec![pb::GroupEntry { data, ..Default::default() }]);
-        assert_eq!(check(&frame, false), Err(Unbounded::Short { bytes: 0 }));
+        assert_eq!(check(&frame, false), Err(MessageBoundsError::Short { bytes: 0 }));
     }
 
     #[test]
     fn calls_have_limits_of_their_own() {
-        let asked = pb::JoinRequest { name: "n".repeat(JOIN_BYTES_MAX), ..Default::default() };
-        let refused = pb::JoinRequest::check(&asked.encode_to_vec(), true).unwrap_err();
-        assert!(matches!(refused, Unbounded::Bytes { .. }), "{refused}");
+        let request = pb::JoinRequest { name: "n".repeat(JOIN_BYTES_MAX), ..Default::default() };
+        let refused = pb::JoinRequest::check(&request.encode_to_vec(), true).unwrap_err();
+        assert!(matches!(refused, MessageBoundsError::Bytes { .. }), "{refused}");
         let command = Bytes::from(vec![0; CHANGE_BYTES_MAX]);
-        let asked = pb::ChangeRequest { command, ..Default::default() };
-        assert!(pb::ChangeRequest::check(&asked.encode_to_vec(), true).is_err());
+        let request = pb::ChangeRequest { command, ..Default::default() };
+        assert!(pb::ChangeRequest::check(&request.encode_to_vec(), true).is_err());
         let partitions = vec![pb::PartitionName::default(); ENDS_MAX + 1];
-        let asked = pb::EndsRequest { partitions, ..Default::default() };
+        let request = pb::EndsRequest { partitions, ..Default::default() };
         let count_max = ENDS_MAX;
-        let refused = pb::EndsRequest::check(&asked.encode_to_vec(), true);
-        assert_eq!(refused, Err(Unbounded::Count { what: "partitions", count_max }));
+        let refused = pb::EndsRequest::check(&request.encode_to_vec(), true);
+        assert_eq!(refused, Err(MessageBoundsError::Count { what: "partitions", count_max }));
     }
 
     proptest::proptest! {
@@ -380,7 +396,7 @@ mod tests {
             let looked = pb::PeerFrame::check(&bytes, false);
             // If the protobuf decoder accepts the bytes, the bounds check must not call them unreadable.
             if pb::PeerFrame::decode(&bytes[..]).is_ok() {
-                proptest::prop_assert_ne!(looked, Err(Unbounded::Unreadable));
+                proptest::prop_assert_ne!(looked, Err(MessageBoundsError::Unreadable));
             }
         }
     }

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
 /// The time within which a silently broken link is detected, even without traffic.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection to another node.
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ pub struct PeerClient {
 
 /// The stream of acknowledgements in which another node reports how many frames it has received.
 #[derive(Debug)]
-pub struct Notices {
+pub struct FrameAckStream {
     address: String,
     notices: Streaming<pb::PeerNotice>,
     takes_commits: bool,
@@ -36,7 +36,7 @@ pub struct Notices {
 
 /// The reason that a node refused [`PeerClient::join`] or [`PeerClient::change`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Denial {
+pub enum PeerRequestRejection {
     /// The item that the request would create already exists.
     Exists,
     /// The item that the request names does not exist.
@@ -53,7 +53,7 @@ pub enum Denial {
     Unknown,
 }
 
-impl Denial {
+impl PeerRequestRejection {
     /// Classifies a refusal by its status code.
     pub fn of(refusal: &Refusal) -> Self {
         match refusal.code {
@@ -80,7 +80,7 @@ impl PeerClient {
         timeout: Duration,
         tls: Option<&ClientTls>,
     ) -> Result<Self, ClientError> {
-        let channel = dial::to_node(address, tls, timeout, SILENCE_MAX).await?;
+        let channel = dial::to_node(address, tls, timeout, KEEPALIVE_TIMEOUT).await?;
         let grpc = Grpc::new(channel)
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX);
@@ -107,10 +107,13 @@ impl PeerClient {
     /// Requests to join the cluster.
     ///
     /// # Errors
-    /// Returns [`ClientError::Refused`] if the node refused the request, for a reason that [`Denial`] classifies.
+    /// Returns [`ClientError::Refused`] if the node refused the request, for a reason that [`PeerRequestRejection`] classifies.
     /// Returns [`ClientError::Lost`] if no response arrived, in which case the outcome is unknown.
-    pub async fn join(&mut self, asked: pb::JoinRequest) -> Result<pb::JoinResponse, ClientError> {
-        let call = self.request(asked);
+    pub async fn join(
+        &mut self,
+        message: pb::JoinRequest,
+    ) -> Result<pb::JoinResponse, ClientError> {
+        let call = self.request(message);
         let call = self.grpc.join(call);
         Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
@@ -121,9 +124,9 @@ impl PeerClient {
     /// Fails like [`PeerClient::join`].
     pub async fn change(
         &mut self,
-        asked: pb::ChangeRequest,
+        message: pb::ChangeRequest,
     ) -> Result<pb::ChangeResponse, ClientError> {
-        let call = self.request(asked);
+        let call = self.request(message);
         let call = self.grpc.change(call);
         Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
@@ -132,8 +135,11 @@ impl PeerClient {
     ///
     /// # Errors
     /// Fails like [`PeerClient::join`].
-    pub async fn ends(&mut self, asked: pb::EndsRequest) -> Result<pb::EndsResponse, ClientError> {
-        let call = self.request(asked);
+    pub async fn ends(
+        &mut self,
+        message: pb::EndsRequest,
+    ) -> Result<pb::EndsResponse, ClientError> {
+        let call = self.request(message);
         let call = self.grpc.ends(call);
         Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
@@ -147,13 +153,13 @@ impl PeerClient {
         &mut self,
         introduction: pb::Introduction,
         frames: mpsc::Receiver<pb::PeerFrame>,
-    ) -> Result<Notices, ClientError> {
+    ) -> Result<FrameAckStream, ClientError> {
         let first = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };
         let frames = tokio_stream::once(first).chain(ReceiverStream::new(frames));
         let call = self.request(frames);
         let call = self.grpc.exchange(call);
         let notices = call_with_timeout(self.timeout, &self.address, call).await?.into_inner();
-        Ok(Notices { address: self.address.clone(), notices, takes_commits: false })
+        Ok(FrameAckStream { address: self.address.clone(), notices, takes_commits: false })
     }
 }
 
@@ -171,7 +177,7 @@ async fn call_with_timeout<T>(
     }
 }
 
-impl Notices {
+impl FrameAckStream {
     /// Waits for the next acknowledgement, and returns the number of frames that the other node has received. Returns
     /// `None` if that node has closed the stream without an error.
     ///

@@ -6,9 +6,9 @@ mod convert;
 mod proof;
 
 pub use bounded::{
-    Bounded, BoundedDecoder, CONDITION_REPLICAS_MAX, ENDS_MAX, PeerCodec, Unbounded,
+    BoundedDecoder, BoundedMessage, CONDITION_REPLICAS_MAX, ENDS_MAX, MessageBoundsError, PeerCodec,
 };
-pub use connection::{Denial, Notices, PeerClient};
+pub use connection::{FrameAckStream, PeerClient, PeerRequestRejection};
 pub use convert::{
     ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, commit_from_pb, commit_to_pb,
     message_from_pb, message_to_pb, wire_bytes,

@@ -8,7 +8,7 @@ mod verdict;
 pub(super) use verdict::ClusterHealthSummary;
 
 use crate::support::admin::ClusterCommonArgs;
-use crate::support::members::Members;
+use crate::support::members::ClusterMembersClient;
 use crate::support::shape::json_line;
 use crate::support::stdout;
 use crate::{Failure, FailureClass};
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// The interval at which a watched cluster is polled.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of voters that the controller needs to survive the loss of one.
-const VOTERS_ENOUGH: usize = 3;
+const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
 
 #[derive(Debug, Args)]
 pub(super) struct ClusterHealthArgs {
@@ -35,27 +35,27 @@ pub(super) struct ClusterHealthArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     nodes: Option<u16>,
     #[command(flatten)]
-    about: ClusterCommonArgs,
+    common: ClusterCommonArgs,
 }
 
 impl ClusterHealthArgs {
     pub(super) async fn run(&self) -> Result<(), Failure> {
         if !self.watch && !self.exit_when_healthy {
-            let verdict = self.fetch_summary().await?;
-            self.print(&verdict)?;
-            return if verdict.is_healthy() { Ok(()) } else { Err(unhealthy_failure()) };
+            let summary = self.fetch_summary().await?;
+            self.print(&summary)?;
+            return if summary.is_healthy() { Ok(()) } else { Err(unhealthy_failure()) };
         }
         let mut last_shown = None;
         loop {
-            let verdict =
+            let summary =
                 self.fetch_summary().await.unwrap_or_else(ClusterHealthSummary::of_failure);
-            if last_shown.as_ref() != Some(&verdict) {
-                self.print(&verdict)?;
+            if last_shown.as_ref() != Some(&summary) {
+                self.print(&summary)?;
             }
-            if verdict.is_healthy() && self.exit_when_healthy {
+            if summary.is_healthy() && self.exit_when_healthy {
                 return Ok(());
             }
-            last_shown = Some(verdict);
+            last_shown = Some(summary);
             tokio::time::sleep(WATCH_INTERVAL).await;
         }
     }
@@ -63,24 +63,27 @@ impl ClusterHealthArgs {
     /// Requests the status from any node and then from the other members, because each node knows the state of its own
     /// disk and replicas best.
     async fn fetch_summary(&self) -> Result<ClusterHealthSummary, Failure> {
-        let first = self.about.request_cluster(async |cluster| {
+        let first = self.common.request_cluster(async |cluster| {
             let entry = cluster.any().await?;
             Ok((status_at(entry.clone()).await?, entry))
         });
         let (status, entry) = first.await?;
         let others = verdict::members_to_query(&status);
-        let others = Members::of_status(entry, self.about.cluster.options()?, &status, others);
-        let mut verdict =
+        let others =
+            ClusterMembersClient::of_status(entry, self.common.cluster.options()?, &status, others);
+        let mut summary =
             ClusterHealthSummary::of_cluster(&status, &others.request_all(status_at).await);
-        verdict.troubles.extend(self.nodes.and_then(|nodes| lack_of_nodes(&status, nodes.into())));
-        Ok(verdict)
+        summary
+            .problems
+            .extend(self.nodes.and_then(|nodes| missing_nodes_problem(&status, nodes.into())));
+        Ok(summary)
     }
 
-    fn print(&self, verdict: &ClusterHealthSummary) -> Result<(), Failure> {
-        if self.about.shape.is_json() {
-            return stdout::write(json_line(&verdict.as_json()).as_bytes());
+    fn print(&self, summary: &ClusterHealthSummary) -> Result<(), Failure> {
+        if self.common.output_format.is_json() {
+            return stdout::write(json_line(&summary.as_json()).as_bytes());
         }
-        stdout::write_text(&verdict.as_text())
+        stdout::write_text(&summary.as_text())
     }
 }
 
@@ -92,7 +95,7 @@ async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {
 
 /// Returns a description of the problem if the cluster has fewer than `wanted` active nodes, or if too few of them are
 /// voters in the controller's Raft group.
-fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
+fn missing_nodes_problem(status: &ClusterStatus, wanted: usize) -> Option<String> {
     let active = || status.nodes.iter().filter(|node| node.state == "active");
     let nodes = active().count();
     let voters = active().filter(|it| it.controller_voter).count();
@@ -101,7 +104,7 @@ fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
             "the cluster has {nodes} of the {wanted} nodes that --nodes requires"
         ));
     }
-    (wanted > 1 && voters < wanted.min(VOTERS_ENOUGH))
+    (wanted > 1 && voters < wanted.min(FAULT_TOLERANT_VOTERS_MIN))
         .then(|| format!("only {voters} of {nodes} nodes vote in the controller's group yet"))
 }
 

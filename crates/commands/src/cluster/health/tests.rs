@@ -31,10 +31,10 @@ fn status(node: u32) -> pb::ClusterStatus {
     }
 }
 
-fn with_problem(node: u32, about: u32, cause: &str) -> pb::ClusterStatus {
-    let sentence = format!("n{about} is {cause}");
+fn with_problem(node: u32, common: u32, cause: &str) -> pb::ClusterStatus {
+    let sentence = format!("n{common} is {cause}");
     let problem = pb::NodeProblem {
-        node: about,
+        node: common,
         cause: cause.into(),
         sentence: sentence.clone(),
         replicas: vec!["orders/0".into()],
@@ -82,7 +82,7 @@ fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
     let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 2] = [&lost, &behind];
     for report in reports {
         let verdict = judge(&report(1), |node| MemberReply::Response(report(node)));
-        assert_eq!(verdict.troubles.len(), 1, "{verdict:?}");
+        assert_eq!(verdict.problems.len(), 1, "{verdict:?}");
         assert_eq!(verdict.tolerance.unwrap().nodes, 1);
     }
 }
@@ -94,15 +94,15 @@ fn a_member_knows_its_own_state_better_than_the_others() {
         2 => MemberReply::Response(with_problem(2, 2, "damaged")),
         _ => well(node),
     };
-    assert_eq!(judge(&status(1), reply).troubles, ["n2 is damaged"]);
+    assert_eq!(judge(&status(1), reply).problems, ["n2 is damaged"]);
 }
 
 #[test]
 fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
     let failing = |node| if node == 3 { MemberReply::Failed("no".into()) } else { well(node) };
-    assert_eq!(judge(&status(1), failing).troubles, ["n3 (node 3) returned no status: no"]);
+    assert_eq!(judge(&status(1), failing).problems, ["n3 (node 3) returned no status: no"]);
     let earlier = |node| match node {
-        2 => MemberReply::NotAsked("too far".into()),
+        2 => MemberReply::NotQueried("too far".into()),
         3 => MemberReply::Response(pb::ClusterStatus { reports_node_problems: false, ..status(3) }),
         _ => well(node),
     };

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// The cause that is reported for a node that lags behind. It is the only problem that a node cannot detect in itself.
-const BEHIND: &str = "behind";
+const LAGGING_CAUSE: &str = "behind";
 
 /// The health of a cluster, as it is printed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterHealthSummary {
-    pub troubles: Vec<String>,
+    pub problems: Vec<String>,
     pub notes: Vec<String>,
     /// The cluster's failure tolerance, or `None` if no member has responded.
     pub tolerance: Option<FailureTolerance>,
@@ -30,12 +30,12 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
 /// because all releases use the same wording.
 fn cannot_reach(status: &pb::ClusterStatus, member: &Member) -> bool {
     let start = format!("{member}{NOT_THERE}");
-    status.troubles.iter().any(|trouble| trouble.starts_with(&start))
+    status.troubles.iter().any(|problem| problem.starts_with(&start))
 }
 
 /// Returns whether a problem concerns the reporting node itself, rather than the cluster as that node sees it.
-fn is_about_reporter(trouble: &str) -> bool {
-    trouble.starts_with(THIS_NODE) || trouble.contains(HAS_QUARANTINED_REPLICAS)
+fn is_about_reporter(problem: &str) -> bool {
+    problem.starts_with(THIS_NODE) || problem.contains(HAS_QUARANTINED_REPLICAS)
 }
 
 /// Returns the members whose own status should be fetched too: all other members that the sender of `status` can reach.
@@ -52,10 +52,10 @@ pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<Member> {
 struct MemberHealthReports {
     /// The cluster-wide problems, taken from the first node that reports any. The other nodes would repeat them with
     /// different wording.
-    cluster_troubles: Vec<String>,
-    node_troubles: Vec<String>,
-    /// The pairs of node id and cause that are already in `node_troubles`.
-    listed: BTreeSet<(u32, String)>,
+    cluster_problems: Vec<String>,
+    node_problems: Vec<String>,
+    /// The pairs of node id and cause that are already in `node_problems`.
+    reported_causes: BTreeSet<(u32, String)>,
     outages: UnavailableReplicas,
     /// The members that report their own problems. Their reports are more recent than what other nodes know about them.
     self_reporting: BTreeSet<u32>,
@@ -67,7 +67,7 @@ impl MemberHealthReports {
         for problem in &status.node_problems {
             let is_second_hand =
                 problem.node != status.node && self.self_reporting.contains(&problem.node);
-            if is_second_hand && problem.cause != BEHIND {
+            if is_second_hand && problem.cause != LAGGING_CAUSE {
                 continue;
             }
             if problem.all_replicas {
@@ -75,22 +75,22 @@ impl MemberHealthReports {
             }
             let replicas = problem.replicas.iter().map(|name| (problem.node, name.clone()));
             self.outages.replicas.extend(replicas);
-            if self.listed.insert((problem.node, problem.cause.clone())) {
-                self.node_troubles.push(problem.sentence.clone());
+            if self.reported_causes.insert((problem.node, problem.cause.clone())) {
+                self.node_problems.push(problem.sentence.clone());
             }
         }
         let missed = status.nodes.iter().filter(|node| cannot_reach(status, &Member::from(*node)));
         self.outages.nodes.extend(missed.map(|node| node.id));
-        let is_first = self.cluster_troubles.is_empty();
+        let is_first = self.cluster_problems.is_empty();
         for trouble in &status.troubles {
             if status.node_problems.iter().any(|problem| problem.sentence == *trouble) {
                 continue;
             }
             if is_about_reporter(trouble) {
                 self.outages.nodes.insert(status.node);
-                self.node_troubles.push(format!("{prefix}{trouble}"));
+                self.node_problems.push(format!("{prefix}{trouble}"));
             } else if is_first {
-                self.cluster_troubles.push(format!("{prefix}{trouble}"));
+                self.cluster_problems.push(format!("{prefix}{trouble}"));
             }
         }
     }
@@ -104,7 +104,7 @@ impl ClusterHealthSummary {
     ) -> Self {
         let responses = replies.iter().filter_map(|(_, reply)| match reply {
             MemberReply::Response(status) => Some(status),
-            MemberReply::Failed(_) | MemberReply::NotAsked(_) => None,
+            MemberReply::Failed(_) | MemberReply::NotQueried(_) => None,
         });
         let (current, earlier): (Vec<_>, Vec<_>) =
             std::iter::once(first).chain(responses).partition(|it| it.reports_node_problems);
@@ -119,9 +119,9 @@ impl ClusterHealthSummary {
                 }
                 MemberReply::Failed(reason) => {
                     reports.outages.nodes.insert(member.id);
-                    reports.node_troubles.push(format!("{member} returned no status: {reason}"));
+                    reports.node_problems.push(format!("{member} returned no status: {reason}"));
                 }
-                MemberReply::NotAsked(reason) => {
+                MemberReply::NotQueried(reason) => {
                     notes.push(format!("{member} was not queried: {reason}"));
                 }
             }
@@ -137,25 +137,25 @@ impl ClusterHealthSummary {
         }
         let tolerance =
             is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));
-        let troubles = [reports.cluster_troubles, reports.node_troubles].concat();
-        Self { troubles, notes, tolerance }
+        let problems = [reports.cluster_problems, reports.node_problems].concat();
+        Self { problems, notes, tolerance }
     }
 
     /// Builds the summary for the case that no node returned a status.
     pub fn of_failure(failure: Failure) -> Self {
         let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-        Self { troubles: vec![format!("{}{cause}", failure.error)], ..Self::default() }
+        Self { problems: vec![format!("{}{cause}", failure.error)], ..Self::default() }
     }
 
     pub fn is_healthy(&self) -> bool {
-        self.troubles.is_empty()
+        self.problems.is_empty()
     }
 
     pub fn as_json(&self) -> Value {
         let tolerance = self.tolerance.as_ref();
         json!({
             "healthy": self.is_healthy(),
-            "troubles": self.troubles,
+            "troubles": self.problems,
             "notes": self.notes,
             "failure_tolerance": tolerance.map(|tolerance| tolerance.nodes),
             "limiting_topic": tolerance.and_then(|tolerance| tolerance.topic.as_ref()),
@@ -164,7 +164,7 @@ impl ClusterHealthSummary {
 
     pub fn as_text(&self) -> String {
         let verdict = if self.is_healthy() { "healthy" } else { "not healthy" };
-        let details = (self.troubles.iter().cloned())
+        let details = (self.problems.iter().cloned())
             .chain(self.tolerance.as_ref().map(FailureTolerance::to_string))
             .chain(self.notes.iter().map(|note| format!("note: {note}")));
         let details: String = details.map(|line| format!("  {}\n", one_line(&line))).collect();

@@ -22,11 +22,12 @@ pub fn read_all(
     arguments: &[String],
     resolve: impl FnOnce(Vec<&str>) -> HostAddresses,
 ) -> Result<Vec<PlannedNode>, Failure> {
-    let wrong = |text: &str, why: &str| {
-        Failure::new(FailureClass::BadInput, format!("{}: {why}", text.escape_debug()))
+    let wrong = |text: &str, reason: &str| {
+        Failure::new(FailureClass::BadInput, format!("{}: {reason}", text.escape_debug()))
             .advice("duramen cluster init n1=a.example.net n2=b.example.net n3=c.example.net")
     };
-    let all = arguments.iter().map(|text| PlannedNode::read(text).map_err(|why| wrong(text, why)));
+    let all =
+        arguments.iter().map(|text| PlannedNode::read(text).map_err(|reason| wrong(text, reason)));
     let mut all = all.collect::<Result<Vec<PlannedNode>, Failure>>()?;
     let names = resolve(all.iter().filter_map(PlannedNode::host_name).collect());
     for machine in &mut all {
@@ -34,8 +35,8 @@ pub fn read_all(
         machine.resolved = addresses.copied().filter(|ip| !ip.is_loopback()).collect();
     }
     for (at, (machine, text)) in all.iter().zip(arguments).enumerate() {
-        if let Some(why) = all[..at].iter().find_map(|other| machine.conflict_with(other)) {
-            return Err(wrong(text, &why));
+        if let Some(reason) = all[..at].iter().find_map(|other| machine.conflict_with(other)) {
+            return Err(wrong(text, &reason));
         }
     }
     Ok(all)

@@ -60,14 +60,14 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
     }
     let target = std::path::absolute(dir).map_err(failed)?;
     // Build the directory under a temporary name until it is complete. It is removed on failure.
-    let mut aside = tempfile::Builder::new()
+    let mut staging_dir = tempfile::Builder::new()
         .prefix(".duramen-init-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir_in(target.parent().unwrap_or(&target))
         .map_err(|error| failed(error).advice("create its parent directory, or choose another"))?;
-    write(aside.path(), &machines, *days)?;
-    publish(aside.path(), &target).map_err(failed)?;
-    aside.disable_cleanup(true);
+    write(staging_dir.path(), &machines, *days)?;
+    publish(staging_dir.path(), &target).map_err(failed)?;
+    staging_dir.disable_cleanup(true);
     make::warn_of_long_validity(*days);
     for note in machines.iter().filter_map(|machine| machine.alias_note(machine::is_own_address)) {
         eprintln!("note: {note}");

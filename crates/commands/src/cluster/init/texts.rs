@@ -10,7 +10,7 @@ const GOSSIP_PORT: u16 = 8401;
 const HTTP_PORT: u16 = 8080;
 const KAFKA_PORT: u16 = 9092;
 /// The minimum number of nodes with which a cluster survives the loss of one.
-const NODES_ENOUGH: usize = 3;
+const FAULT_TOLERANT_NODES_MIN: usize = 3;
 
 /// Returns the `node.toml` of `machine`, which is one of `all`. Names and hosts contain no characters that TOML would
 /// have to escape.
@@ -35,7 +35,7 @@ pub fn settings(machine: &PlannedNode, all: &[PlannedNode], gossip_key: &str) ->
         gossip_advertise = gossip_advertise,
         gossip_key = gossip_key,
         join = format_args!("{:?}", addresses(all, GOSSIP_PORT)),
-        founders = format_args!("{:?}", all.iter().map(|one| &one.name).collect::<Vec<_>>()),
+        founders = format_args!("{:?}", all.iter().map(|node| &node.name).collect::<Vec<_>>()),
         admin = ADMIN,
     )
 }
@@ -48,7 +48,7 @@ fn addresses(all: &[PlannedNode], port: u16) -> Vec<String> {
 /// `admin` is the absolute path of the administrator's directory.
 pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
-    let too_few = if count < NODES_ENOUGH {
+    let too_few = if count < FAULT_TOLERANT_NODES_MIN {
         "With fewer than three nodes, the cluster stops when one of them is lost.\n"
     } else {
         ""
@@ -68,15 +68,15 @@ pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String
          {too_few}",
         dir.display(),
         start_instructions(all, dir),
-        for_shell(&addresses(all, RPC_PORT).join(",")),
-        for_shell(&admin.to_string_lossy()),
+        shell_quote(&addresses(all, RPC_PORT).join(",")),
+        shell_quote(&admin.to_string_lossy()),
     )
 }
 
 fn start_instructions(all: &[PlannedNode], dir: &Path) -> String {
     if all.iter().all(PlannedNode::is_loopback) {
         let line = |PlannedNode { name, .. }: &PlannedNode| {
-            let file = for_shell(&dir.join(name).join("node.toml").to_string_lossy());
+            let file = shell_quote(&dir.join(name).join("node.toml").to_string_lossy());
             format!("  duramen serve --config {file} 2>{name}.log &\n")
         };
         return format!("1. Start the nodes:\n\n{}", all.iter().map(line).collect::<String>());
@@ -94,7 +94,7 @@ fn start_instructions(all: &[PlannedNode], dir: &Path) -> String {
 }
 
 /// Quotes `word` for a shell, if necessary.
-fn for_shell(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(&byte);
     if word.bytes().all(is_plain) {
         word.into()

@@ -3,17 +3,17 @@
 
 mod source;
 
-use super::registry::{RegistryClient, Rejection, escaped};
+use super::registry::{RegistryClient, RegistryRejection, escaped};
 use crate::{Failure, FailureClass};
 use duramen_model::escape::one_line;
 use http::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
-use source::{Snapshot, SourceVersion, UNLISTED_SUBJECT, VersionKey};
+use source::{RegistrySnapshot, SourceSchemaVersion, SubjectVersionKey, UNLISTED_SUBJECT};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of problems listed in an error.
-const NAMED_MAX: usize = 10;
+const LISTED_PROBLEMS_MAX: usize = 10;
 /// Error codes of the cluster's registry.
 const ALREADY_DELETED: u32 = 40406;
 const NOT_PERMITTED: u32 = 42205;
@@ -25,17 +25,22 @@ pub struct SchemaImportSummary {
     pub versions: usize,
 }
 
-pub fn run(source: &RegistryClient, own: &RegistryClient) -> Result<SchemaImportSummary, Failure> {
-    let mode = own.get::<Value>("/mode")?["mode"].clone();
+pub fn run(
+    source: &RegistryClient,
+    destination: &RegistryClient,
+) -> Result<SchemaImportSummary, Failure> {
+    let mode = destination.get::<Value>("/mode")?["mode"].clone();
     let snapshot = source::read(source)?;
     // Reserve all schema ids that the source has assigned. Old records may carry the id of a schema that is not
     // imported, and the cluster must never give that id to a different schema.
     let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
-    let set_mode =
-        |mode: &Value| own.send_or_fail::<Value>(Method::PUT, &target, &json!({"mode": mode}));
+    let set_mode = |mode: &Value| {
+        destination.send_or_fail::<Value>(Method::PUT, &target, &json!({"mode": mode}))
+    };
     // Import mode prevents clients from being assigned an id that the import needs.
     set_mode(&"IMPORT".into())?;
-    let mut writer = Writer { own, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
+    let mut writer =
+        SnapshotWriter { destination, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
     let written = writer.write(&snapshot);
     // Restore the registry's previous mode. If that was import mode, an earlier import was killed before it could
     // restore the mode, so use `READWRITE`.
@@ -57,18 +62,18 @@ fn note(text: &str) {
     eprintln!("note: {}", one_line(text));
 }
 
-/// Writes the schemas and settings of a `Snapshot` to the cluster's registry, and collects any rejections.
-struct Writer<'r> {
-    own: &'r RegistryClient,
-    rejections: Vec<Rejection>,
-    rejected_versions: BTreeSet<VersionKey>,
+/// Writes the schemas and settings of a `RegistrySnapshot` to the cluster's registry, and collects any rejections.
+struct SnapshotWriter<'r> {
+    destination: &'r RegistryClient,
+    rejections: Vec<RegistryRejection>,
+    rejected_versions: BTreeSet<SubjectVersionKey>,
 }
 
-impl Writer<'_> {
-    fn write(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
-        let known: BTreeSet<String> = self.own.get("/subjects?deleted=true")?;
+impl SnapshotWriter<'_> {
+    fn write(&mut self, snapshot: &RegistrySnapshot) -> Result<(), Failure> {
+        let known: BTreeSet<String> = self.destination.get("/subjects?deleted=true")?;
         let is_repeated = snapshot.versions.keys().any(|(subject, _)| known.contains(subject));
-        let ordered = in_order(&snapshot.versions);
+        let ordered = in_dependency_order(&snapshot.versions);
         for key in &ordered {
             self.register(key, &snapshot.versions[*key])?;
         }
@@ -83,14 +88,18 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn reject(&mut self, key: &VersionKey, code: u32, reason: &str) {
+    fn reject(&mut self, key: &SubjectVersionKey, code: u32, reason: &str) {
         let (subject, number) = key;
         let message = format!("version {number} of {subject}: {reason}");
-        self.rejections.push(Rejection { code, message });
+        self.rejections.push(RegistryRejection { code, message });
         self.rejected_versions.insert(key.clone());
     }
 
-    fn register(&mut self, key: &VersionKey, version: &SourceVersion) -> Result<(), Failure> {
+    fn register(
+        &mut self,
+        key: &SubjectVersionKey,
+        version: &SourceSchemaVersion,
+    ) -> Result<(), Failure> {
         // Reject a version that references a rejected one. Its reference would otherwise resolve to whatever schema has
         // that version number in this cluster.
         if let Some((subject, number)) =
@@ -104,7 +113,7 @@ impl Writer<'_> {
         let mut body = json!(version);
         body["version"] = (*number).into();
         let target = format!("/subjects/{}/versions?force=true", escaped(subject));
-        match self.own.send::<Value>(Method::POST, &target, &body)? {
+        match self.destination.send::<Value>(Method::POST, &target, &body)? {
             Ok(response) => {
                 if let Some(reason) = response["parseError"].as_str() {
                     note(&format!(
@@ -119,11 +128,11 @@ impl Writer<'_> {
     }
 
     /// Soft-deletes a version that was deleted in the source after an earlier import had copied it.
-    fn delete(&mut self, key: &VersionKey) -> Result<(), Failure> {
+    fn delete(&mut self, key: &SubjectVersionKey) -> Result<(), Failure> {
         let (subject, number) = key;
         let target = format!("/subjects/{}/versions/{number}", escaped(subject));
-        match self.own.send::<Value>(Method::DELETE, &target, &Value::Null)? {
-            Ok(_) | Err(Rejection { code: ALREADY_DELETED, .. }) => {}
+        match self.destination.send::<Value>(Method::DELETE, &target, &Value::Null)? {
+            Ok(_) | Err(RegistryRejection { code: ALREADY_DELETED, .. }) => {}
             Err(rejection) => self.reject(key, rejection.code, &rejection.message),
         }
         Ok(())
@@ -133,7 +142,7 @@ impl Writer<'_> {
         // On a repeated import, keep the cluster's compatibility level, which may have been changed since the first
         // import.
         if is_repeated
-            && let Some(config) = self.own.get_optional::<Value>(path)?
+            && let Some(config) = self.destination.get_optional::<Value>(path)?
             && let Some(kept) = config["compatibilityLevel"].as_str()
         {
             if kept != level {
@@ -142,19 +151,19 @@ impl Writer<'_> {
             return Ok(());
         }
         let body = json!({"compatibility": level});
-        if let Err(Rejection { code, message }) =
-            self.own.send::<Value>(Method::PUT, path, &body)?
+        if let Err(RegistryRejection { code, message }) =
+            self.destination.send::<Value>(Method::PUT, path, &body)?
         {
-            self.rejections.push(Rejection { code, message: format!("{path}: {message}") });
+            self.rejections.push(RegistryRejection { code, message: format!("{path}: {message}") });
         }
         Ok(())
     }
 
     /// Fails if the import is incomplete, because part of the source could not be read or the cluster rejected a write.
-    fn check_complete(&self, snapshot: &Snapshot) -> Result<(), Failure> {
+    fn check_complete(&self, snapshot: &RegistrySnapshot) -> Result<(), Failure> {
         let rejections = self.rejections.iter().map(|rejection| &rejection.message);
         let problems = snapshot.problems.iter().chain(rejections);
-        let problems: Vec<&str> = problems.take(NAMED_MAX).map(String::as_str).collect();
+        let problems: Vec<&str> = problems.take(LISTED_PROBLEMS_MAX).map(String::as_str).collect();
         if problems.is_empty() {
             return Ok(());
         }
@@ -176,7 +185,9 @@ impl Writer<'_> {
 }
 
 /// Orders the versions so that each comes after the versions it refers to.
-fn in_order(versions: &BTreeMap<VersionKey, SourceVersion>) -> Vec<&VersionKey> {
+fn in_dependency_order(
+    versions: &BTreeMap<SubjectVersionKey, SourceSchemaVersion>,
+) -> Vec<&SubjectVersionKey> {
     let mut ordered = Vec::new();
     let mut seen = BTreeSet::new();
     let mut stack: Vec<_> = versions.keys().rev().map(|key| (key.clone(), false)).collect();

@@ -33,13 +33,13 @@ const ID_MAX: u32 = i32::MAX as u32;
 const CONTEXT_PREFIX: &str = ":.";
 
 /// A subject and a version number.
-pub type VersionKey = (String, i32);
+pub type SubjectVersionKey = (String, i32);
 
 /// A schema version from the source registry. Its format and text are passed on to the cluster's registry, which
 /// validates them.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SourceVersion {
+pub struct SourceSchemaVersion {
     /// The schema's id. It is missing from the response to a lookup by id.
     #[serde(default)]
     id: u32,
@@ -56,17 +56,17 @@ pub struct SourceVersion {
     rule_set: Value,
 }
 
-impl SourceVersion {
+impl SourceSchemaVersion {
     /// Returns the subject versions that this schema references.
-    pub fn referenced(&self) -> impl Iterator<Item = VersionKey> {
+    pub fn referenced(&self) -> impl Iterator<Item = SubjectVersionKey> {
         self.references.iter().flatten().map(|it| (it.subject.clone(), it.version))
     }
 }
 
 /// The schemas and settings that were read from the source registry.
 #[derive(Default)]
-pub struct Snapshot {
-    pub versions: BTreeMap<VersionKey, SourceVersion>,
+pub struct RegistrySnapshot {
+    pub versions: BTreeMap<SubjectVersionKey, SourceSchemaVersion>,
     /// The compatibility levels, keyed by the request path that sets them.
     pub levels: BTreeMap<String, String>,
     /// An upper bound on the ids that the source has assigned.
@@ -81,10 +81,10 @@ struct SchemaIdUsage {
     version: i32,
 }
 
-pub fn read(source: &RegistryClient) -> Result<Snapshot, Failure> {
-    let mut reader = Reader {
+pub fn read(source: &RegistryClient) -> Result<RegistrySnapshot, Failure> {
+    let mut reader = SourceRegistryReader {
         source,
-        snapshot: Snapshot::default(),
+        snapshot: RegistrySnapshot::default(),
         subjects: BTreeSet::new(),
         ids: BTreeSet::new(),
         pending_ids: BTreeSet::from([1]),
@@ -111,7 +111,7 @@ pub fn read(source: &RegistryClient) -> Result<Snapshot, Failure> {
             last_id
         }
     };
-    Ok(Snapshot { last_id, ..reader.snapshot })
+    Ok(RegistrySnapshot { last_id, ..reader.snapshot })
 }
 
 /// The entries collected from all pages of a list in the source registry.
@@ -121,9 +121,9 @@ struct PaginatedList<T> {
     is_complete: bool,
 }
 
-struct Reader<'r> {
+struct SourceRegistryReader<'r> {
     source: &'r RegistryClient,
-    snapshot: Snapshot,
+    snapshot: RegistrySnapshot,
     /// The subjects whose lists of versions were read.
     subjects: BTreeSet<String>,
     /// The schema ids that are known to exist in the source registry.
@@ -133,7 +133,7 @@ struct Reader<'r> {
     is_denial_noted: bool,
 }
 
-impl Reader<'_> {
+impl SourceRegistryReader<'_> {
     /// Requests further pages of a list until a page has no new entries. The caller must request the first page without
     /// `limit`: some registries apply `limit` but ignore `offset`, which would hide the rest of the list.
     fn all_pages<T: DeserializeOwned + Ord>(
@@ -190,7 +190,7 @@ impl Reader<'_> {
     /// Reads one version of a subject into the snapshot. Returns whether that version exists in the source registry.
     fn read_version(&mut self, subject: &str, number: i32, deleted: bool) -> Result<bool, Failure> {
         let target = format!("/subjects/{}/versions/{number}?deleted=true", escaped(subject));
-        let Some(version) = self.source.get_unless_missing::<SourceVersion>(&target)? else {
+        let Some(version) = self.source.get_unless_missing::<SourceSchemaVersion>(&target)? else {
             return Ok(false);
         };
         if !is_unset(&version.metadata) || !is_unset(&version.rule_set) {
@@ -198,13 +198,13 @@ impl Reader<'_> {
                 "version {number} of {subject} is copied without its metadata and rules"
             ));
         }
-        self.insert((subject.to_owned(), number), SourceVersion { deleted, ..version })?;
+        self.insert((subject.to_owned(), number), SourceSchemaVersion { deleted, ..version })?;
         Ok(true)
     }
 
     /// Reads a schema version that was discovered through a reference or a schema id rather than in a list. Returns
     /// whether that version exists in the source registry.
-    fn follow(&mut self, key: &VersionKey) -> Result<bool, Failure> {
+    fn follow(&mut self, key: &SubjectVersionKey) -> Result<bool, Failure> {
         let (subject, number) = key;
         self.read_subject(subject)?;
         if self.snapshot.versions.contains_key(key) {
@@ -215,7 +215,11 @@ impl Reader<'_> {
         self.read_version(subject, *number, is_deleted)
     }
 
-    fn insert(&mut self, key: VersionKey, mut version: SourceVersion) -> Result<(), Failure> {
+    fn insert(
+        &mut self,
+        key: SubjectVersionKey,
+        mut version: SourceSchemaVersion,
+    ) -> Result<(), Failure> {
         if !key.0.starts_with(CONTEXT_PREFIX) {
             self.add_id(version.id.min(ID_MAX));
             // Clients disagree on whether Protobuf map entries count in message indexes, so only schemas with a
@@ -252,7 +256,7 @@ impl Reader<'_> {
     fn find_unlisted(&mut self, subjects: &PaginatedList<String>) -> Result<(), Failure> {
         let listed = subjects.entries.len();
         let listed_versions = self.snapshot.versions.len();
-        let referenced = self.snapshot.versions.values().flat_map(SourceVersion::referenced);
+        let referenced = self.snapshot.versions.values().flat_map(SourceSchemaVersion::referenced);
         for key in BTreeSet::from_iter(referenced) {
             if key.1 > 0 {
                 self.follow(&key)?;
@@ -299,7 +303,8 @@ impl Reader<'_> {
     /// Checks whether the source has a schema with this id, which has not been seen so far, and reads the schema if so.
     /// Returns `false` only if the schema exists but the source cannot list the subjects that use it.
     fn probe(&mut self, id: u32) -> Result<bool, Failure> {
-        let Some(schema) = self.get_permitted::<SourceVersion>(&format!("/schemas/ids/{id}"))?
+        let Some(schema) =
+            self.get_permitted::<SourceSchemaVersion>(&format!("/schemas/ids/{id}"))?
         else {
             return Ok(true);
         };
@@ -313,7 +318,7 @@ impl Reader<'_> {
                 "the source has the id {id} without a subject; it is kept in the deleted subject {UNLISTED_SUBJECT}"
             ));
             let key = (UNLISTED_SUBJECT.to_owned(), id.cast_signed());
-            self.insert(key, SourceVersion { id, deleted: true, ..schema })?;
+            self.insert(key, SourceSchemaVersion { id, deleted: true, ..schema })?;
         } else {
             // Apicurio assigns ids to other documents, such as OpenAPI, from the same sequence.
             self.add_id(id);

@@ -1,8 +1,10 @@
 //! Distinguishes comments at the top of a file from a header or rows that begin with `#`, such as `#id,name`.
 
-use super::layout::{LeadingLines, Row, column_of, extent, is_numeric, separator, split};
-use super::rows::Dialect;
-use crate::input::{Options, Sink};
+use super::layout::{
+    CsvLeadingLines, CsvSampleRow, column_of, extent, is_numeric, separator, split,
+};
+use super::rows::CsvDialect;
+use crate::input::{InputOptions, InputRecordSink};
 
 /// Returns the text after a line's leading `#`, or `None` if there is no such mark. An opening quote before the `#` is
 /// skipped, because spreadsheets may quote a comment.
@@ -18,10 +20,10 @@ pub fn is_prose(line: &str) -> bool {
 
 /// Returns the lines after the leading comments.
 pub fn below_comments<'h>(
-    head: &'h LeadingLines,
-    options: &Options,
-    sink: &mut impl Sink,
-) -> &'h LeadingLines {
+    head: &'h CsvLeadingLines,
+    options: &InputOptions,
+    sink: &mut impl InputRecordSink,
+) -> &'h CsvLeadingLines {
     let is_marked =
         |(_, text): &&(u64, String)| after_mark(text).is_some() || text.trim().is_empty();
     let (marked, body) = head.split_at(head.iter().take_while(is_marked).count());
@@ -50,17 +52,18 @@ pub fn below_comments<'h>(
 /// Returns how many lines of `marked`, the leading lines that begin with `#`, are really comments. The remaining lines
 /// have the same shape as the rows in `body`, so they are treated as the header or as data.
 fn count(
-    marked: &LeadingLines,
-    body: &LeadingLines,
-    options: &Options,
-    sink: &mut impl Sink,
+    marked: &CsvLeadingLines,
+    body: &CsvLeadingLines,
+    options: &InputOptions,
+    sink: &mut impl InputRecordSink,
 ) -> usize {
     // Detection fails if two separators fit equally well. That error can be ignored here, because layout detection
     // reports it later.
     let found = options.separator.or_else(|| separator(body, options).ok());
     let Some(separator) = found else { return marked.len() };
-    let dialect = Dialect::new(separator, options);
-    let rows: Vec<Row> = split(body, dialect).into_iter().filter(|row| row.filled() > 0).collect();
+    let dialect = CsvDialect::new(separator, options);
+    let rows: Vec<CsvSampleRow> =
+        split(body, dialect).into_iter().filter(|row| row.filled() > 0).collect();
     let Some(first) = rows.first() else { return 0 };
     let widths = match &options.columns {
         Some(columns) => columns.len()..=columns.len(),
@@ -82,13 +85,13 @@ fn count(
     if options.columns.is_some() {
         return at;
     }
-    let has_key = |row: &Row| {
+    let has_key = |row: &CsvSampleRow| {
         options.key_field.as_ref().is_some_and(|key| column_of(key, &row.cells).is_some())
     };
     if has_key(first) && !has_key(&top) {
         return marked.len();
     }
-    let has_number = |row: &Row| row.cells.iter().any(|cell| is_numeric(cell));
+    let has_number = |row: &CsvSampleRow| row.cells.iter().any(|cell| is_numeric(cell));
     if is_prose(&marked[at].1) && !has_key(&top) && !has_number(first) {
         if rows.get(1).is_some_and(has_number) {
             return marked.len();

@@ -1,9 +1,9 @@
 //! Detects CSV rows that would be parsed differently with another quote character or with backslash escapes. A check is
 //! skipped if the user has set the corresponding option explicitly.
 
-use super::layout::Layout;
+use super::layout::CsvLayout;
 use super::rows::{BACKSLASHES_ESCAPE, CsvRowParser, NULL, QUOTES_ARE_TEXT};
-use crate::input::{InputError, Options, Sink};
+use crate::input::{InputError, InputOptions, InputRecordSink};
 
 const APOSTROPHES_QUOTE: &str = "if apostrophes enclose the cells of this file, give --quote \"'\"";
 
@@ -13,14 +13,14 @@ pub struct CsvAmbiguityDetector {
     is_quote_given: bool,
     are_escapes_given: bool,
     pads_rows: bool,
-    joined_lines: bool,
-    removed_quotes: bool,
-    apostrophes: bool,
-    backslashes: bool,
+    should_note_joined_lines: bool,
+    should_note_removed_quotes: bool,
+    should_note_apostrophes: bool,
+    should_note_backslashes: bool,
 }
 
 impl CsvAmbiguityDetector {
-    pub fn new(layout: &Layout, options: &Options) -> Self {
+    pub fn new(layout: &CsvLayout, options: &InputOptions) -> Self {
         let is_quote_given = options.quote.is_some();
         let are_escapes_given = options.escapes.is_some();
         let has_tabs = layout.dialect.separator == b'\t';
@@ -28,25 +28,25 @@ impl CsvAmbiguityDetector {
             is_quote_given,
             are_escapes_given,
             pads_rows: options.pads_rows,
-            joined_lines: !is_quote_given,
-            removed_quotes: !is_quote_given && has_tabs && !layout.has_quoted_header,
-            apostrophes: !is_quote_given,
-            backslashes: !are_escapes_given,
+            should_note_joined_lines: !is_quote_given,
+            should_note_removed_quotes: !is_quote_given && has_tabs && !layout.has_quoted_header,
+            should_note_apostrophes: !is_quote_given,
+            should_note_backslashes: !are_escapes_given,
         }
     }
 
     /// Checks a completed row. Fails if a stray quote has probably joined several rows.
     pub fn check(
         &mut self,
-        layout: &Layout,
+        layout: &CsvLayout,
         rows: &CsvRowParser,
-        sink: &mut impl Sink,
+        sink: &mut impl InputRecordSink,
     ) -> Result<(), InputError> {
         let line = rows.line;
         let last = rows.last_line;
         let has_tabs = layout.dialect.separator == b'\t';
-        let mut note = |is_open: &mut bool, text: &str, advice: &str| {
-            if std::mem::take(is_open) {
+        let mut note = |should_note: &mut bool, text: &str, advice: &str| {
+            if std::mem::take(should_note) {
                 sink.note(&format!("line {line} {text}; {advice}"));
             }
         };
@@ -72,33 +72,35 @@ impl CsvAmbiguityDetector {
             let has_joined_tabs = has_tabs && rows.quoted_cells().any(|cell| cell.contains('\t'));
             if are_whole || has_joined_tabs || self.pads_rows {
                 let text = format!("has a quote that joins lines {line} to {last} into one row");
-                note(&mut self.joined_lines, &text, QUOTES_ARE_TEXT);
+                note(&mut self.should_note_joined_lines, &text, QUOTES_ARE_TEXT);
             }
         }
-        if self.removed_quotes && rows.quoted_cells().any(|cell| !cell.contains(['"', '\n'])) {
+        if self.should_note_removed_quotes
+            && rows.quoted_cells().any(|cell| !cell.contains(['"', '\n']))
+        {
             let text = "has a cell in quotes; such quotes are removed";
-            note(&mut self.removed_quotes, text, QUOTES_ARE_TEXT);
+            note(&mut self.should_note_removed_quotes, text, QUOTES_ARE_TEXT);
         }
-        if self.apostrophes && rows.cells(true).any(is_in_apostrophes) {
+        if self.should_note_apostrophes && rows.cells(true).any(is_in_apostrophes) {
             let text = "has a cell in apostrophes, which are kept";
-            note(&mut self.apostrophes, text, APOSTROPHES_QUOTE);
+            note(&mut self.should_note_apostrophes, text, APOSTROPHES_QUOTE);
         }
-        if self.backslashes
+        if self.should_note_backslashes
             && rows.has_backslash
             && rows.cells(true).any(|cell| looks_escaped(cell, has_tabs))
         {
             let text = "has backslashes, which are kept";
-            note(&mut self.backslashes, text, BACKSLASHES_ESCAPE);
+            note(&mut self.should_note_backslashes, text, BACKSLASHES_ESCAPE);
         }
         Ok(())
     }
 
     /// Returns additional lines of advice for a row whose cells do not match the columns.
     pub fn advice(&self, rows: &CsvRowParser) -> String {
-        let is_open = !self.is_quote_given;
+        let should_note = !self.is_quote_given;
         let hints = [
-            (is_open && rows.quoted_cells().next().is_some(), QUOTES_ARE_TEXT),
-            (is_open && rows.cells(true).any(|cell| cell.starts_with('\'')), APOSTROPHES_QUOTE),
+            (should_note && rows.quoted_cells().next().is_some(), QUOTES_ARE_TEXT),
+            (should_note && rows.cells(true).any(|cell| cell.starts_with('\'')), APOSTROPHES_QUOTE),
             (!self.are_escapes_given && rows.has_backslash, BACKSLASHES_ESCAPE),
         ];
         hints

@@ -1,9 +1,9 @@
 //! Finds the separator, the header and the columns from the first lines of a CSV file.
 
 use super::comments::below_comments;
-use super::rows::{CsvRowParser, Dialect};
-use crate::input::text::Line;
-use crate::input::{InputError, Options, Sink, listed, quoted};
+use super::rows::{CsvDialect, CsvRowParser};
+use crate::input::text::InputLine;
+use crate::input::{InputError, InputOptions, InputRecordSink, listed, quoted};
 use std::collections::BTreeSet;
 
 /// The separators that are detected automatically.
@@ -11,14 +11,14 @@ const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The maximum number of title rows that are skipped automatically.
 const TITLE_ROWS_MAX: usize = 5;
 /// The name given to an unnamed first column. pandas and R export their row index as such a column.
-pub const FIRST_NAME: &str = "column1";
+pub const UNNAMED_FIRST_COLUMN: &str = "column1";
 
 /// The first lines of a file, with their numbers.
-pub type LeadingLines = [(u64, String)];
+pub type CsvLeadingLines = [(u64, String)];
 
 /// The layout of a CSV file, which determines how its rows are parsed.
-pub struct Layout {
-    pub dialect: Dialect,
+pub struct CsvLayout {
+    pub dialect: CsvDialect,
     /// The name of each column. An unnamed column must have no values.
     pub names: Vec<String>,
     /// The number of the first line to import: the line after the header, or `--from-line` if that is later.
@@ -33,7 +33,7 @@ pub struct Layout {
 }
 
 /// A row parsed from the first lines of the file.
-pub struct Row {
+pub struct CsvSampleRow {
     pub line: u64,
     last_line: u64,
     /// The trimmed cells. A row that cannot be split is a single cell.
@@ -43,7 +43,7 @@ pub struct Row {
     error: Option<InputError>,
 }
 
-impl Row {
+impl CsvSampleRow {
     pub fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.is_empty()).count()
     }
@@ -54,7 +54,7 @@ pub fn extent(cells: &[String]) -> usize {
     cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
 }
 
-impl Layout {
+impl CsvLayout {
     /// Returns the number of cells that a row must have.
     pub fn columns(&self) -> usize {
         extent(&self.names)
@@ -62,13 +62,13 @@ impl Layout {
 
     /// Detects the layout from the first lines. Returns `None` if they contain no non-empty row.
     pub fn of(
-        head: &LeadingLines,
-        options: &Options,
-        sink: &mut impl Sink,
+        head: &CsvLeadingLines,
+        options: &InputOptions,
+        sink: &mut impl InputRecordSink,
     ) -> Result<Option<Self>, InputError> {
         let head = below_comments(head, options, sink);
         let separator = options.separator.map_or_else(|| separator(head, options), Ok)?;
-        let dialect = Dialect::new(separator, options);
+        let dialect = CsvDialect::new(separator, options);
         let mut rows = split(head, dialect);
         if options.columns.is_none() && options.header_line.is_none() {
             skip_title(&mut rows, sink);
@@ -80,7 +80,7 @@ impl Layout {
             None => (first.cells.clone(), first.last_line + 1),
         };
         // Include the rows before `--from-line` in the detection, so that a resumed import finds the same layout.
-        let data: Vec<&Row> =
+        let data: Vec<&CsvSampleRow> =
             rows.iter().filter(|row| row.line >= first_line && row.error.is_none()).collect();
         let names = match options.columns {
             Some(_) => names,
@@ -107,24 +107,31 @@ impl Layout {
     }
 }
 
-pub fn split(head: &LeadingLines, dialect: Dialect) -> Vec<Row> {
+pub fn split(head: &CsvLeadingLines, dialect: CsvDialect) -> Vec<CsvSampleRow> {
     let mut rows = CsvRowParser::new(dialect);
     let mut found = Vec::new();
     for (number, text) in head {
-        let (cells, error) = match rows.push(Line { number: *number, text }) {
+        let (cells, error) = match rows.push(InputLine { number: *number, text }) {
             Ok(false) => continue,
             Ok(true) => (rows.cells(false).map(|cell| cell.trim().to_owned()).collect(), None),
             Err(error) => (vec![text.clone()], Some(error)),
         };
         let is_spaced = rows.is_spaced();
         let is_quoted = rows.quoted_cells().next().is_some();
-        found.push(Row { line: rows.line, last_line: *number, cells, is_spaced, is_quoted, error });
+        found.push(CsvSampleRow {
+            line: rows.line,
+            last_line: *number,
+            cells,
+            is_spaced,
+            is_quoted,
+            error,
+        });
     }
     if let Err(error) = rows.finish() {
         let line = rows.line;
         let last_line = rows.last_line;
         let cells = vec!["\"".into()];
-        found.push(Row {
+        found.push(CsvSampleRow {
             line,
             last_line,
             cells,
@@ -138,7 +145,7 @@ pub fn split(head: &LeadingLines, dialect: Dialect) -> Vec<Row> {
 
 /// Detects the file's separator. The best candidate is the one that gives the most rows an equal number of cells. Rows
 /// with only one cell do not count.
-pub fn separator(head: &LeadingLines, options: &Options) -> Result<u8, InputError> {
+pub fn separator(head: &CsvLeadingLines, options: &InputOptions) -> Result<u8, InputError> {
     let named = options.columns.as_ref().map(Vec::len);
     let score = |dialect| {
         let rows = split(head, dialect);
@@ -150,11 +157,11 @@ pub fn separator(head: &LeadingLines, options: &Options) -> Result<u8, InputErro
     };
     let begins_with_tabs = head.first().is_some_and(|(_, text)| text.contains('\t'));
     let mut scores = SEPARATORS.map(|separator| {
-        let dialect = Dialect::new(separator, options);
+        let dialect = CsvDialect::new(separator, options);
         // Also try splitting at tabs with quoting disabled. In a tab-separated file with literal quotes, the tabs would
         // otherwise seem to be inside quoted cells, and the resulting error would not suggest `--quote`.
         let may_be_text = separator == b'\t' && begins_with_tabs && options.quote.is_none();
-        let unquoted = may_be_text.then(|| score(Dialect { quote: None, ..dialect }));
+        let unquoted = may_be_text.then(|| score(CsvDialect { quote: None, ..dialect }));
         (score(dialect).max(unquoted.unwrap_or_default()), separator)
     });
     scores.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
@@ -179,7 +186,7 @@ pub fn flag_value(separator: u8) -> String {
 
 /// Removes a title above the table, if there is one. A title consists of a few single-cell rows followed by an empty
 /// row.
-fn skip_title(rows: &mut Vec<Row>, sink: &mut impl Sink) {
+fn skip_title(rows: &mut Vec<CsvSampleRow>, sink: &mut impl InputRecordSink) {
     let Some(header) = rows.iter().position(|row| row.filled() > 1) else { return };
     let above = &rows[..header];
     let titles = above.iter().filter(|row| row.filled() == 1).count();
@@ -195,10 +202,10 @@ fn skip_title(rows: &mut Vec<Row>, sink: &mut impl Sink) {
 
 /// Returns the column names in a header row. Fails if the row, or the rows below it, suggest that it is not a header.
 fn header(
-    row: &Row,
-    data: &[&Row],
-    options: &Options,
-    sink: &mut impl Sink,
+    row: &CsvSampleRow,
+    data: &[&CsvSampleRow],
+    options: &InputOptions,
+    sink: &mut impl InputRecordSink,
 ) -> Result<Vec<String>, InputError> {
     let line = row.line;
     let mut names = row.cells.clone();
@@ -219,9 +226,9 @@ fn header(
     };
     if names[0].is_empty() && row.filled() + 1 == names.len() && has_value(data, 0) {
         sink.note(&format!(
-            "the first column has no name in line {line}, and is called {FIRST_NAME}"
+            "the first column has no name in line {line}, and is called {UNNAMED_FIRST_COLUMN}"
         ));
-        names[0] = FIRST_NAME.into();
+        names[0] = UNNAMED_FIRST_COLUMN.into();
     }
     for below in data.iter().filter(|below| below.line >= options.from_line) {
         let is_unnamed = |column: &usize| names.get(*column).is_none_or(String::is_empty);
@@ -261,7 +268,7 @@ fn header(
     Ok(names)
 }
 
-fn has_value(rows: &[&Row], column: usize) -> bool {
+fn has_value(rows: &[&CsvSampleRow], column: usize) -> bool {
     rows.iter().any(|row| row.cells.get(column).is_some_and(|cell| !cell.is_empty()))
 }
 
@@ -280,7 +287,11 @@ pub fn column_of(name: &str, names: &[String]) -> Option<usize> {
     names.iter().position(|other| other == name).or(only)
 }
 
-fn key_column(names: &[String], line: u64, options: &Options) -> Result<Option<usize>, InputError> {
+fn key_column(
+    names: &[String],
+    line: u64,
+    options: &InputOptions,
+) -> Result<Option<usize>, InputError> {
     let Some(key) = &options.key_field else { return Ok(None) };
     column_of(key, names).map(Some).ok_or_else(|| {
         InputError::new(

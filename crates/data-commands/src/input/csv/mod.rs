@@ -6,10 +6,10 @@ mod layout;
 mod rows;
 mod table;
 
-use super::text::Line;
-use super::{Escapes, InputError, Options, Sink};
-use layout::Layout;
-use rows::Dialect;
+use super::text::InputLine;
+use super::{CsvEscapes, InputError, InputOptions, InputRecordSink};
+use layout::CsvLayout;
+use rows::CsvDialect;
 use table::CsvToJsonConverter;
 
 /// The maximum number of lines buffered to detect the layout, not counting leading comments.
@@ -17,22 +17,32 @@ const HEAD_LINES_MAX: usize = 100;
 /// The size at which the reader stops buffering lines for layout detection.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
-pub struct Csv {
-    options: Options,
+pub struct CsvReader {
+    options: InputOptions,
     head: Vec<(u64, String)>,
     head_bytes: usize,
     /// The number of leading lines of `head` that are empty or look like comments.
     comments: usize,
-    table: Option<CsvToJsonConverter>,
+    converter: Option<CsvToJsonConverter>,
 }
 
-impl Csv {
-    pub fn new(options: &Options) -> Self {
-        Self { options: options.clone(), head: Vec::new(), head_bytes: 0, comments: 0, table: None }
+impl CsvReader {
+    pub fn new(options: &InputOptions) -> Self {
+        Self {
+            options: options.clone(),
+            head: Vec::new(),
+            head_bytes: 0,
+            comments: 0,
+            converter: None,
+        }
     }
 
-    pub fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
-        if let Some(table) = &mut self.table {
+    pub fn push_line<S: InputRecordSink>(
+        &mut self,
+        line: InputLine<'_>,
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
+        if let Some(table) = &mut self.converter {
             return table.push_line(line, sink);
         }
         if let (1, Some(separator)) = (line.number, declared_separator(line.text)) {
@@ -54,22 +64,26 @@ impl Csv {
         self.head_bytes += line.text.len();
         let is_full =
             self.head.len() - self.comments >= HEAD_LINES_MAX || self.head_bytes >= HEAD_BYTES_MAX;
-        if is_full { self.release(sink) } else { Ok(()) }
+        if is_full { self.process_buffered_lines(sink) } else { Ok(()) }
     }
 
     /// Called when the input pauses, so that buffered records are not delayed. Processes the lines that were buffered
     /// for layout detection, if they include a data row and do not end inside a quoted cell.
-    pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+    pub fn pause<S: InputRecordSink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let texts = self.head[self.comments..].iter().map(|(_, text)| text);
         let quotes: usize = texts.clone().map(|text| self.quotes_in(text)).sum();
         let lines = texts.filter(|text| !text.trim().is_empty()).count();
         let header_lines = usize::from(self.options.columns.is_none());
-        if lines > header_lines && quotes.is_multiple_of(2) { self.release(sink) } else { Ok(()) }
+        if lines > header_lines && quotes.is_multiple_of(2) {
+            self.process_buffered_lines(sink)
+        } else {
+            Ok(())
+        }
     }
 
-    pub fn finish<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
-        self.release(sink)?;
-        match (&self.table, self.options.header_line) {
+    pub fn finish<S: InputRecordSink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+        self.process_buffered_lines(sink)?;
+        match (&self.converter, self.options.header_line) {
             (Some(table), _) => Ok(table.finish()?),
             (None, Some(line)) => {
                 let cause = "the file has no row from there on";
@@ -82,26 +96,27 @@ impl Csv {
 
     /// Counts the quotes in a line that are not escaped by a backslash.
     fn quotes_in(&self, line: &str) -> usize {
-        let Dialect { quote, escapes, .. } = Dialect::new(b',', &self.options);
+        let CsvDialect { quote, escapes, .. } = CsvDialect::new(b',', &self.options);
         let mut bytes = line.bytes();
         let mut quotes = 0;
         while let Some(byte) = bytes.next() {
             quotes += usize::from(Some(byte) == quote);
-            if byte == b'\\' && escapes != Escapes::None {
+            if byte == b'\\' && escapes != CsvEscapes::None {
                 bytes.next();
             }
         }
         quotes
     }
 
-    fn release<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+    fn process_buffered_lines<S: InputRecordSink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let head = std::mem::take(&mut self.head);
         self.head_bytes = 0;
         self.comments = 0;
-        let Some(layout) = Layout::of(&head, &self.options, sink)? else { return Ok(()) };
-        let table = self.table.insert(CsvToJsonConverter::new(layout, &self.options));
-        head.iter()
-            .try_for_each(|(number, text)| table.push_line(Line { number: *number, text }, sink))
+        let Some(layout) = CsvLayout::of(&head, &self.options, sink)? else { return Ok(()) };
+        let table = self.converter.insert(CsvToJsonConverter::new(layout, &self.options));
+        head.iter().try_for_each(|(number, text)| {
+            table.push_line(InputLine { number: *number, text }, sink)
+        })
     }
 }
 

@@ -3,8 +3,8 @@
 //! The parser rejects text between a closing quote and the end of its cell. Without this rule, an unclosed quote would
 //! pair up with the opening quote of a later cell, and silently merge all rows in between.
 
-use crate::input::text::Line;
-use crate::input::{Escapes, InputError, Options, Quote, ROW_BYTES_MAX};
+use crate::input::text::InputLine;
+use crate::input::{CsvEscapes, CsvQuote, InputError, InputOptions, ROW_BYTES_MAX};
 
 /// The maximum number of cells in a row, which is the column limit of spreadsheets.
 const CELLS_MAX: usize = 16_384;
@@ -18,21 +18,21 @@ pub const BACKSLASHES_ESCAPE: &str =
 
 /// The special characters of a CSV file.
 #[derive(Debug, Clone, Copy)]
-pub struct Dialect {
+pub struct CsvDialect {
     pub separator: u8,
     pub quote: Option<u8>,
-    pub escapes: Escapes,
+    pub escapes: CsvEscapes,
 }
 
-impl Dialect {
-    pub fn new(separator: u8, options: &Options) -> Self {
-        let quote = options.quote.unwrap_or(Quote::Character(b'"')).character();
-        Self { separator, quote, escapes: options.escapes.unwrap_or(Escapes::None) }
+impl CsvDialect {
+    pub fn new(separator: u8, options: &InputOptions) -> Self {
+        let quote = options.quote.unwrap_or(CsvQuote::Character(b'"')).character();
+        Self { separator, quote, escapes: options.escapes.unwrap_or(CsvEscapes::None) }
     }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Cell {
+struct CsvCell {
     start: usize,
     end: usize,
     is_quoted: bool,
@@ -42,12 +42,12 @@ struct Cell {
 
 /// An incremental row parser, which holds one row at a time.
 pub struct CsvRowParser {
-    pub dialect: Dialect,
+    pub dialect: CsvDialect,
     /// The cells, without their quotes and escapes.
     text: Vec<u8>,
-    cells: Vec<Cell>,
+    cells: Vec<CsvCell>,
     /// A cell that continues in the next line.
-    open: Option<Cell>,
+    unfinished_cell: Option<CsvCell>,
     /// The row's first line.
     pub line: u64,
     /// The row's last line so far.
@@ -60,12 +60,12 @@ pub struct CsvRowParser {
 }
 
 impl CsvRowParser {
-    pub fn new(dialect: Dialect) -> Self {
+    pub fn new(dialect: CsvDialect) -> Self {
         Self {
             dialect,
             text: Vec::new(),
             cells: Vec::new(),
-            open: None,
+            unfinished_cell: None,
             line: 0,
             last_line: 0,
             line_cells: None,
@@ -74,10 +74,10 @@ impl CsvRowParser {
     }
 
     /// Adds a line, and returns whether it completes a row. After an error, the next line starts a new row.
-    pub fn push(&mut self, line: Line<'_>) -> Result<bool, InputError> {
+    pub fn push(&mut self, line: InputLine<'_>) -> Result<bool, InputError> {
         self.last_line = line.number;
         let mut text = line.text;
-        if self.open.is_none() {
+        if self.unfinished_cell.is_none() {
             self.text.clear();
             self.cells.clear();
             self.line = line.number;
@@ -100,7 +100,7 @@ impl CsvRowParser {
 
     /// Fails if the input ended within a row.
     pub fn finish(&self) -> Result<(), InputError> {
-        match self.open {
+        match self.unfinished_cell {
             Some(cell) => Err(self.unclosed(cell, "the file ends within that cell")),
             None => Ok(()),
         }
@@ -131,13 +131,13 @@ impl CsvRowParser {
 
     fn split(&mut self, mut rest: &[u8]) -> Result<bool, InputError> {
         loop {
-            let mut cell = self.open.take().unwrap_or_else(|| self.begin(&mut rest));
+            let mut cell = self.unfinished_cell.take().unwrap_or_else(|| self.begin(&mut rest));
             let Some(last) = self.read(cell, &mut rest)? else {
                 if self.text.len() > ROW_BYTES_MAX {
                     let cause = format!("the row has more than {ROW_BYTES_MAX} bytes");
                     return Err(self.unclosed(cell, &cause));
                 }
-                self.open = Some(cell);
+                self.unfinished_cell = Some(cell);
                 return Ok(false);
             };
             if self.cells.len() == CELLS_MAX {
@@ -154,15 +154,15 @@ impl CsvRowParser {
     }
 
     /// Starts a cell, consuming its opening quote or its null marker.
-    fn begin(&mut self, rest: &mut &[u8]) -> Cell {
-        let Dialect { separator, quote, escapes } = self.dialect;
+    fn begin(&mut self, rest: &mut &[u8]) -> CsvCell {
+        let CsvDialect { separator, quote, escapes } = self.dialect;
         let spaces = spaces(rest);
         let mut cell =
-            Cell { start: self.text.len(), follows_space: spaces > 0, ..Cell::default() };
+            CsvCell { start: self.text.len(), follows_space: spaces > 0, ..CsvCell::default() };
         if quote.is_some() && rest.get(spaces) == quote.as_ref() {
             cell.is_quoted = true;
             *rest = &rest[spaces + 1..];
-        } else if escapes == Escapes::Mysql
+        } else if escapes == CsvEscapes::Mysql
             && let Some(after) = rest.strip_prefix(NULL.as_bytes())
             && after.first().is_some_and(|byte| [separator, b'\n'].contains(byte))
         {
@@ -176,11 +176,12 @@ impl CsvRowParser {
 
     /// Reads to the end of a cell, and returns the separator or newline that terminates it. Returns `None` if the cell
     /// continues on the next line.
-    fn read(&mut self, cell: Cell, rest: &mut &[u8]) -> Result<Option<u8>, InputError> {
-        let Dialect { separator, quote, escapes } = self.dialect;
+    fn read(&mut self, cell: CsvCell, rest: &mut &[u8]) -> Result<Option<u8>, InputError> {
+        let CsvDialect { separator, quote, escapes } = self.dialect;
         let quote = if cell.is_quoted { quote } else { None };
         let ends = quote.map_or([separator, b'\n'], |quote| [quote; 2]);
-        let has_escapes = escapes == Escapes::Mysql || escapes == Escapes::Spark && cell.is_quoted;
+        let has_escapes =
+            escapes == CsvEscapes::Mysql || escapes == CsvEscapes::Spark && cell.is_quoted;
         let is_special = |byte: &u8| ends.contains(byte) || has_escapes && *byte == b'\\';
         while let Some(at) = rest.iter().position(is_special) {
             self.text.extend_from_slice(&rest[..at]);
@@ -191,7 +192,7 @@ impl CsvRowParser {
                 _ if quote.is_none() && ends.contains(&byte) => return Ok(Some(byte)),
                 Some(next) if Some(byte) == quote && next == byte => byte,
                 _ if Some(byte) == quote => return self.after_quote(cell, rest).map(Some),
-                Some(next) if escapes == Escapes::Mysql => unescaped(next),
+                Some(next) if escapes == CsvEscapes::Mysql => unescaped(next),
                 Some(next) if next == b'\\' || Some(next) == quote => next,
                 _ => {
                     self.text.push(byte);
@@ -206,7 +207,7 @@ impl CsvRowParser {
     }
 
     /// Consumes the spaces after a closing quote, and the separator or newline that follows.
-    fn after_quote(&self, cell: Cell, rest: &mut &[u8]) -> Result<u8, InputError> {
+    fn after_quote(&self, cell: CsvCell, rest: &mut &[u8]) -> Result<u8, InputError> {
         *rest = &rest[spaces(rest)..];
         match rest.split_off_first() {
             Some(&last) if last == self.dialect.separator || last == b'\n' => Ok(last),
@@ -228,7 +229,7 @@ impl CsvRowParser {
         }
     }
 
-    fn unclosed(&self, cell: Cell, cause: &str) -> InputError {
+    fn unclosed(&self, cell: CsvCell, cause: &str) -> InputError {
         if cell.is_quoted {
             let advice = self.quoting_advice();
             return InputError::new(self.line, "has a quote that is not closed", cause, advice);
@@ -239,7 +240,7 @@ impl CsvRowParser {
 
     fn quoting_advice(&self) -> String {
         let mut advice = format!("{QUOTES_ARE_TEXT}\n");
-        if self.has_backslash && self.dialect.escapes == Escapes::None {
+        if self.has_backslash && self.dialect.escapes == CsvEscapes::None {
             advice += &format!("{BACKSLASHES_ESCAPE}\n");
         }
         advice

@@ -1,10 +1,10 @@
 //! Turns the rows of a CSV file into JSON objects, once its layout is known.
 
 use super::doubts::CsvAmbiguityDetector;
-use super::layout::{FIRST_NAME, Layout, flag_value};
+use super::layout::{CsvLayout, UNNAMED_FIRST_COLUMN, flag_value};
 use super::rows::CsvRowParser;
-use crate::input::text::Line;
-use crate::input::{InputError, InputRecord, Options, Sink, listed, quoted};
+use crate::input::text::InputLine;
+use crate::input::{InputError, InputOptions, InputRecord, InputRecordSink, listed, quoted};
 use std::collections::BTreeSet;
 
 /// Words that identify a row of totals if they appear as the row's first cell.
@@ -20,18 +20,18 @@ enum CsvRowNoteKind {
 }
 
 pub struct CsvToJsonConverter {
-    layout: Layout,
+    layout: CsvLayout,
     pads_rows: bool,
     rows: CsvRowParser,
-    doubts: CsvAmbiguityDetector,
+    ambiguities: CsvAmbiguityDetector,
     /// Each column name as a JSON key, including the colon. Empty for an unnamed column.
-    labels: Vec<Vec<u8>>,
+    json_keys: Vec<Vec<u8>>,
     object: Vec<u8>,
     noted: BTreeSet<CsvRowNoteKind>,
 }
 
 impl CsvToJsonConverter {
-    pub fn new(layout: Layout, options: &Options) -> Self {
+    pub fn new(layout: CsvLayout, options: &InputOptions) -> Self {
         let label = |name: &String| {
             let mut label = Vec::new();
             if !name.is_empty() {
@@ -42,17 +42,29 @@ impl CsvToJsonConverter {
         };
         let labels = layout.names.iter().map(label).collect();
         let rows = CsvRowParser::new(layout.dialect);
-        let doubts = CsvAmbiguityDetector::new(&layout, options);
+        let ambiguities = CsvAmbiguityDetector::new(&layout, options);
         let pads_rows = options.pads_rows;
-        Self { layout, pads_rows, rows, doubts, labels, object: Vec::new(), noted: BTreeSet::new() }
+        Self {
+            layout,
+            pads_rows,
+            rows,
+            ambiguities,
+            json_keys: labels,
+            object: Vec::new(),
+            noted: BTreeSet::new(),
+        }
     }
 
-    pub fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    pub fn push_line<S: InputRecordSink>(
+        &mut self,
+        line: InputLine<'_>,
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
         if line.number < self.layout.first_line || !self.rows.push(line)? {
             return Ok(());
         }
-        let Self { layout, rows, doubts, labels, object, noted, pads_rows } = self;
-        doubts.check(layout, rows, sink)?;
+        let Self { layout, rows, ambiguities, json_keys: labels, object, noted, pads_rows } = self;
+        ambiguities.check(layout, rows, sink)?;
         let mut cells: Vec<&str> = rows.cells(layout.trims).collect();
         if cells.iter().all(|cell| cell.trim().is_empty()) {
             return Ok(());
@@ -64,7 +76,7 @@ impl CsvToJsonConverter {
             }
         };
         check(layout, &cells, line, *pads_rows).map_err(|error| InputError {
-            advice: error.advice + doubts.advice(rows).as_str(),
+            advice: error.advice + ambiguities.advice(rows).as_str(),
             ..error
         })?;
         cells.resize(labels.len(), "");
@@ -119,7 +131,7 @@ impl CsvToJsonConverter {
 
 /// Fails unless the cells match the columns. A surplus cell is an error even if it is empty, because an unquoted
 /// separator may have shifted the others.
-fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<(), InputError> {
+fn check(layout: &CsvLayout, cells: &[&str], line: u64, pads_rows: bool) -> Result<(), InputError> {
     let names = &layout.names;
     let count = cells.len();
     let wrong_length = |advice: &str| {
@@ -154,7 +166,7 @@ fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<
 /// because the rows below would get the wrong names.
 fn is_header_again(names: &[String], cells: &[&str], line: u64) -> Result<bool, InputError> {
     let is_name = |name: &String, cell: &str| {
-        name == cell.trim() || (name == FIRST_NAME && cell.trim().is_empty())
+        name == cell.trim() || (name == UNNAMED_FIRST_COLUMN && cell.trim().is_empty())
     };
     if names.len() < 2 {
         return Ok(false);

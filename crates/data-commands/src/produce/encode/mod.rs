@@ -10,11 +10,11 @@ mod writer;
 mod tests;
 
 use super::lines::LineSplitter;
-use super::notes::LineNotes;
+use super::notes::InputLineWarnings;
 use super::schemas::KeyValueSchemas;
-use crate::input::{InputError, InputRecord, Reader, Sink};
+use crate::input::{InputError, InputFileReader, InputRecord, InputRecordSink};
 use bytes::Bytes;
-use duramen_commands::support::progress::Progress;
+use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock, Timestamp};
@@ -29,14 +29,14 @@ use tokio::sync::mpsc;
 use writer::BatchRunWriter;
 
 /// The number of bytes read at once.
-const PIECE_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 /// The maximum number of input buffers that have been read but not yet split into records.
 const PIECES_WAITING_MAX: usize = 4;
-/// The maximum number of `EncodedRun` values that can wait between the encoder thread and the sender.
+/// The maximum number of `EncodedBatchGroup` values that can wait between the encoder thread and the sender.
 const BATCHES_WAITING_MAX: usize = 2;
 /// How long the input may be idle before the CSV reader stops waiting for more rows to detect the header from, and
 /// emits the rows that it has buffered.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const INPUT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum length of an incomplete line. A longer line exceeds any node's limit, so reading stops.
 const UNFINISHED_BYTES_MAX: usize = 1 << 30;
 
@@ -45,7 +45,7 @@ pub enum RecordSource {
     /// Each line is a record.
     Lines(Box<dyn Read + Send>),
     /// A file, and the reader that parses its records.
-    File(Box<dyn Read + Send>, Box<Reader>),
+    File(Box<dyn Read + Send>, Box<InputFileReader>),
     /// Each value is a record, newlines included.
     Values(Vec<Vec<u8>>),
 }
@@ -66,30 +66,30 @@ pub struct EncodeOptions {
     /// The headers of every record.
     pub headers: Vec<(String, Vec<u8>)>,
     /// The partitioning of records, or `None` if all go to one partition.
-    pub spread: Option<PartitionSpread>,
+    pub spread: Option<PartitioningOptions>,
     /// The compression of batches.
     pub compression: Compression,
     /// The schemas that keys and values are written with.
     pub schemas: Arc<KeyValueSchemas>,
     /// The progress display, through which notes are printed.
-    pub progress: Progress,
+    pub progress: ProgressLine,
 }
 
 /// The way in which records are distributed over partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartitionSpread {
+pub struct PartitioningOptions {
     pub partitions: NonZeroU32,
-    pub by: PartitionStrategy,
+    pub strategy: PartitionStrategy,
     /// The partition at which round-robin starts. It is chosen at random, so that repeated commands with one record
     /// each do not all write to the same partition.
-    pub turn: u32,
+    pub first_partition: u32,
 }
 
 /// The strategy that chooses a record's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionStrategy {
     /// Round-robin over all partitions.
-    Turn,
+    RoundRobin,
     /// By the record's key. Records without a key are distributed round-robin.
     Key,
     /// The partition that the input specifies for the record, or partition 0 if it specifies none.
@@ -98,7 +98,7 @@ pub enum PartitionStrategy {
 
 /// A run of consecutive input lines, encoded as at most one batch per partition and ready to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodedRun {
+pub struct EncodedBatchGroup {
     /// The encoded batches, each with its target partition. The partition is `None` if all records go to the same one.
     pub batches: Vec<(Option<u32>, Bytes)>,
     /// The total number of records in `batches`.
@@ -123,7 +123,7 @@ pub struct LargestLine {
 pub fn start(
     input: RecordSource,
     options: EncodeOptions,
-) -> io::Result<mpsc::Receiver<Result<EncodedRun, Failure>>> {
+) -> io::Result<mpsc::Receiver<Result<EncodedBatchGroup, Failure>>> {
     let (pieces, cut) = sync_channel(PIECES_WAITING_MAX);
     let (batches, encoded) = mpsc::channel(BATCHES_WAITING_MAX);
     let (bytes, reader, values) = match input {
@@ -135,9 +135,9 @@ pub fn start(
         thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;
     }
     thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
-        let mut encoder = Encoder::new(options, reader);
+        let mut encoder = InputEncoder::new(options, reader);
         let mut send =
-            |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbort::Unwanted);
+            |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbort::ReceiverDropped);
         let mut outcome = encoder.encode_values(&values, SystemClock::new().wall(), &mut send);
         if outcome.is_ok() {
             outcome = encode(&mut encoder, &cut, &mut send);
@@ -157,7 +157,7 @@ pub fn start(
 
 fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>>) {
     loop {
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = vec![0; READ_BUFFER_BYTES];
         let read = input.read(&mut piece);
         let sent = match read {
             Ok(0) => return,
@@ -182,11 +182,11 @@ fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>
 enum EncodeAbort {
     Failed(Failure),
     /// The receiver of the encoded batches was dropped.
-    Unwanted,
+    ReceiverDropped,
 }
 
 fn encode(
-    encoder: &mut Encoder,
+    encoder: &mut InputEncoder,
     pieces: &Receiver<io::Result<Vec<u8>>>,
     send: EmitRunFn<'_>,
 ) -> Result<(), EncodeAbort> {
@@ -197,7 +197,7 @@ fn encode(
             Err(TryRecvError::Empty) => {
                 // No input is ready, so send what has been encoded instead of waiting for a full batch.
                 encoder.flush(send)?;
-                let mut next = pieces.recv_timeout(SILENCE_MAX);
+                let mut next = pieces.recv_timeout(INPUT_IDLE_TIMEOUT);
                 if matches!(next, Err(RecvTimeoutError::Timeout)) {
                     encoder.pause(clock.wall(), send)?;
                     next = pieces.recv().map_err(Into::into);
@@ -218,7 +218,7 @@ fn encode(
     encoder.finish(clock.wall(), send)
 }
 
-type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedRun) -> Result<(), EncodeAbort>;
+type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedBatchGroup) -> Result<(), EncodeAbort>;
 
 impl From<InputError> for EncodeAbort {
     fn from(error: InputError) -> Self {
@@ -228,16 +228,16 @@ impl From<InputError> for EncodeAbort {
 }
 
 /// Finds the records in the input, and encodes them.
-struct Encoder {
+struct InputEncoder {
     splitter: LineSplitter,
     /// The parser for CSV or JSON input. If it is `None`, the input is plain lines, which `splitter` splits.
-    reader: Option<Box<Reader>>,
+    reader: Option<Box<InputFileReader>>,
     output: RecordOutput,
 }
 
 struct RecordOutput {
     writer: BatchRunWriter,
-    notes: LineNotes,
+    notes: InputLineWarnings,
     options: EncodeOptions,
 }
 
@@ -248,7 +248,7 @@ struct FileSink<'s> {
     send: EmitRunFn<'s>,
 }
 
-impl Sink for FileSink<'_> {
+impl InputRecordSink for FileSink<'_> {
     type Error = EncodeAbort;
 
     fn record(&mut self, entry: InputRecord<'_>) -> Result<(), EncodeAbort> {
@@ -260,11 +260,11 @@ impl Sink for FileSink<'_> {
     }
 }
 
-impl Encoder {
-    fn new(options: EncodeOptions, reader: Option<Box<Reader>>) -> Self {
+impl InputEncoder {
+    fn new(options: EncodeOptions, reader: Option<Box<InputFileReader>>) -> Self {
         let output = RecordOutput {
             writer: BatchRunWriter::new(&options),
-            notes: LineNotes::default(),
+            notes: InputLineWarnings::default(),
             options,
         };
         Self { splitter: LineSplitter::default(), reader, output }
@@ -330,7 +330,7 @@ impl RecordOutput {
     ) -> Result<(), EncodeAbort> {
         let number = self.writer.last_line + 1;
         if number == 1
-            && let Some(note) = LineNotes::encoding(line)
+            && let Some(note) = InputLineWarnings::encoding(line)
         {
             self.options.progress.note(&note);
         }

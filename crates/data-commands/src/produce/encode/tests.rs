@@ -16,7 +16,7 @@ fn options() -> EncodeOptions {
         spread: None,
         compression: Compression::None,
         schemas: Arc::default(),
-        progress: Progress::none(),
+        progress: ProgressLine::none(),
     }
 }
 
@@ -24,12 +24,12 @@ fn lines(text: impl Into<Vec<u8>>) -> RecordSource {
     RecordSource::Lines(Box::new(io::Cursor::new(text.into())))
 }
 
-fn all(input: RecordSource, options: EncodeOptions) -> Vec<EncodedRun> {
+fn all(input: RecordSource, options: EncodeOptions) -> Vec<EncodedBatchGroup> {
     let mut encoded = start(input, options).unwrap();
     std::iter::from_fn(|| encoded.blocking_recv()).map(Result::unwrap).collect()
 }
 
-fn values(encoded: &[EncodedRun]) -> Vec<Vec<u8>> {
+fn values(encoded: &[EncodedBatchGroup]) -> Vec<Vec<u8>> {
     let batches = encoded.iter().flat_map(|encoded| &encoded.batches);
     batches.flat_map(|(_, batch)| lines_in(batch)).map(|(_, value)| value).collect()
 }
@@ -59,13 +59,18 @@ fn a_batch_ends_at_its_size() {
     assert_eq!(values(&encoded).len(), 20);
 }
 
-fn over_four(by: PartitionStrategy) -> PartitionSpread {
-    PartitionSpread { partitions: NonZeroU32::new(4).unwrap(), by, turn: 3 }
+fn over_four(by: PartitionStrategy) -> PartitioningOptions {
+    PartitioningOptions {
+        partitions: NonZeroU32::new(4).unwrap(),
+        strategy: by,
+        first_partition: 3,
+    }
 }
 
 #[test]
 fn lines_are_spread_over_all_partitions_also_within_one_run() {
-    let spread = EncodeOptions { spread: Some(over_four(PartitionStrategy::Turn)), ..options() };
+    let spread =
+        EncodeOptions { spread: Some(over_four(PartitionStrategy::RoundRobin)), ..options() };
     let keyed = EncodeOptions { key: Some(b"k".to_vec()), records_max: 99, ..spread };
     let encoded = all(lines("a\nb\nc\nd\ne\n"), keyed);
     assert_eq!(encoded.len(), 1);
@@ -174,7 +179,7 @@ fn a_line_that_no_record_can_hold_is_named_after_all_before_it_were_sent() {
     let failure = outcomes.pop().unwrap().unwrap_err();
     assert_eq!(failure.class, FailureClass::BadInput);
     assert!(failure.error.contains("line 2"), "{failure}");
-    let sent: Vec<EncodedRun> = outcomes.into_iter().map(Result::unwrap).collect();
+    let sent: Vec<EncodedBatchGroup> = outcomes.into_iter().map(Result::unwrap).collect();
     assert_eq!(values(&sent), [b"short"], "whatever the reader was doing meanwhile");
 }
 

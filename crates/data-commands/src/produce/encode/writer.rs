@@ -2,8 +2,8 @@
 //! input lines.
 
 use super::{
-    EmitRunFn, EncodeAbort, EncodeOptions, EncodedRun, LargestLine, PartitionSpread,
-    PartitionStrategy, too_large,
+    EmitRunFn, EncodeAbort, EncodeOptions, EncodedBatchGroup, LargestLine, PartitionStrategy,
+    PartitioningOptions, too_large,
 };
 use crate::input::InputRecord;
 use duramen_client::partition_of_key;
@@ -27,7 +27,7 @@ pub struct BatchRunWriter {
     /// The input line on which the most recently added record ends.
     pub last_line: u64,
     /// The next partition for round-robin.
-    turn: u32,
+    next_partition: u32,
 }
 
 impl BatchRunWriter {
@@ -40,7 +40,7 @@ impl BatchRunWriter {
             input_bytes: 0,
             largest: LargestLine::default(),
             last_line: 0,
-            turn: options.spread.map_or(0, |spread| spread.turn),
+            next_partition: options.spread.map_or(0, |spread| spread.first_partition),
         }
     }
 
@@ -62,11 +62,11 @@ impl BatchRunWriter {
             value: value.as_deref().or(entry.value),
             ..entry
         };
-        let place = self.choose_partition(&entry)?;
-        let pushed = match self.push_to(place, &entry, now) {
+        let partition = self.choose_partition(&entry)?;
+        let pushed = match self.push_to(partition, &entry, now) {
             Err(BatchError::Full) => {
                 self.flush(send)?;
-                self.push_to(place, &entry, now)
+                self.push_to(partition, &entry, now)
             }
             pushed => pushed,
         };
@@ -86,7 +86,7 @@ impl BatchRunWriter {
         if bytes >= self.largest.bytes {
             self.largest = LargestLine { line, bytes };
         }
-        let builder = &self.builders[&place];
+        let builder = &self.builders[&partition];
         let is_full = builder.len() >= self.options.records_max
             || builder.estimated_bytes() >= self.options.bytes_max
             || self.run_bytes >= RUN_BYTES_MAX;
@@ -101,19 +101,19 @@ impl BatchRunWriter {
         self.run_bytes = 0;
         let input_bytes = std::mem::take(&mut self.input_bytes);
         let largest = std::mem::take(&mut self.largest);
-        let is_parted = self.options.spread.is_some();
-        let finished = self.builders.iter_mut().filter_map(|(place, builder)| {
+        let is_partitioned = self.options.spread.is_some();
+        let finished = self.builders.iter_mut().filter_map(|(partition, builder)| {
             let batch = builder.finish()?.into_bytes();
-            Some((is_parted.then_some(*place), batch))
+            Some((is_partitioned.then_some(*partition), batch))
         });
         let batches = finished.collect();
         let last_line = self.last_line;
-        send(EncodedRun { batches, records, input_bytes, largest, last_line })
+        send(EncodedBatchGroup { batches, records, input_bytes, largest, last_line })
     }
 
     /// Chooses the partition for a record. Returns the placeholder 0 if all records go to a single partition.
     fn choose_partition(&mut self, entry: &InputRecord<'_>) -> Result<u32, EncodeAbort> {
-        let Some(PartitionSpread { partitions, by, .. }) = self.options.spread else {
+        let Some(PartitioningOptions { partitions, strategy: by, .. }) = self.options.spread else {
             return Ok(0);
         };
         match (by, entry.key.or(self.options.key.as_deref())) {
@@ -135,8 +135,8 @@ impl BatchRunWriter {
             }
             (PartitionStrategy::Key, Some(key)) => Ok(partition_of_key(key, partitions.get())),
             _ => {
-                let turn = self.turn % partitions;
-                self.turn = turn + 1;
+                let turn = self.next_partition % partitions;
+                self.next_partition = turn + 1;
                 Ok(turn)
             }
         }
@@ -145,13 +145,13 @@ impl BatchRunWriter {
     /// Appends a record to a partition's batch. Returns the number of bytes added, not counting the batch header.
     fn push_to(
         &mut self,
-        place: u32,
+        partition: u32,
         entry: &InputRecord<'_>,
         now: Timestamp,
     ) -> Result<usize, BatchError> {
         let compression = self.options.compression;
         let new = || BatchBuilder::new().with_compression(compression);
-        let builder = self.builders.entry(place).or_insert_with(new);
+        let builder = self.builders.entry(partition).or_insert_with(new);
         let key = entry.key.or(self.options.key.as_deref());
         let own = entry.headers.iter().map(|header| (header.key.as_str(), header.value.as_deref()));
         let given = self.options.headers.iter();

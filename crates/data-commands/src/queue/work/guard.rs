@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The interval at which a terminating process group is polled, since no event signals that it is empty.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The worker's connection to its guard, a second process that kills the running commands if the worker dies.
 pub struct GuardProcess {
@@ -71,7 +71,7 @@ impl ProcessGroup {
     /// Resolves when all processes in the group have exited.
     pub async fn wait_until_empty(&self) {
         while test_kill_process_group(self.id).is_ok() {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

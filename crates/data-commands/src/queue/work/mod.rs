@@ -29,7 +29,7 @@ use tokio::sync::watch;
 const CONCURRENCY_MAX: i64 = 256;
 /// The maximum time to spend returning the messages of killed commands to the queue. Messages that are not returned in
 /// time are redelivered when their leases expire.
-const LAST_SETTLE_MAX: Duration = Duration::from_secs(2);
+const FINAL_REQUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen queue work`.
 #[derive(Debug, Args)]
@@ -143,7 +143,7 @@ async fn work(
         });
     let last_settle = async {
         wait_for_stage(&stage, WorkerShutdownStage::Killing).await;
-        tokio::time::sleep(LAST_SETTLE_MAX).await;
+        tokio::time::sleep(FINAL_REQUEUE_TIMEOUT).await;
     };
     let mut second_signal = None;
     tokio::select! {
@@ -180,7 +180,7 @@ async fn error_of(
     failed: JobCommandFailure,
     stage: &watch::Sender<WorkerShutdownStage>,
 ) -> Box<dyn Error + Send + Sync> {
-    if failed.is_own_end && is_output_closed().await {
+    if failed.exited_by_itself && is_output_closed().await {
         advance(stage, WorkerShutdownStage::Finishing);
         note(format!(
             "standard output is closed, so the worker stops; {} is requeued without losing an \

@@ -29,12 +29,12 @@ const TAIL_BYTES_MAX: usize = 900;
 /// The maximum size of an environment variable. Linux refuses to start a program with one above 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 64 << 10;
 /// The number of bytes of standard error read at once.
-const PIECE_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum time to wait for more standard error output after the command has exited. The timeout is needed because
 /// a process that left the command's process group may keep the pipe open.
-const LATE_PAUSE_MAX: Duration = Duration::from_millis(200);
+const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The maximum number of reads of standard error after the command has exited, enough to drain the largest pipe buffer.
-const LATE_PIECES_MAX: usize = 17;
+const STDERR_DRAIN_READS_MAX: usize = 17;
 /// The timeout for checking whether standard output is closed. A pipe that is neither writable nor closed after this
 /// time is full, and so still has a reader.
 const OUTPUT_CHECK_MAX: Duration = Duration::from_millis(100);
@@ -102,15 +102,15 @@ pub struct JobCommandFailure {
     /// A description of how the command exited.
     pub status: String,
     /// Whether the command exited by itself, rather than being stopped by the worker.
-    pub is_own_end: bool,
+    pub exited_by_itself: bool,
     /// The last bytes of the command's standard error.
-    tail: Vec<u8>,
+    stderr_tail: Vec<u8>,
 }
 
 impl JobCommandFailure {
     /// Returns the error text that is stored with the message.
     pub fn text(&self) -> String {
-        let tail = String::from_utf8_lossy(&self.tail);
+        let tail = String::from_utf8_lossy(&self.stderr_tail);
         // Keeping only the last bytes may have split a character at the start, so drop its remains.
         match tail.trim_start_matches(char::REPLACEMENT_CHARACTER).trim() {
             "" => self.status.clone(),
@@ -148,11 +148,11 @@ impl RunningJobCommand {
         match outcome {
             Ok(exit) => check_exit_status(exit).map_err(|status| JobCommandFailure {
                 status,
-                is_own_end: true,
-                tail,
+                exited_by_itself: true,
+                stderr_tail: tail,
             }),
             Err(JobStopReason(status)) => {
-                Err(JobCommandFailure { status, is_own_end: false, tail })
+                Err(JobCommandFailure { status, exited_by_itself: false, stderr_tail: tail })
             }
         }
     }
@@ -201,11 +201,11 @@ async fn forward_stderr(
     let mut tail = Vec::new();
     let mut late_pieces = 0;
     let Some(mut stderr) = stderr else { return tail };
-    while late_pieces < LATE_PIECES_MAX {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
+    while late_pieces < STDERR_DRAIN_READS_MAX {
+        let mut piece = Vec::with_capacity(READ_BUFFER_BYTES);
         let paused = async {
             let _ = has_ended.wait_for(|has_ended| *has_ended).await;
-            sleep(LATE_PAUSE_MAX).await;
+            sleep(STDERR_DRAIN_TIMEOUT).await;
         };
         let read = tokio::select! {
             biased;

@@ -41,7 +41,7 @@ impl DnsRecordFile {
     pub fn parse(text: &str) -> Result<Self, RecordFileError> {
         let mut records = Self::default();
         let mut servers = Vec::new();
-        let mut reader = parse::Reader::default();
+        let mut reader = parse::RecordFileParser::default();
         for (line, entry) in parse::entries(text)? {
             let at_line = |cause| RecordFileError { line, cause };
             let read = reader.read(&entry).map_err(at_line)?;

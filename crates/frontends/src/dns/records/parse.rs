@@ -70,7 +70,7 @@ pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
 
 /// The parser state that carries over from one line to the next.
 #[derive(Debug, Default)]
-pub struct Reader {
+pub struct RecordFileParser {
     origin: Option<Name>,
     ttl: Option<u32>,
     last_name: Option<Name>,
@@ -78,7 +78,7 @@ pub struct Reader {
     pub warnings: Vec<String>,
 }
 
-impl Reader {
+impl RecordFileParser {
     /// Parses an entry into its name and its record. A blocked name has no record. Returns `None` for an empty entry or
     /// a directive.
     pub fn read(&mut self, entry: &str) -> Result<Option<(Name, Option<Record>)>, String> {
@@ -144,18 +144,18 @@ impl Reader {
             let missing = || "@ needs a line such as \"$ORIGIN example.net.\" above it".to_owned();
             return self.origin.clone().ok_or_else(missing);
         }
-        let odd = |error: ProtoError| {
+        let invalid = |error: ProtoError| {
             format!(
                 "{} is not a valid name: {}",
                 quote_for_error(text),
                 escape::one_line(&error.to_string())
             )
         };
-        let mut name = Name::from_str_relaxed(text).map_err(odd)?;
+        let mut name = Name::from_str_relaxed(text).map_err(invalid)?;
         if !name.is_fqdn()
             && let Some(origin) = &self.origin
         {
-            name = name.append_domain(origin).map_err(odd)?;
+            name = name.append_domain(origin).map_err(invalid)?;
         }
         name.set_fqdn(true);
         if name.iter().skip(name.is_wildcard().into()).any(|label| label.contains(&b'*')) {
@@ -182,18 +182,19 @@ impl Reader {
             let known = TYPES.map(|(kind, _)| kind.to_string()).join(", ");
             return Err(format!("{} is not one of the types {known}", quote_for_error(first)));
         };
-        let odd = |why: String| {
-            format!("{} is not a valid value of type {kind}: {why}", quote_for_error(rest))
+        let invalid = |reason: String| {
+            format!("{} is not a valid value of type {kind}: {reason}", quote_for_error(rest))
         };
         let value = match words {
-            Some(words) => self.words(rest, words).map_err(odd)?,
+            Some(words) => self.words(rest, words).map_err(invalid)?,
             None => rest.to_owned(),
         };
         // The library's parser only reads whole zone files, so wrap the value in a one-line zone. Use `@` as the owner,
         // because the record's real name could be mistaken for a zone file directive.
         let origin = self.origin.clone().unwrap_or_else(Name::root);
         let zone = Parser::new(format!("@ {TTL} IN {kind} {value}\n"), None, Some(origin)).parse();
-        let (_, sets) = zone.map_err(|error| odd(escape::one_line(&error.to_string()).into()))?;
+        let (_, sets) =
+            zone.map_err(|error| invalid(escape::one_line(&error.to_string()).into()))?;
         let data = sets.values().flat_map(|set| set.records_without_rrsigs()).next();
         data.map(|record| Some(record.data.clone())).ok_or_else(|| format!("{kind} needs a value"))
     }

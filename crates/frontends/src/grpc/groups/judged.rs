@@ -42,9 +42,9 @@ impl GroupLagReport {
 
 pub fn partition(progress: &GroupPartitionProgress, wall: Timestamp) -> pb::GroupPartition {
     pb::GroupPartition {
-        topic: progress.at.topic.to_string(),
-        partition: progress.at.partition,
-        position: progress.position,
+        topic: progress.topic_partition.topic.to_string(),
+        partition: progress.topic_partition.partition,
+        position: progress.committed_offset,
         end: progress.extent.map(|extent| extent.end.0),
         lag: progress.lag(),
         member: progress.member.clone().unwrap_or_default(),

@@ -4,7 +4,7 @@
 use super::{GroupsService, range};
 use crate::cluster::join_names;
 use crate::groups::caller_permissions;
-use crate::net::authenticator::StreamPass;
+use crate::net::authenticator::CachedPermissions;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
@@ -33,27 +33,27 @@ const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 /// heartbeats are cheap, since the coordinator runs in the same process.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 /// How often the consumer group's leader checks whether the subscribed topics have gained partitions.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of join attempts while the group has no coordinator. The pauses between them add up to a few
 /// seconds.
 const TRIES_MAX: u32 = 50;
 /// The pause before retrying a request that a rebalance interrupted.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub struct GrpcGroupMember {
     service: GroupsService,
-    pass: StreamPass,
+    permissions: CachedPermissions,
     host: String,
     requests: Streaming<pb::MemberRequest>,
     events: mpsc::Sender<Result<pb::MemberEvent, Status>>,
-    asked: JoinAs,
+    join_request: JoinAs,
     topics: Vec<TopicName>,
     /// The member id, which is empty until the group assigns one.
     id: String,
     generation: i32,
     /// The partition count of each topic that the consumer group subscribes to, as of the last assignment. Empty unless
     /// this member is the group's leader.
-    counted: Vec<(TopicName, u32)>,
+    last_partition_counts: Vec<(TopicName, u32)>,
 }
 
 /// The reason a client's stream ends.
@@ -85,17 +85,28 @@ impl From<Denied> for MemberExitReason {
 impl GrpcGroupMember {
     pub fn new(
         service: GroupsService,
-        pass: StreamPass,
+        permissions: CachedPermissions,
         host: String,
         requests: Streaming<pb::MemberRequest>,
         events: mpsc::Sender<Result<pb::MemberEvent, Status>>,
     ) -> Self {
-        let asked = JoinAs::default();
+        let join_request = JoinAs::default();
         let topics = Vec::new();
         let id = String::new();
         let generation = 0;
         let counted = Vec::new();
-        Self { service, pass, host, requests, events, asked, topics, id, generation, counted }
+        Self {
+            service,
+            permissions,
+            host,
+            requests,
+            events,
+            join_request,
+            topics,
+            id,
+            generation,
+            last_partition_counts: counted,
+        }
     }
 
     /// Participates in the group until the client's stream ends.
@@ -115,9 +126,18 @@ impl GrpcGroupMember {
             // Skip the permission check if the member has joined, so that it can leave even after its permission was
             // revoked. Before the join (generation 0), the member id is unverified and could be another client's, so
             // the coordinator must check the permissions.
-            let by = if self.generation == 0 { caller_permissions(self.pass.auth()) } else { None };
+            let by = if self.generation == 0 {
+                caller_permissions(self.permissions.auth())
+            } else {
+                None
+            };
             // If the leave request fails, the coordinator removes the member once its session times out.
-            let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
+            let _ = self
+                .service
+                .deps
+                .groups
+                .send_group_request(&self.join_request.group, leave, by)
+                .await;
         }
         if let MemberExitReason::Refused(refusal) | MemberExitReason::Moved(refusal) = end {
             // An error means that the client is gone.
@@ -131,11 +151,11 @@ impl GrpcGroupMember {
         loop {
             let joined = match self.join().await {
                 // Retry, because the consumer group's coordinator is still starting on this node or being elected.
-                Err(MemberExitReason::Moved(no))
-                    if no.retry_after().is_some() && tries < TRIES_MAX =>
+                Err(MemberExitReason::Moved(error))
+                    if error.retry_after().is_some() && tries < TRIES_MAX =>
                 {
                     tries += 1;
-                    sleep(no.retry_after().unwrap_or_default()).await;
+                    sleep(error.retry_after().unwrap_or_default()).await;
                     continue;
                 }
                 joined => joined?,
@@ -154,23 +174,23 @@ impl GrpcGroupMember {
 
     /// Reads and validates the stream's first request, which names the consumer group and the topics.
     async fn begin(&mut self) -> Result<(), MemberExitReason> {
-        let Request::Member(asked) = self.next().await? else {
+        let Request::Member(join_request) = self.next().await? else {
             return Err(Refusal::invalid("the first request must have `member` set").into());
         };
-        if asked.topics.is_empty() || asked.topics.len() > TOPICS_MAX {
+        if join_request.topics.is_empty() || join_request.topics.len() > TOPICS_MAX {
             let message = format!("a member must subscribe to 1 to {TOPICS_MAX} topics");
             return Err(Refusal::invalid(message).into());
         }
         let mut deleted = None;
-        for topic in &asked.topics {
+        for topic in &join_request.topics {
             // Check the permission first, so that unauthorized clients cannot learn which topics exist.
-            self.pass.check(Action::Consume, topic)?;
+            self.permissions.check(Action::Consume, topic)?;
             catch_up_if_unknown(&self.service.topics, topic, 0).await.map_err(Refusal::from)?;
             match self.service.topics.partition(topic, 0) {
                 Ok(_) => self.topics.extend(TopicName::new(topic)),
                 // A client with a member id is rejoining, so the topic existed when it first joined and has since been
                 // deleted.
-                Err(error @ TopicError::UnknownTopic { .. }) if !asked.id.is_empty() => {
+                Err(error @ TopicError::UnknownTopic { .. }) if !join_request.id.is_empty() => {
                     deleted = Some(error);
                 }
                 Err(error) => return Err(Refusal::from(error).into()),
@@ -181,8 +201,8 @@ impl GrpcGroupMember {
         {
             return Err(Refusal::from(error).into());
         }
-        self.id.clone_from(&asked.id);
-        self.asked = asked;
+        self.id.clone_from(&join_request.id);
+        self.join_request = join_request;
         Ok(())
     }
 
@@ -195,9 +215,13 @@ impl GrpcGroupMember {
         &self,
         request: GroupRequest,
     ) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
-        let by = caller_permissions(self.pass.auth());
+        let by = caller_permissions(self.permissions.auth());
         self.check_coordinator_moved(
-            self.service.parts.groups.ask(&self.asked.group, request, by).await,
+            self.service
+                .deps
+                .groups
+                .send_group_request(&self.join_request.group, request, by)
+                .await,
         )
     }
 
@@ -207,11 +231,12 @@ impl GrpcGroupMember {
         &mut self,
         request: GroupRequest,
     ) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
-        let by = caller_permissions(self.pass.auth());
-        let mut answering = self.service.parts.groups.ask(&self.asked.group, request, by);
+        let by = caller_permissions(self.permissions.auth());
+        let mut response_future =
+            self.service.deps.groups.send_group_request(&self.join_request.group, request, by);
         loop {
             tokio::select! {
-                answer = &mut answering => return self.check_coordinator_moved(answer),
+                answer = &mut response_future => return self.check_coordinator_moved(answer),
                 request = self.requests.message() => {
                     if let Request::Commit(_) = read(request)? {
                         let error = GroupError::RebalanceInProgress.to_string();
@@ -224,15 +249,17 @@ impl GrpcGroupMember {
 
     fn check_coordinator_moved(
         &self,
-        answer: Result<GroupResponse, GroupError>,
+        response: Result<GroupResponse, GroupError>,
     ) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
-        match answer {
+        match response {
             Err(
                 error @ (GroupError::NotCoordinator
                 | GroupError::Loading
                 | GroupError::PolicyUnknown(_)),
-            ) => Err(MemberExitReason::Moved(self.service.to_rejection(&self.asked.group, error))),
-            answer => Ok(answer),
+            ) => Err(MemberExitReason::Moved(
+                self.service.to_rejection(&self.join_request.group, error),
+            )),
+            response => Ok(response),
         }
     }
 
@@ -244,14 +271,14 @@ impl GrpcGroupMember {
     /// Checks that the client may still read its topics.
     fn check_access(&mut self) -> Result<(), MemberExitReason> {
         for topic in &self.topics {
-            self.pass.check(Action::Consume, topic.as_str())?;
+            self.permissions.check(Action::Consume, topic.as_str())?;
         }
         Ok(())
     }
 
     /// Joins the group's next generation.
     async fn join(&mut self) -> Result<JoinGroupOutcome, MemberExitReason> {
-        let or = |asked: u32, default| match asked {
+        let or = |requested: u32, default| match requested {
             0 => default,
             millis => Duration::from_millis(millis.into()),
         };
@@ -261,10 +288,13 @@ impl GrpcGroupMember {
             let join = JoinGroup {
                 member: self.id.clone(),
                 instance: None,
-                client: self.asked.client.clone(),
+                client: self.join_request.client.clone(),
                 host: self.host.clone(),
-                session_timeout: or(self.asked.session_timeout_ms, SESSION_TIMEOUT_DEFAULT),
-                rebalance_timeout: or(self.asked.rebalance_timeout_ms, REBALANCE_TIMEOUT_DEFAULT),
+                session_timeout: or(self.join_request.session_timeout_ms, SESSION_TIMEOUT_DEFAULT),
+                rebalance_timeout: or(
+                    self.join_request.rebalance_timeout_ms,
+                    REBALANCE_TIMEOUT_DEFAULT,
+                ),
                 protocol_type: consumer::PROTOCOL_TYPE.into(),
                 protocols: vec![AssignmentProtocol { name: range::NAME.into(), metadata }],
                 needs_id_first: true,
@@ -280,9 +310,9 @@ impl GrpcGroupMember {
                 Err(GroupError::MemberIdRequired { member }) => self.id = member,
                 Err(GroupError::UnknownMember) => {
                     self.id.clear();
-                    sleep(AGAIN_AFTER).await;
+                    sleep(RETRY_DELAY).await;
                 }
-                Ok(_) | Err(GroupError::RebalanceInProgress) => sleep(AGAIN_AFTER).await,
+                Ok(_) | Err(GroupError::RebalanceInProgress) => sleep(RETRY_DELAY).await,
                 Err(error) => return Err(Refusal::from(error).into()),
             }
         }
@@ -296,9 +326,9 @@ impl GrpcGroupMember {
     ) -> Result<Option<Vec<TopicPartition>>, MemberExitReason> {
         let is_leader = joined.leader == joined.member;
         let topics = if is_leader { range::all_topics(&joined.members) } else { Vec::new() };
-        self.counted = self.partition_counts(topics.into_iter());
+        self.last_partition_counts = self.partition_counts(topics.into_iter());
         let count = |topic: &TopicName| {
-            let counted = self.counted.iter().find(|(known, _)| known == topic);
+            let counted = self.last_partition_counts.iter().find(|(known, _)| known == topic);
             counted.map_or(0, |(_, count)| *count)
         };
         let assignments =
@@ -313,7 +343,7 @@ impl GrpcGroupMember {
                 Err(Refusal::from(GroupError::InconsistentProtocol).into())
             }
             _ => {
-                sleep(AGAIN_AFTER).await;
+                sleep(RETRY_DELAY).await;
                 Ok(None)
             }
         }
@@ -338,24 +368,25 @@ impl GrpcGroupMember {
     ) -> Result<Vec<pb::PartitionPosition>, MemberExitReason> {
         let found = match self.send_request(GroupRequest::Fetch(Some(partitions))).await? {
             Ok(GroupResponse::Positions(found)) => found,
-            answer => {
-                let error = answer.err().unwrap_or(GroupError::Loading);
+            response => {
+                let error = response.err().unwrap_or(GroupError::Loading);
                 return Err(Refusal::from(error).into());
             }
         };
-        let with_positions = found.into_iter().map(|(at, position)| pb::PartitionPosition {
+        let with_offsets = found.into_iter().map(|(at, committed_offset)| pb::PartitionPosition {
             topic: at.topic.into(),
             partition: at.partition,
-            offset: position.and_then(|position| u64::try_from(position.offset).ok()),
+            offset: committed_offset
+                .and_then(|committed_offset| u64::try_from(committed_offset.offset).ok()),
         });
-        Ok(with_positions.collect())
+        Ok(with_offsets.collect())
     }
 
     /// Sends heartbeats and commits offsets until the group rebalances and the client has released its partitions.
     async fn heartbeat_until_rebalance(&mut self) -> Result<(), MemberExitReason> {
         let mut is_revoked = false;
         let mut heartbeats = interval(HEARTBEAT_INTERVAL);
-        let mut looks = interval(LOOK_INTERVAL);
+        let mut partition_checks = interval(PARTITION_CHECK_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let must_join_again = tokio::select! {
@@ -363,8 +394,8 @@ impl GrpcGroupMember {
                     let heartbeat = GroupRequest::Heartbeat(self.membership());
                     self.send_request(heartbeat).await?.is_err()
                 }
-                _ = looks.tick() => self.has_more_partitions(),
-                () = self.pass.news() => {
+                _ = partition_checks.tick() => self.has_more_partitions(),
+                () = self.permissions.wait_for_change() => {
                     self.check_access()?;
                     false
                 }
@@ -391,25 +422,25 @@ impl GrpcGroupMember {
     /// Returns whether a subscribed topic's partition count has changed since the last assignment. Always false unless
     /// this member is the consumer group's leader.
     fn has_more_partitions(&self) -> bool {
-        let topics = self.counted.iter().map(|(topic, _)| topic.clone());
-        self.partition_counts(topics) != self.counted
+        let topics = self.last_partition_counts.iter().map(|(topic, _)| topic.clone());
+        self.partition_counts(topics) != self.last_partition_counts
     }
 
     /// Commits the valid offsets, and reports the invalid ones to the client. An offset can be invalid because its
     /// topic was deleted.
     async fn commit(&mut self, commit: pb::Positions) -> Result<(), MemberExitReason> {
-        let mut positions = Vec::new();
+        let mut offsets = Vec::new();
         let mut invalid = Vec::new();
         for wanted in commit.positions {
-            self.pass.check(Action::Consume, &wanted.topic)?;
+            self.permissions.check(Action::Consume, &wanted.topic)?;
             match self.service.validate_offset(wanted) {
-                Ok(position) => positions.push(position),
+                Ok(committed_offset) => offsets.push(committed_offset),
                 Err(refusal) => invalid.push(refusal.message().to_owned()),
             }
         }
-        let commit = CommitOffsets { by: Some(self.membership()), positions };
-        let answer = self.send_request(GroupRequest::Commit(commit)).await?;
-        let error = answer.map_or_else(|error| error.to_string(), |_| join_names(&invalid));
+        let commit = CommitOffsets { by: Some(self.membership()), offsets };
+        let response = self.send_request(GroupRequest::Commit(commit)).await?;
+        let error = response.map_or_else(|error| error.to_string(), |_| join_names(&invalid));
         self.send_event(Event::Committed(Committed { error })).await
     }
 }

@@ -10,7 +10,7 @@ mod troubles;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use crate::groups::{caller_permissions, describe, visible};
 use crate::net::authenticator::AuthContext;
-use crate::net::drain::Drain;
+use crate::net::drain::DrainWatch;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::ends::EndOffsetsApi;
@@ -35,7 +35,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The maximum number of groups in one list response.
-const LISTED_AT_ONCE: usize = 1_000;
+const GROUPS_PER_RESPONSE: usize = 1_000;
 /// The maximum number of events buffered for a member.
 const EVENTS_WAITING_MAX: usize = 16;
 
@@ -45,18 +45,18 @@ pub struct GroupsServiceDeps {
     /// The group coordinator.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions.
-    pub ends: Arc<dyn EndOffsetsApi>,
+    pub end_offsets: Arc<dyn EndOffsetsApi>,
     /// The recent lag history of each consumer group.
     pub histories: Arc<dyn LagHistoryApi>,
 }
 
 #[derive(Debug, Clone)]
 pub struct GroupsService {
-    pub parts: GroupsServiceDeps,
+    pub deps: GroupsServiceDeps,
     pub topics: Topics,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
-    pub drain: Drain,
+    pub drain: DrainWatch,
 }
 
 impl GroupsService {
@@ -67,8 +67,9 @@ impl GroupsService {
         request: GroupRequest,
         auth: &AuthContext,
     ) -> Result<GroupResponse, Refusal> {
-        let answer = self.parts.groups.ask(group, request, caller_permissions(auth)).await;
-        answer.map_err(|error| self.to_rejection(group, error))
+        let response =
+            self.deps.groups.send_group_request(group, request, caller_permissions(auth)).await;
+        response.map_err(|error| self.to_rejection(group, error))
     }
 
     /// Converts a group error for the client. If another node is the coordinator, the error names it.
@@ -76,7 +77,7 @@ impl GroupsService {
         if error != GroupError::NotCoordinator {
             return error.into();
         }
-        let node = self.parts.groups.coordinator(group);
+        let node = self.deps.groups.coordinator(group);
         let hint = node.map(|node| LeaderHint {
             node,
             rpc_addr: self.topics.address_of(node),
@@ -85,7 +86,7 @@ impl GroupsService {
         match hint.filter(|hint| !hint.rpc_addr.is_empty()) {
             Some(hint) => {
                 let name = self.topics.name_of(hint.node);
-                Refusal::elsewhere(
+                Refusal::redirect(
                     hint,
                     format!("{name} coordinates the group: send the request there"),
                 )
@@ -101,13 +102,15 @@ impl GroupsService {
         described: &DescribedGroup,
         auth: &AuthContext,
     ) -> Result<Vec<GroupPartitionProgress>, Refusal> {
-        let GroupResponse::Positions(positions) =
+        let GroupResponse::Positions(offsets) =
             self.send_request(group, GroupRequest::Fetch(None), auth).await?
         else {
             return Err(GroupError::Loading.into());
         };
-        let all = lag::progress_of(described, positions, &*self.parts.ends);
-        Ok(auth.permitted(&[Action::Consume], all, |one| one.at.topic.as_str())?)
+        let all = lag::progress_of(described, offsets, &*self.deps.end_offsets);
+        Ok(auth.filter_permitted(&[Action::Consume], all, |entry| {
+            entry.topic_partition.topic.as_str()
+        })?)
     }
 
     async fn describe(
@@ -115,7 +118,7 @@ impl GroupsService {
         group: String,
         auth: &AuthContext,
     ) -> Result<pb::GroupDescription, Refusal> {
-        let GroupsServiceDeps { groups, ends, histories } = &self.parts;
+        let GroupsServiceDeps { groups, end_offsets: ends, histories } = &self.deps;
         let described = describe(&**groups, &group, caller_permissions(auth)).await;
         if described == Err(GroupError::UnknownGroup) {
             let found = self.share_group(&group, auth).await?;
@@ -136,12 +139,12 @@ impl GroupsService {
         let (_, wall) = histories.now();
         let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
             GroupLagReport::of(&group, &described, &all, &**histories);
-        let shown = |is_untouched: bool| {
-            let some = all.iter().filter(|one| one.is_untouched() == is_untouched);
-            some.map(|one| judged::partition(one, wall)).collect::<Vec<_>>()
+        let select = |is_untouched: bool| {
+            let selected = all.iter().filter(|entry| entry.is_untouched() == is_untouched);
+            selected.map(|entry| judged::partition(entry, wall)).collect::<Vec<_>>()
         };
-        let partitions = shown(false);
-        let other_partitions = shown(true);
+        let partitions = select(false);
+        let other_partitions = select(true);
         let troubles = troubles::group_problems(&described, &partitions);
         let coordinator = groups.coordinator(&group);
         let DescribedGroup { protocol_type, protocol, generation, .. } = described;
@@ -175,7 +178,7 @@ impl GroupsService {
     ) -> Option<(DescribedGroup, Vec<GroupPartitionProgress>)> {
         // Describe the group without a quorum check of the coordinator's leadership. That check happens next anyway,
         // when the committed offsets are fetched.
-        let Ok(GroupResponse::Described(described)) = self.parts.groups.describe_hint(group).await
+        let Ok(GroupResponse::Described(described)) = self.deps.groups.describe_hint(group).await
         else {
             return None;
         };
@@ -206,13 +209,17 @@ impl GroupsService {
             partitions.push(own.unwrap_or_default());
         }
         auth.check_policy_known()?;
-        lag::measure(&*self.parts.ends, &mut partitions, &mut OffsetTimestampCache::default())
-            .await;
+        lag::measure(
+            &*self.deps.end_offsets,
+            &mut partitions,
+            &mut OffsetTimestampCache::default(),
+        )
+        .await;
         let all = groups.into_iter().zip(described).zip(partitions);
         let summaries = all.map(|(((listed, kind), described), partitions)| {
             let ListedGroup { group, protocol_type, state, members, .. } = listed;
             let judge =
-                |known| GroupLagReport::of(&group, &known, &partitions, &*self.parts.histories);
+                |known| GroupLagReport::of(&group, &known, &partitions, &*self.deps.histories);
             let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
                 described.map(judge).unwrap_or_default();
             pb::GroupSummary {
@@ -244,8 +251,8 @@ impl GroupsService {
         let offset = offset.ok_or_else(|| {
             Refusal::invalid(format!("the commit for {topic}/{partition} has no valid offset"))
         })?;
-        let position = CommittedOffset { offset, leader_epoch: -1, text: String::new() };
-        Ok((TopicPartition { topic, partition }, position))
+        let committed_offset = CommittedOffset { offset, leader_epoch: -1, text: String::new() };
+        Ok((TopicPartition { topic, partition }, committed_offset))
     }
 }
 
@@ -269,7 +276,7 @@ impl pb::groups_server::Groups for GroupsService {
         request: Request<pb::ListGroupsRequest>,
     ) -> GrpcResult<Self::ListGroupsStream> {
         let auth = AuthContext::of(request.extensions());
-        let listed = self.parts.groups.list_with_types().await;
+        let listed = self.deps.groups.list_with_types().await;
         let mut groups = visible(listed, &caller_permissions(&auth)).map_err(Refusal::from)?;
         groups.sort_unstable_by(|a, b| b.0.group.cmp(&a.0.group));
         let state = (self.clone(), groups, auth);
@@ -277,7 +284,7 @@ impl pb::groups_server::Groups for GroupsService {
             if left.is_empty() {
                 return None;
             }
-            let mut next = left.split_off(left.len().saturating_sub(LISTED_AT_ONCE));
+            let mut next = left.split_off(left.len().saturating_sub(GROUPS_PER_RESPONSE));
             next.reverse();
             let groups = service.summaries(next, &auth).await;
             let listed = groups.map(|groups| pb::ListGroupsResponse { groups });
@@ -303,23 +310,28 @@ impl pb::groups_server::Groups for GroupsService {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let pb::CommitPositionsRequest { group, positions: wanted } = request.into_inner();
-        let mut positions = Vec::new();
-        for one in wanted {
-            auth.check(Action::Consume, &one.topic).map_err(Refusal::from)?;
-            catch_up_if_unknown(&self.topics, &one.topic, one.partition)
+        let mut offsets = Vec::new();
+        for entry in wanted {
+            auth.check(Action::Consume, &entry.topic).map_err(Refusal::from)?;
+            catch_up_if_unknown(&self.topics, &entry.topic, entry.partition)
                 .await
                 .map_err(Refusal::from)?;
-            positions.push(self.validate_offset(one)?);
+            offsets.push(self.validate_offset(entry)?);
         }
-        let commit = GroupRequest::Commit(CommitOffsets { by: None, positions: positions.clone() });
+        let commit = GroupRequest::Commit(CommitOffsets { by: None, offsets: offsets.clone() });
         let committing = async {
-            match self.parts.groups.ask(&group, commit, caller_permissions(&auth)).await {
+            match self
+                .deps
+                .groups
+                .send_group_request(&group, commit, caller_permissions(&auth))
+                .await
+            {
                 // The coordinator rejects a non-member's commit while the group has members. "Unknown member" would
                 // not help the operator who sent this commit, so report that the group is not empty.
                 Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
                 // Committing creates a consumer group if none exists, so an "unknown" group must be a share group.
                 Err(GroupError::UnknownGroup) => {
-                    self.set_start_offsets(&group, positions, &auth).await
+                    self.set_start_offsets(&group, offsets, &auth).await
                 }
                 done => done.map(drop).map_err(|error| self.to_rejection(&group, error)),
             }
@@ -327,7 +339,7 @@ impl pb::groups_server::Groups for GroupsService {
         let committed = deadline::within(time, committing, Refusal::action_deadline).await;
         // Omit the offsets, so that frequent commits by one client merge into a single audit entry with a count.
         let outcome = committed.as_ref().map_or_else(ToString::to_string, |_| "done".into());
-        auth.changed(format!("set positions of the group {group:?}"), outcome);
+        auth.audit_client_change(format!("set positions of the group {group:?}"), outcome);
         committed?;
         Ok(Response::new(pb::CommitPositionsResponse {}))
     }
@@ -351,11 +363,12 @@ impl pb::groups_server::Groups for GroupsService {
         &self,
         request: Request<Streaming<pb::MemberRequest>>,
     ) -> GrpcResult<Self::JoinStream> {
-        let pass = AuthContext::of(request.extensions()).pass(false);
+        let permissions = AuthContext::of(request.extensions()).cached_permissions(false);
         let client = request.extensions().get::<ConnectedClient>();
         let host = client.map_or_else(String::new, |client| client.peer.ip().to_string());
         let (events, to_client) = mpsc::channel(EVENTS_WAITING_MAX);
-        let member = GrpcGroupMember::new(self.clone(), pass, host, request.into_inner(), events);
+        let member =
+            GrpcGroupMember::new(self.clone(), permissions, host, request.into_inner(), events);
         // The member needs its own task, because it must leave its group even if nobody reads the responses any more.
         tokio::spawn(member.run());
         Ok(Response::new(ReceiverStream::new(to_client)))

@@ -26,8 +26,9 @@ impl GroupsService {
         request: ShareRequest,
         auth: &AuthContext,
     ) -> Result<ShareGroupResponse, Refusal> {
-        let answer = self.parts.groups.ask_share(group, request, caller_permissions(auth)).await;
-        answer.map_err(|error| match error {
+        let response =
+            self.deps.groups.send_share_request(group, request, caller_permissions(auth)).await;
+        response.map_err(|error| match error {
             ShareError::Group(error) => self.to_rejection(group, error),
             ShareError::OtherType => GroupError::UnknownGroup.into(),
             other => Refusal::invalid(other.to_string()),
@@ -46,7 +47,7 @@ impl GroupsService {
             return Err(GroupError::Loading.into());
         };
         found.partitions =
-            auth.permitted(&[Action::Consume], found.partitions, |it| it.at.topic.as_str())?;
+            auth.filter_permitted(&[Action::Consume], found.partitions, |it| it.at.topic.as_str())?;
         Ok(*found)
     }
 
@@ -57,10 +58,11 @@ impl GroupsService {
     ) -> Vec<pb::GroupDescription> {
         let mut measured: Vec<_> =
             groups.iter().map(|(_, group)| share::progress_of(group)).collect();
-        lag::measure(&*self.parts.ends, &mut measured, &mut OffsetTimestampCache::default()).await;
-        let (_, wall) = self.parts.histories.now();
+        lag::measure(&*self.deps.end_offsets, &mut measured, &mut OffsetTimestampCache::default())
+            .await;
+        let (_, wall) = self.deps.histories.now();
         let all = groups.into_iter().zip(measured).map(|((name, group), measured)| {
-            let coordinator = self.parts.groups.coordinator(&name).map_or(0, |NodeId(node)| node);
+            let coordinator = self.deps.groups.coordinator(&name).map_or(0, |NodeId(node)| node);
             pb::GroupDescription { group: name, coordinator, ..description(group, &measured, wall) }
         });
         all.collect()
@@ -70,10 +72,10 @@ impl GroupsService {
     pub(super) async fn set_start_offsets(
         &self,
         group: &str,
-        positions: Vec<(TopicPartition, CommittedOffset)>,
+        offsets: Vec<(TopicPartition, CommittedOffset)>,
         auth: &AuthContext,
     ) -> Result<(), Refusal> {
-        let starts = positions.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
+        let starts = offsets.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
         self.send_share_request(group, ShareRequest::SetStarts(starts.collect()), auth)
             .await
             .map(drop)
@@ -90,10 +92,15 @@ fn description(
         .map(judged::diagnosis_to_pb)
         .collect();
     let ShareGroup { group, partitions, terms, .. } = share;
-    let partitions =
-        partitions.iter().zip(measured).map(|(one, it)| partition(one, it, &terms, wall));
+    let partitions = partitions
+        .iter()
+        .zip(measured)
+        .map(|(share_partition, it)| partition(share_partition, it, &terms, wall));
     let partitions: Vec<_> = partitions.collect();
-    let lag = partitions.iter().filter_map(|one| one.lag).reduce(u64::saturating_add);
+    let lag = partitions
+        .iter()
+        .filter_map(|share_partition| share_partition.lag)
+        .reduce(u64::saturating_add);
     pb::GroupDescription {
         state: group.state.name().into(),
         group_type: GroupType::Share.name().into(),
@@ -103,7 +110,10 @@ fn description(
         members: group.members.into_iter().map(member).collect(),
         lag,
         unread: lag,
-        oldest_unread_ms: partitions.iter().filter_map(|one| one.oldest_unread_ms).max(),
+        oldest_unread_ms: partitions
+            .iter()
+            .filter_map(|share_partition| share_partition.oldest_unread_ms)
+            .max(),
         partitions,
         findings,
         deliveries_max: Some(terms.deliveries_max.into()),
@@ -112,36 +122,41 @@ fn description(
 }
 
 fn partition(
-    one: &SharePartition,
+    share_partition: &SharePartition,
     measured: &GroupPartitionProgress,
-    terms: &ShareGroupConfig,
+    config: &ShareGroupConfig,
     wall: Timestamp,
 ) -> pb::GroupPartition {
-    let lag = share::unsettled(one, measured, terms);
-    let in_flight = one.in_flight();
+    let lag = share::unsettled(share_partition, measured, config);
+    let in_flight = share_partition.in_flight();
     let range = |offsets: &Range<u64>| pb::ShareRecords {
         first: offsets.start,
         last: offsets.end - 1,
         ..pb::ShareRecords::default()
     };
-    let unsettled = one.unsettled.iter().take(UNSETTLED_MAX).map(|run| {
-        let (member, held) = run.lock.clone().unzip();
+    let unsettled = share_partition.unsettled.iter().take(UNSETTLED_MAX).map(|run| {
+        let (member, locked_for) = run.lock.clone().unzip();
         let deliveries = run.deliveries.into();
         let member = member.unwrap_or_default();
-        pb::ShareRecords { deliveries, member, locked_ms: held.map(millis), ..range(&run.offsets) }
+        pb::ShareRecords {
+            deliveries,
+            member,
+            locked_ms: locked_for.map(millis),
+            ..range(&run.offsets)
+        }
     });
     let deliveries = pb::ShareDeliveries {
         waiting: lag.map(|lag| lag.saturating_sub(in_flight)),
         in_flight,
-        redelivered: one.redelivered,
-        dropped: one.dropped,
+        redelivered: share_partition.redelivered,
+        dropped: share_partition.dropped,
         unsettled: unsettled.collect(),
-        last_dropped: one.last_dropped.iter().map(range).collect(),
+        last_dropped: share_partition.last_dropped.iter().map(range).collect(),
     };
     let plain = judged::partition(measured, wall);
     let oldest_unread_ms = if lag > Some(0) { plain.oldest_unread_ms } else { None };
     pb::GroupPartition {
-        end: measured.extent.map(|extent| extent.end_for(terms.reads_committed).0),
+        end: measured.extent.map(|extent| extent.end_for(config.reads_committed).0),
         lag,
         unread: lag,
         oldest_unread_ms,

@@ -25,25 +25,29 @@ use std::sync::Arc;
 /// The default maximum number of messages in a response.
 pub const LIMIT_DEFAULT: u32 = 20;
 
-pub type QueueHttpResult = Result<Response, QueueFailure>;
+pub type QueueHttpResult = Result<Response, QueueHttpError>;
 
 /// A work queue request with its complete body, its caller, and the router that will handle it.
-pub struct QueueCall {
+pub struct QueueHttpRequest {
     pub route: QueueRouter,
     pub client: QueueCaller,
     pub body: Bytes,
 }
 
-impl FromRequest<Arc<HttpAppState>> for QueueCall {
-    type Rejection = QueueFailure;
+impl FromRequest<Arc<HttpAppState>> for QueueHttpRequest {
+    type Rejection = QueueHttpError;
 
-    async fn from_request(request: Request, app: &Arc<HttpAppState>) -> Result<Self, QueueFailure> {
+    async fn from_request(
+        request: Request,
+        app: &Arc<HttpAppState>,
+    ) -> Result<Self, QueueHttpError> {
         let (head, body) = request.into_parts();
         let body = body::read(body, &app.limits).await?;
         let route = app.queue.clone();
-        let route = route.ok_or_else(|| Refusal::not_now("this node has no work queue"))?;
+        let route =
+            route.ok_or_else(|| Refusal::failed_precondition("this node has no work queue"))?;
         let client = QueueCaller {
-            pass: AuthContext::of(&head.extensions).pass(false),
+            permissions: AuthContext::of(&head.extensions).cached_permissions(false),
             forwarded_to: None,
             namespace_id: None,
             on_behalf_of: String::new(),
@@ -54,15 +58,15 @@ impl FromRequest<Arc<HttpAppState>> for QueueCall {
 }
 
 /// An error that is sent in the JSON format of the work queue's HTTP API.
-pub struct QueueFailure(HttpError);
+pub struct QueueHttpError(HttpError);
 
-impl<E: Into<HttpError>> From<E> for QueueFailure {
+impl<E: Into<HttpError>> From<E> for QueueHttpError {
     fn from(error: E) -> Self {
         Self(error.into())
     }
 }
 
-impl IntoResponse for QueueFailure {
+impl IntoResponse for QueueHttpError {
     fn into_response(self) -> Response {
         let is_namespace = self.0.code == "unknown_namespace";
         let message = if is_namespace { HTTP_NO_NAMESPACE } else { self.0.message.as_str() };
@@ -78,14 +82,14 @@ impl IntoResponse for QueueFailure {
 /// Waits for a result with the same timeout as the gRPC port.
 pub async fn with_timeout<A>(
     route: &QueueRouter,
-    answer: impl Future<Output = Result<A, Refusal>>,
+    response: impl Future<Output = Result<A, Refusal>>,
 ) -> Result<A, HttpError> {
     let late = |_| {
         let message = "the deadline passed (rpc.request_deadline); the request may have been \
              fully or partly carried out: retry it";
         HttpError::new(StatusCode::GATEWAY_TIMEOUT, "deadline", message)
     };
-    Ok(tokio::time::timeout(2 * route.wait_max, answer).await.map_err(late)??)
+    Ok(tokio::time::timeout(2 * route.wait_max, response).await.map_err(late)??)
 }
 
 /// Parses a request body that must be a JSON object.

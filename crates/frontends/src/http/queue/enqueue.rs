@@ -1,6 +1,6 @@
 //! Serves `POST /message/enqueue`, which adds one message or a list of messages to the work queue.
 
-use super::call::{self, IgnoredFields, NamespaceKey, QueueCall, QueueHttpResult, millis};
+use super::call::{self, IgnoredFields, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis};
 use crate::http::error::HttpError;
 use crate::http::json::JsonBytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -58,7 +58,9 @@ fn is_all_new(existed: &[bool]) -> bool {
     !existed.contains(&true)
 }
 
-pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+pub async fn enqueue(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
     let is_list = is_list(&body);
     let (request, ignored) = read(&body)?;
     // Free the body's memory before waiting for the disk.
@@ -69,7 +71,8 @@ pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> QueueH
         route.enqueue(request, &mut client).await?
     };
     let ids = if is_list {
-        let (msg_ids, existed) = messages.into_iter().map(|one| (one.id, one.existed)).unzip();
+        let (msg_ids, existed) =
+            messages.into_iter().map(|entry| (entry.id, entry.existed)).unzip();
         EnqueuedMessageIds::List { msg_ids, existed }
     } else {
         let message = messages.pop().unwrap_or_default();
@@ -93,12 +96,12 @@ pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpErro
     let (all, ignored): (Vec<NewMessage>, _) = if is_list(body) {
         call::list(body)?
     } else {
-        call::parse_one(body).map(|(one, ignored)| (vec![one], ignored))?
+        call::parse_one(body).map(|(entry, ignored)| (vec![entry], ignored))?
     };
     let mut request = pb::EnqueueRequest::default();
     let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0).unwrap_or_default();
-    for asked in all {
-        let namespace = String::from(asked.namespace);
+    for new_message in all {
+        let namespace = String::from(new_message.namespace);
         if !request.messages.is_empty() && namespace != request.namespace {
             return Err(HttpError::invalid(
                 "the messages of a list must have the same namespace: send a request for each \
@@ -107,16 +110,16 @@ pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpErro
         }
         request.namespace = namespace;
         request.messages.push(pb::QueueMessage {
-            queue: asked.topic,
-            priority: asked.priority.unwrap_or_default(),
-            payload: bytes(asked.payload),
-            metadata: bytes(asked.metadata),
-            delay_ms: millis(asked.deliver_after_seconds)?,
-            lifetime_ms: millis(asked.ttl_seconds)?,
-            attempts_max: asked.attempts.unwrap_or_default().into(),
-            unique_key: asked.unique_key.unwrap_or_default(),
-            fairness_key: asked.fairness_key.unwrap_or_default(),
-            traceparent: asked.traceparent.unwrap_or_default(),
+            queue: new_message.topic,
+            priority: new_message.priority.unwrap_or_default(),
+            payload: bytes(new_message.payload),
+            metadata: bytes(new_message.metadata),
+            delay_ms: millis(new_message.deliver_after_seconds)?,
+            lifetime_ms: millis(new_message.ttl_seconds)?,
+            attempts_max: new_message.attempts.unwrap_or_default().into(),
+            unique_key: new_message.unique_key.unwrap_or_default(),
+            fairness_key: new_message.fairness_key.unwrap_or_default(),
+            traceparent: new_message.traceparent.unwrap_or_default(),
         });
     }
     Ok((request, ignored))

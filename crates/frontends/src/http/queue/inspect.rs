@@ -4,7 +4,9 @@
 //! These requests reject unknown fields. Otherwise a user who passed an `id` to `/queue/purge`, expecting to delete one
 //! message, would delete all of them.
 
-use super::call::{self, LIMIT_DEFAULT, NamespaceKey, QueueCall, QueueHttpResult, with_timeout};
+use super::call::{
+    self, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, with_timeout,
+};
 use super::delivery::{DeliveriesResponseBody, DeliveryJson};
 use super::namespaces::NamespaceSelector;
 use crate::http::error::HttpError;
@@ -33,7 +35,9 @@ struct QueueStats {
     next_in_ms: Option<u64>,
 }
 
-pub async fn stats(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+pub async fn stats(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
     let NamespaceSelector { namespace } = call::object(&body)?;
     let request = pb::DescribeQueuesRequest { namespace: namespace.into() };
     let described = with_timeout(&route, route.describe(request, &mut client)).await?;
@@ -58,7 +62,9 @@ pub struct PeekRequestBody {
     limit: Option<u32>,
 }
 
-pub async fn peek(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+pub async fn peek(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
     let PeekRequestBody { namespace, topic, limit } = call::object(&body)?;
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     let request = pb::PeekQueueRequest { namespace: namespace.into(), queue: topic, limit };
@@ -98,7 +104,9 @@ pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
     })
 }
 
-pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+pub async fn list(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
     let request = read_list(&body)?;
     let found = with_timeout(&route, route.list(request, &mut client)).await?;
     Ok(Json(DeliveriesResponseBody::new(found.messages, found.next.map(position_text)))
@@ -127,16 +135,16 @@ pub struct QueueSelector {
     topic: String,
 }
 
-pub async fn purge(call: QueueCall) -> QueueHttpResult {
+pub async fn purge(call: QueueHttpRequest) -> QueueHttpResult {
     sweep_queue(call, QueueSweepKind::Purge).await
 }
 
-pub async fn redrive(call: QueueCall) -> QueueHttpResult {
+pub async fn redrive(call: QueueHttpRequest) -> QueueHttpResult {
     sweep_queue(call, QueueSweepKind::Redrive).await
 }
 
 async fn sweep_queue(
-    QueueCall { route, mut client, body }: QueueCall,
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
     sweep: QueueSweepKind,
 ) -> QueueHttpResult {
     let QueueSelector { namespace, topic } = call::object(&body)?;
@@ -144,8 +152,8 @@ async fn sweep_queue(
     Ok(sweep_response(with_timeout(&route, route.sweep(request, sweep, &mut client)).await?))
 }
 
-fn sweep_response(answer: pb::SweepQueueResponse) -> Response {
-    Json(json!({ "count": answer.messages })).into_response()
+fn sweep_response(response: pb::SweepQueueResponse) -> Response {
+    Json(json!({ "count": response.messages })).into_response()
 }
 
 #[derive(Deserialize)]
@@ -169,23 +177,25 @@ struct MessageResponseBody {
     current_topic: String,
 }
 
-pub async fn get_message(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+pub async fn get_message(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
     let request = message_request(&body)?;
     let found = with_timeout(&route, route.message(request, &mut client)).await?;
     let current_topic = found.current_queue.clone();
     Ok(Json(MessageResponseBody { message: found.into(), current_topic }).into_response())
 }
 
-pub async fn delete_message(call: QueueCall) -> QueueHttpResult {
+pub async fn delete_message(call: QueueHttpRequest) -> QueueHttpResult {
     sweep_message(call, QueueSweepKind::Purge).await
 }
 
-pub async fn redrive_message(call: QueueCall) -> QueueHttpResult {
+pub async fn redrive_message(call: QueueHttpRequest) -> QueueHttpResult {
     sweep_message(call, QueueSweepKind::Redrive).await
 }
 
 async fn sweep_message(
-    QueueCall { route, mut client, body }: QueueCall,
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
     sweep: QueueSweepKind,
 ) -> QueueHttpResult {
     let request = message_request(&body)?;

@@ -8,7 +8,7 @@ pub mod inspect;
 pub mod namespaces;
 pub mod work;
 
-pub use call::QueueFailure;
+pub use call::QueueHttpError;
 #[cfg(test)]
 pub use delivery::FIELDS as DELIVERY_FIELDS;
 

@@ -1,6 +1,6 @@
 //! Serves `/ns`, `/ns/resize` and `/ns/delete`, which create, list, resize and delete the work queue's namespaces.
 
-use super::call::{self, NamespaceKey, QueueCall, QueueHttpResult, with_timeout};
+use super::call::{self, NamespaceKey, QueueHttpRequest, QueueHttpResult, with_timeout};
 use axum::Json;
 use axum::response::IntoResponse;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -33,7 +33,7 @@ impl From<pb::Namespace> for Namespace {
     }
 }
 
-pub async fn create(QueueCall { route, client, body }: QueueCall) -> QueueHttpResult {
+pub async fn create(QueueHttpRequest { route, client, body }: QueueHttpRequest) -> QueueHttpResult {
     let (NewNamespace { name, shards }, ignored) = call::parse_one(&body)?;
     let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
     let created = route.create_namespace(request, &client).await?;
@@ -46,7 +46,7 @@ pub async fn create(QueueCall { route, client, body }: QueueCall) -> QueueHttpRe
     })
 }
 
-pub async fn list(QueueCall { route, client, .. }: QueueCall) -> QueueHttpResult {
+pub async fn list(QueueHttpRequest { route, client, .. }: QueueHttpRequest) -> QueueHttpResult {
     let all = route.namespaces(&client)?.into_iter().take(LISTED_MAX);
     let all = all.map(|known| json!({ "namespace": known.id, "name": known.name }));
     Ok(Json(json!({ "namespaces": all.collect::<Vec<_>>() })).into_response())
@@ -59,7 +59,9 @@ pub struct ResizeRequestBody {
     shards: u32,
 }
 
-pub async fn resize(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+pub async fn resize(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
     let ResizeRequestBody { namespace, shards } = call::object(&body)?;
     let request = pb::ResizeNamespaceRequest { name: namespace.into(), shards };
     let resized = with_timeout(&route, route.resize_namespace(request, &mut client)).await?;
@@ -72,7 +74,7 @@ pub struct NamespaceSelector {
     pub(super) namespace: NamespaceKey,
 }
 
-pub async fn delete(QueueCall { route, client, body }: QueueCall) -> QueueHttpResult {
+pub async fn delete(QueueHttpRequest { route, client, body }: QueueHttpRequest) -> QueueHttpResult {
     let NamespaceSelector { namespace } = call::object(&body)?;
     let request = pb::DeleteNamespaceRequest { name: namespace.into() };
     with_timeout(&route, route.delete_namespace(request, &client)).await?;

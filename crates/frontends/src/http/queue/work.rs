@@ -1,7 +1,7 @@
 //! The calls of a worker: `POST /message/dequeue`, `/message/ack` and `/message/extend`.
 
 use super::call::{
-    self, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueCall, QueueHttpResult, millis,
+    self, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis,
 };
 use super::delivery::{self, DeliveriesResponseBody};
 use crate::http::error::HttpError;
@@ -25,15 +25,17 @@ pub struct DequeueRequestBody {
     lease_seconds: Option<f64>,
 }
 
-pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
-    let (asked, ignored): (DequeueRequestBody, _) = call::parse_one(&body)?;
+pub async fn dequeue(
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
+) -> QueueHttpResult {
+    let (args, ignored): (DequeueRequestBody, _) = call::parse_one(&body)?;
     drop(body);
     let request = pb::DequeueRequest {
-        namespace: asked.namespace.into(),
-        queue: asked.topic,
-        limit: asked.limit.unwrap_or(LIMIT_DEFAULT),
-        wait_ms: millis(Some(asked.timeout_seconds.unwrap_or(WAIT_DEFAULT)))?,
-        lease_ms: millis(asked.lease_seconds)?,
+        namespace: args.namespace.into(),
+        queue: args.topic,
+        limit: args.limit.unwrap_or(LIMIT_DEFAULT),
+        wait_ms: millis(Some(args.timeout_seconds.unwrap_or(WAIT_DEFAULT)))?,
+        lease_ms: millis(args.lease_seconds)?,
     };
     let messages = route.dequeue(request, &mut client).await?.messages;
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
@@ -105,12 +107,12 @@ impl AckRequestBody {
 
 /// Parses the acknowledgements in a body of `/message/ack`.
 pub fn read_acks(body: &[u8]) -> Result<(Vec<pb::SettledMessage>, IgnoredFields), HttpError> {
-    let (asked, mut ignored): (Vec<AckRequestBody>, _) = call::list(body)?;
-    let messages = asked.into_iter().map(|ack| ack.into_settled_message(&mut ignored));
+    let (request, mut ignored): (Vec<AckRequestBody>, _) = call::list(body)?;
+    let messages = request.into_iter().map(|ack| ack.into_settled_message(&mut ignored));
     Ok((messages.collect::<Result<_, _>>()?, ignored))
 }
 
-pub async fn ack(call: QueueCall) -> QueueHttpResult {
+pub async fn ack(call: QueueHttpRequest) -> QueueHttpResult {
     let (messages, ignored) = read_acks(&call.body)?;
     settle(call, messages, ignored).await
 }
@@ -123,10 +125,10 @@ pub struct ExtendRequestBody {
     lease_seconds: Option<f64>,
 }
 
-pub async fn extend(call: QueueCall) -> QueueHttpResult {
-    let (asked, ignored): (Vec<ExtendRequestBody>, _) = call::list(&call.body)?;
+pub async fn extend(call: QueueHttpRequest) -> QueueHttpResult {
+    let (request, ignored): (Vec<ExtendRequestBody>, _) = call::list(&call.body)?;
     let mut messages = Vec::new();
-    for ExtendRequestBody { id, attempt, lease_seconds } in asked {
+    for ExtendRequestBody { id, attempt, lease_seconds } in request {
         let lease_ms = Some(millis(lease_seconds)?).filter(|ms| *ms > 0);
         let verdict = Some(Verdict::ExtendMs(lease_ms.unwrap_or(LEASE_DEFAULT.as_millis() as u64)));
         let attempt = attempt.unwrap_or_default();
@@ -144,7 +146,7 @@ struct SettleResponseBody {
 }
 
 async fn settle(
-    QueueCall { route, mut client, body }: QueueCall,
+    QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
     messages: Vec<pb::SettledMessage>,
     mut ignored: IgnoredFields,
 ) -> QueueHttpResult {

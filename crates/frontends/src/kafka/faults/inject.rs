@@ -1,7 +1,7 @@
 //! Applies an injected fault to a request. The handlers of `Produce` and `Fetch` call [`KafkaSession::inject`]
 //! themselves. For other requests, [`super::wrap()`] calls it.
 
-use super::rule::{KafkaFaultEffect, RequestKind};
+use super::rule::{FaultTargetKind, KafkaFaultEffect};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::FatalRequestError;
 use crate::kafka::session::KafkaSession;
@@ -13,7 +13,7 @@ pub struct InjectedFaultEffects {
     error: Option<Code>,
     /// The topic that the error is limited to, if any.
     topic: Option<String>,
-    pub loses_answer: bool,
+    pub drops_response: bool,
 }
 
 impl InjectedFaultEffects {
@@ -32,11 +32,11 @@ impl InjectedFaultEffects {
     }
 
     /// Returns the response, or an error if the fault drops it.
-    pub fn deliver<A>(&self, answer: A) -> Result<A, FatalRequestError> {
-        if self.loses_answer {
-            Err(FatalRequestError::NotNow("an injected fault dropped the response".into()))
+    pub fn deliver<A>(&self, response: A) -> Result<A, FatalRequestError> {
+        if self.drops_response {
+            Err(FatalRequestError::Unavailable("an injected fault dropped the response".into()))
         } else {
-            Ok(answer)
+            Ok(response)
         }
     }
 }
@@ -49,21 +49,21 @@ impl KafkaSession {
     /// Fails if the connection must close before the request is processed.
     pub(in crate::kafka) async fn inject(
         &self,
-        kind: RequestKind,
+        kind: FaultTargetKind,
         names: impl Fn(&str) -> bool,
     ) -> Result<InjectedFaultEffects, FatalRequestError> {
         let Some(fault) = self.app.faults.fire(kind, &self.client, names) else {
             return Ok(InjectedFaultEffects::default());
         };
         let disconnect =
-            || FatalRequestError::NotNow("an injected fault closed the connection".into());
+            || FatalRequestError::Unavailable("an injected fault closed the connection".into());
         let fired = InjectedFaultEffects { has_fired: true, ..InjectedFaultEffects::default() };
         match fault.effect {
             KafkaFaultEffect::Error(code) => {
                 Ok(InjectedFaultEffects { error: Some(code), topic: fault.topic, ..fired })
             }
             KafkaFaultEffect::LoseAnswer => {
-                Ok(InjectedFaultEffects { loses_answer: true, ..fired })
+                Ok(InjectedFaultEffects { drops_response: true, ..fired })
             }
             KafkaFaultEffect::Disconnect => Err(disconnect()),
             KafkaFaultEffect::Delay(delay) => tokio::select! {

@@ -12,7 +12,7 @@ mod rule;
 mod wrap;
 
 pub(super) use inject::InjectedFaultEffects;
-pub(super) use rule::RequestKind;
+pub(super) use rule::FaultTargetKind;
 pub(super) use wrap::wrap;
 
 use crate::net::authenticator::AuthContext;
@@ -54,20 +54,27 @@ impl KafkaFaults {
     }
 
     /// Adds a fault, and returns all faults.
-    pub fn add(&self, asked: pb::KafkaFault, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
+    pub fn add(
+        &self,
+        request: pb::KafkaFault,
+        by: &AuthContext,
+    ) -> Result<pb::KafkaFaults, Refusal> {
         let all = self.change(|faults| {
-            let fault = KafkaFaultRule::read(asked).map_err(Refusal::invalid)?;
+            let fault = KafkaFaultRule::read(request).map_err(Refusal::invalid)?;
             if faults.len() >= FAULTS_MAX {
                 let full = format!(
                     "{FAULTS_MAX} faults are waiting for requests: remove them with `duramen fault clear`"
                 );
-                let spent = faults.iter().position(KafkaFaultRule::is_spent);
-                faults.remove(spent.ok_or_else(|| Refusal::not_now(full))?);
+                let spent = faults.iter().position(KafkaFaultRule::is_exhausted);
+                faults.remove(spent.ok_or_else(|| Refusal::failed_precondition(full))?);
             }
             faults.push(fault);
             Ok(())
         })?;
-        by.acted(format!("fault {}", serde_json::json!(all.faults.last())), "done".into());
+        by.audit_admin_action(
+            format!("fault {}", serde_json::json!(all.faults.last())),
+            "done".into(),
+        );
         Ok(all)
     }
 
@@ -77,7 +84,7 @@ impl KafkaFaults {
             faults.clear();
             Ok(())
         })?;
-        by.acted("no faults for Kafka's requests".into(), "done".into());
+        by.audit_admin_action("no faults for Kafka's requests".into(), "done".into());
         Ok(none)
     }
 
@@ -86,7 +93,7 @@ impl KafkaFaults {
         change: impl FnOnce(&mut Vec<KafkaFaultRule>) -> Result<(), Refusal>,
     ) -> Result<pb::KafkaFaults, Refusal> {
         let table = self.0.as_ref().ok_or_else(|| {
-            Refusal::not_now(
+            Refusal::failed_precondition(
                 "this node accepts no faults: they are for tests, and need a node that was started \
                  with --temporary or --allow-faults",
             )
@@ -106,7 +113,7 @@ impl KafkaFaults {
     /// includes a given topic.
     fn fire(
         &self,
-        kind: RequestKind,
+        kind: FaultTargetKind,
         client: &str,
         names: impl Fn(&str) -> bool,
     ) -> Option<KafkaFaultRule> {
@@ -127,7 +134,7 @@ impl KafkaFaults {
 
 impl KafkaFaultTable {
     fn arm(&self, faults: &[KafkaFaultRule]) {
-        self.is_armed.store(!faults.iter().all(KafkaFaultRule::is_spent), Ordering::Release);
+        self.is_armed.store(!faults.iter().all(KafkaFaultRule::is_exhausted), Ordering::Release);
     }
 }
 
@@ -152,10 +159,10 @@ mod tests {
         let asked = pb::KafkaFault { times: Some(2), topic, client_id, ..fault("produce") };
         faults.add(asked, &by).unwrap();
         let fires = |kind, client, topic| faults.fire(kind, client, |it| it == topic).is_some();
-        assert!(!fires(RequestKind::Fetch, "shop", "orders"));
-        assert!(!fires(RequestKind::Produce, "other", "orders"));
-        assert!(!fires(RequestKind::Produce, "shop", "other"));
-        let thrice = [(); 3].map(|()| fires(RequestKind::Produce, "shop", "orders"));
+        assert!(!fires(FaultTargetKind::Fetch, "shop", "orders"));
+        assert!(!fires(FaultTargetKind::Produce, "other", "orders"));
+        assert!(!fires(FaultTargetKind::Produce, "shop", "other"));
+        let thrice = [(); 3].map(|()| fires(FaultTargetKind::Produce, "shop", "orders"));
         assert_eq!(thrice, [true, true, false]);
         assert!(!faults.is_armed());
         assert_eq!(faults.list().unwrap().faults[0].fired, 2);
@@ -170,7 +177,7 @@ mod tests {
         }
         let full = faults.add(fault("end-txn"), &by).unwrap_err();
         assert!(full.message().contains("fault clear"), "{full:?}");
-        faults.fire(RequestKind::Fetch, "", |_| true).unwrap();
+        faults.fire(FaultTargetKind::Fetch, "", |_| true).unwrap();
         let all = faults.add(fault("end-txn"), &by).unwrap().faults;
         assert!(all.len() == FAULTS_MAX && all.iter().all(|fault| fault.fired == 0));
     }

@@ -14,7 +14,7 @@ const CODES_END: i16 = 256;
 
 /// The kinds of request that a fault can target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestKind {
+pub enum FaultTargetKind {
     Produce,
     Fetch,
     /// An offset commit, including a transactional one.
@@ -39,7 +39,7 @@ pub enum KafkaFaultEffect {
 
 #[derive(Debug, Clone)]
 pub struct KafkaFaultRule {
-    kind: RequestKind,
+    kind: FaultTargetKind,
     pub effect: KafkaFaultEffect,
     pub topic: Option<String>,
     client_id: Option<String>,
@@ -47,7 +47,7 @@ pub struct KafkaFaultRule {
     pub fired: u32,
 }
 
-impl RequestKind {
+impl FaultTargetKind {
     const ALL: [Self; 5] =
         [Self::Produce, Self::Fetch, Self::OffsetCommit, Self::Heartbeat, Self::EndTxn];
 
@@ -72,12 +72,12 @@ impl RequestKind {
 }
 
 impl KafkaFaultEffect {
-    fn read(asked: &pb::KafkaFault) -> Result<Self, String> {
+    fn read(request: &pb::KafkaFault) -> Result<Self, String> {
         let given = [
-            asked.error.as_deref().map(error_named).transpose()?.map(Self::Error),
-            asked.delay_ms.map(|delay_ms| Self::Delay(Duration::from_millis(delay_ms))),
-            asked.lose_answer().then_some(Self::LoseAnswer),
-            asked.disconnect().then_some(Self::Disconnect),
+            request.error.as_deref().map(error_named).transpose()?.map(Self::Error),
+            request.delay_ms.map(|delay_ms| Self::Delay(Duration::from_millis(delay_ms))),
+            request.lose_answer().then_some(Self::LoseAnswer),
+            request.disconnect().then_some(Self::Disconnect),
         ];
         match given.into_iter().flatten().collect::<Vec<_>>()[..] {
             [Self::Delay(delay)] if delay.is_zero() || delay > DELAY_MAX => {
@@ -94,12 +94,12 @@ impl KafkaFaultEffect {
 
 impl KafkaFaultRule {
     /// Validates a fault from an API request, and converts it to a rule. The error says why the fault is invalid.
-    pub fn read(asked: pb::KafkaFault) -> Result<Self, String> {
-        let kind = RequestKind::read(&asked.request)?;
-        let effect = KafkaFaultEffect::read(&asked)?;
-        let pb::KafkaFault { topic, client_id, times, .. } = asked;
+    pub fn read(request: pb::KafkaFault) -> Result<Self, String> {
+        let kind = FaultTargetKind::read(&request.request)?;
+        let effect = KafkaFaultEffect::read(&request)?;
+        let pb::KafkaFault { topic, client_id, times, .. } = request;
         if let Some(topic) = &topic {
-            if matches!(kind, RequestKind::Heartbeat | RequestKind::EndTxn) {
+            if matches!(kind, FaultTargetKind::Heartbeat | FaultTargetKind::EndTxn) {
                 let name = kind.name();
                 return Err(format!("{name} requests name no topic: select them by client id"));
             }
@@ -132,19 +132,19 @@ impl KafkaFaultRule {
         shown
     }
 
-    pub fn is_spent(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.fired >= self.times
     }
 
     /// Returns whether the fault applies to a request. `names` returns whether the request includes a given topic.
     pub fn applies_to(
         &self,
-        kind: RequestKind,
+        kind: FaultTargetKind,
         client: &str,
         names: impl Fn(&str) -> bool,
     ) -> bool {
         self.kind == kind
-            && !self.is_spent()
+            && !self.is_exhausted()
             && self.client_id.as_ref().is_none_or(|id| id == client)
             && self.topic.as_deref().is_none_or(names)
     }

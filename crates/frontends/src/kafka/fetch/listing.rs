@@ -23,19 +23,19 @@ const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 /// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
 #[derive(Debug, Default)]
 pub struct FetchedPartitions {
-    parts: Vec<Option<FetchPartitionState>>,
-    free: Vec<u32>,
+    partitions: Vec<Option<FetchPartitionState>>,
+    free_slots: Vec<u32>,
     /// The slot of each partition, by topic and partition index. Empty if the list serves only one request.
     slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
     /// The slots of the partitions that must be read before the next response. May contain duplicates and free slots.
-    due: Vec<u32>,
+    due_slots: Vec<u32>,
     /// The slots of the partitions that may have to be included in the response to the current request.
-    answered: Vec<u32>,
+    response_slots: Vec<u32>,
     next_rank: u64,
     /// The generation of the access policy under which the partitions were read.
-    policy: u64,
+    policy_generation: u64,
     read_all_at: Option<Instant>,
-    pub terms: FetchParams,
+    pub params: FetchParams,
     pub changes: Arc<ChangeSet>,
 }
 
@@ -45,24 +45,24 @@ pub struct FetchParams {
     pub isolation: Isolation,
     pub rack: Option<Box<str>>,
     /// Whether the client is in this node's rack, in which case a follower may serve it.
-    pub is_near: bool,
+    pub is_same_rack: bool,
 }
 
 /// The state of one partition in a fetch.
 #[derive(Debug)]
 pub struct FetchPartitionState {
     pub topic: TopicKey,
-    pub wanted: PartitionFetchParams,
+    pub params: PartitionFetchParams,
     /// The partition's priority. Lower ranks are read first, and so get room in the response first.
     rank: u64,
-    is_answered: bool,
+    is_in_response_slots: bool,
     /// The topic's name, and the reader that this fetch has registered with the partition's local replica. `None` until
     /// that replica has been found.
     pub attached: Option<(Arc<str>, Reader)>,
-    pub ends: FetchPartitionOffsets,
+    pub offsets: FetchPartitionOffsets,
     /// The offsets last reported to the client.
     reported: FetchPartitionOffsets,
-    pub found: FetchReadResult,
+    pub read_result: FetchReadResult,
 }
 
 /// The offsets that a response reports for a partition.
@@ -83,14 +83,14 @@ pub struct FetchReadResult {
     /// Whether there are more records that did not fit into the response or are still being loaded.
     pub has_more: bool,
     /// The preferred read replica: a node in the consumer's rack from which it should fetch instead.
-    pub nearer: Option<i32>,
+    pub preferred_read_replica: Option<i32>,
     /// The current leader, set if the client sent the request to the wrong node or with a stale epoch.
     pub leader: Option<CurrentLeader>,
 }
 
 impl Default for FetchParams {
     fn default() -> Self {
-        Self { isolation: Isolation::Everything, rack: None, is_near: false }
+        Self { isolation: Isolation::Everything, rack: None, is_same_rack: false }
     }
 }
 
@@ -103,11 +103,19 @@ impl FetchReadResult {
         let batches = Vec::new();
         let nearer = None;
         let leader = None;
-        Self { next, batches, bytes: 0, code: OK, has_more: false, nearer, leader }
+        Self {
+            next,
+            batches,
+            bytes: 0,
+            code: OK,
+            has_more: false,
+            preferred_read_replica: nearer,
+            leader,
+        }
     }
 
     fn must_be_sent(&self) -> bool {
-        self.bytes > 0 || self.code != OK || self.nearer.is_some()
+        self.bytes > 0 || self.code != OK || self.preferred_read_replica.is_some()
     }
 }
 
@@ -117,13 +125,13 @@ impl FetchPartitionState {
         let found = FetchReadResult::empty(wanted.offset);
         Self {
             topic,
-            wanted,
+            params: wanted,
             rank,
-            is_answered: false,
+            is_in_response_slots: false,
             attached: None,
-            ends,
+            offsets: ends,
             reported: ends,
-            found,
+            read_result: found,
         }
     }
 }
@@ -134,22 +142,25 @@ impl FetchedPartitions {
         let mut listing = Self::default();
         for (topic, partitions) in topics {
             for wanted in partitions {
-                let part =
-                    FetchPartitionState::new(topic.clone(), *wanted, listing.parts.len() as u64);
-                listing.due.push(listing.parts.len() as u32);
-                listing.parts.push(Some(part));
+                let part = FetchPartitionState::new(
+                    topic.clone(),
+                    *wanted,
+                    listing.partitions.len() as u64,
+                );
+                listing.due_slots.push(listing.partitions.len() as u32);
+                listing.partitions.push(Some(part));
             }
         }
         listing
     }
 
     pub fn is_empty(&self) -> bool {
-        self.parts.len() == self.free.len()
+        self.partitions.len() == self.free_slots.len()
     }
 
     /// Returns the number of allocated partition slots.
     pub fn capacity(&self) -> usize {
-        self.parts.len()
+        self.partitions.len()
     }
 
     /// Replaces the listed partitions with those in `topics`, in the given order. A partition whose parameters are
@@ -157,8 +168,8 @@ impl FetchedPartitions {
     pub fn replace(&mut self, topics: &[(TopicKey, Vec<PartitionFetchParams>)]) {
         let first_rank = self.next_rank;
         self.upsert(topics, true);
-        let old = self.parts.iter().flatten().filter(|part| part.rank < first_rank);
-        let old: Vec<_> = old.map(|part| (part.topic.clone(), part.wanted.index)).collect();
+        let old = self.partitions.iter().flatten().filter(|part| part.rank < first_rank);
+        let old: Vec<_> = old.map(|part| (part.topic.clone(), part.params.index)).collect();
         for (topic, index) in old {
             self.remove(&topic, index);
         }
@@ -183,21 +194,21 @@ impl FetchedPartitions {
             let slots = self.slots.entry(topic.clone()).or_default();
             for wanted in partitions {
                 let slot = *slots.entry(wanted.index).or_insert_with(|| {
-                    self.free.pop().unwrap_or_else(|| {
-                        self.parts.push(None);
-                        self.parts.len() as u32 - 1
+                    self.free_slots.pop().unwrap_or_else(|| {
+                        self.partitions.push(None);
+                        self.partitions.len() as u32 - 1
                     })
                 });
                 let rank = self.next_rank;
                 self.next_rank += 1;
-                let part = self.parts[slot as usize].get_or_insert_with(|| {
-                    self.due.push(slot);
+                let part = self.partitions[slot as usize].get_or_insert_with(|| {
+                    self.due_slots.push(slot);
                     FetchPartitionState::new(topic.clone(), *wanted, rank)
                 });
-                if part.wanted != *wanted {
-                    part.wanted = *wanted;
-                    part.found.next = wanted.offset;
-                    self.due.push(slot);
+                if part.params != *wanted {
+                    part.params = *wanted;
+                    part.read_result.next = wanted.offset;
+                    self.due_slots.push(slot);
                 }
                 if sets_order {
                     part.rank = rank;
@@ -212,16 +223,16 @@ impl FetchedPartitions {
         if slots.is_empty() {
             self.slots.remove(topic);
         }
-        self.parts[slot as usize] = None;
-        self.free.push(slot);
+        self.partitions[slot as usize] = None;
+        self.free_slots.push(slot);
     }
 
     /// Prepares the list for a new request. All partitions are marked to be read if the parameters differ from those of
     /// the previous request, or if `READ_ALL_INTERVAL` has elapsed.
-    pub fn begin(&mut self, terms: FetchParams, now: Instant) {
+    pub fn begin(&mut self, params: FetchParams, now: Instant) {
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
-        if self.terms != terms || now >= read_all_at {
-            self.terms = terms;
+        if self.params != params || now >= read_all_at {
+            self.params = params;
             self.read_all_at = Some(now + READ_ALL_INTERVAL);
             self.mark_all_due();
         }
@@ -229,34 +240,34 @@ impl FetchedPartitions {
 
     /// Marks all partitions to be read again if the access policy has changed.
     pub fn check_policy(&mut self, generation: u64) {
-        if std::mem::replace(&mut self.policy, generation) != generation {
+        if std::mem::replace(&mut self.policy_generation, generation) != generation {
             self.mark_all_due();
         }
     }
 
     /// Marks all partitions to be read again.
     pub fn mark_all_due(&mut self) {
-        self.due.clear();
-        self.due.extend(0..self.parts.len() as u32);
+        self.due_slots.clear();
+        self.due_slots.extend(0..self.partitions.len() as u32);
     }
 
     /// Takes the slots of the partitions that must be read, deduplicated and in the order in which to read them.
     pub fn take_due(&mut self) -> Vec<u32> {
-        let mut due = std::mem::take(&mut self.due);
+        let mut due = std::mem::take(&mut self.due_slots);
         self.changes.take(&mut due);
         self.sort(&mut due);
         for slot in &due {
-            if let Some(part) = &mut self.parts[*slot as usize]
-                && !std::mem::replace(&mut part.is_answered, true)
+            if let Some(part) = &mut self.partitions[*slot as usize]
+                && !std::mem::replace(&mut part.is_in_response_slots, true)
             {
-                self.answered.push(*slot);
+                self.response_slots.push(*slot);
             }
         }
         due
     }
 
     fn sort(&self, slots: &mut Vec<u32>) {
-        let rank = |slot: &u32| self.parts[*slot as usize].as_ref().map(|part| part.rank);
+        let rank = |slot: &u32| self.partitions[*slot as usize].as_ref().map(|part| part.rank);
         slots.retain(|slot| rank(slot).is_some());
         slots.sort_unstable_by_key(rank);
         slots.dedup();
@@ -264,17 +275,18 @@ impl FetchedPartitions {
 
     /// Returns the topic of each partition, including duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &TopicKey> {
-        self.parts.iter().flatten().map(|part| &part.topic)
+        self.partitions.iter().flatten().map(|part| &part.topic)
     }
 
     /// Replaces a partition's records with an error code if `code_of` returns one for its topic.
     pub fn fail(&mut self, code_of: impl Fn(&TopicKey) -> Option<i16>) {
-        for (slot, part) in self.parts.iter_mut().enumerate() {
+        for (slot, part) in self.partitions.iter_mut().enumerate() {
             let Some(part) = part else { continue };
             let Some(code) = code_of(&part.topic) else { continue };
-            part.found = FetchReadResult { code, ..FetchReadResult::empty(part.wanted.offset) };
-            if !std::mem::replace(&mut part.is_answered, true) {
-                self.answered.push(slot as u32);
+            part.read_result =
+                FetchReadResult { code, ..FetchReadResult::empty(part.params.offset) };
+            if !std::mem::replace(&mut part.is_in_response_slots, true) {
+                self.response_slots.push(slot as u32);
             }
         }
     }
@@ -284,34 +296,40 @@ impl FetchedPartitions {
         &mut self,
         slot: u32,
     ) -> Option<(&mut FetchPartitionState, &FetchParams, &Arc<ChangeSet>)> {
-        Some((self.parts[slot as usize].as_mut()?, &self.terms, &self.changes))
+        Some((self.partitions[slot as usize].as_mut()?, &self.params, &self.changes))
     }
 
     /// Returns the partitions to include in the response, sorted by rank. Unless `is_full`, only those with something
     /// new are included.
     pub fn to_report(&self, is_full: bool) -> Vec<&FetchPartitionState> {
-        let mut slots =
-            if is_full { (0..self.parts.len() as u32).collect() } else { self.answered.clone() };
+        let mut slots = if is_full {
+            (0..self.partitions.len() as u32).collect()
+        } else {
+            self.response_slots.clone()
+        };
         self.sort(&mut slots);
-        let parts = slots.iter().filter_map(|slot| self.parts[*slot as usize].as_ref());
-        let has_news =
-            |part: &&FetchPartitionState| part.found.must_be_sent() || part.ends != part.reported;
+        let parts = slots.iter().filter_map(|slot| self.partitions[*slot as usize].as_ref());
+        let has_news = |part: &&FetchPartitionState| {
+            part.read_result.must_be_sent() || part.offsets != part.reported
+        };
         parts.filter(|part| is_full || has_news(part)).collect()
     }
 
     /// Finishes a request after its response has been written. Partitions that returned records move to the end of the
     /// order, so that none is starved when responses are full.
     pub fn end(&mut self) {
-        let mut answered = std::mem::take(&mut self.answered);
-        self.sort(&mut answered);
-        for slot in answered.drain(..) {
-            let Some(part) = &mut self.parts[slot as usize] else { continue };
+        let mut response_slots = std::mem::take(&mut self.response_slots);
+        self.sort(&mut response_slots);
+        for slot in response_slots.drain(..) {
+            let Some(part) = &mut self.partitions[slot as usize] else { continue };
             // Go back to the offset that the client requested, because only the client may advance its fetch offset.
             // A client that does not advance the offset receives the same records again.
-            let found =
-                std::mem::replace(&mut part.found, FetchReadResult::empty(part.wanted.offset));
+            let found = std::mem::replace(
+                &mut part.read_result,
+                FetchReadResult::empty(part.params.offset),
+            );
             if found.must_be_sent() || found.has_more || part.attached.is_none() {
-                self.due.push(slot);
+                self.due_slots.push(slot);
             }
             if found.bytes > 0 {
                 part.rank = self.next_rank;
@@ -319,9 +337,9 @@ impl FetchedPartitions {
             }
             // After an error the partition is reported once more, which tells the client that the error is over.
             part.reported =
-                if found.code == OK { part.ends } else { FetchPartitionOffsets::UNKNOWN };
-            part.is_answered = false;
+                if found.code == OK { part.offsets } else { FetchPartitionOffsets::UNKNOWN };
+            part.is_in_response_slots = false;
         }
-        self.answered = answered;
+        self.response_slots = response_slots;
     }
 }

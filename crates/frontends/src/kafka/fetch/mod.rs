@@ -23,9 +23,9 @@ mod tests;
 
 pub use sessions::{ConnectionFetchCache, FetchCache};
 
-use super::faults::{InjectedFaultEffects, RequestKind};
+use super::faults::{FaultTargetKind, InjectedFaultEffects};
 use super::fields::FatalRequestError;
-use super::frame::{Request, ResponseFrame};
+use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use duramen_api::partition::Isolation;
@@ -49,14 +49,14 @@ pub fn isolation_of(level: i8) -> Isolation {
 /// Responds once enough records are available, an error occurs, or the client's maximum wait has elapsed.
 pub async fn handle_fetch(
     session: &mut KafkaSession,
-    request: Request,
+    request: KafkaRequest,
     api: &'static KafkaApiSpec,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let is_flexible = api.is_flexible(request.version);
-    let asked = FetchRequest::read(request.message(is_flexible)?, request.version)?;
+    let args = FetchRequest::read(request.message(is_flexible)?, request.version)?;
     let now = Instant::now();
     let principal = &session.auth.caller().subject;
-    let mut fetch = match session.fetch.begin(&session.app.fetches, &asked, principal, now) {
+    let mut fetch = match session.fetch.begin(&session.app.fetches, &args, principal, now) {
         Ok(fetch) => fetch,
         Err(code) => {
             let throttle_ms = session.throttle(Flow::Read, || 0);
@@ -64,31 +64,31 @@ pub async fn handle_fetch(
         }
     };
     let (mut injected, now) = if session.app.faults.is_armed() {
-        (Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now())
+        (Box::pin(session.inject_fetch(&request, &fetch.partition_list)).await?, Instant::now())
     } else {
         (InjectedFaultEffects::default(), now)
     };
-    let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
-    let terms = FetchParams { isolation: asked.isolation, rack: asked.rack, is_near };
-    fetch.listing.begin(terms, now);
-    let bytes_max = session.app.quotas.answer_bytes_max(&session.auth, asked.bytes_max);
-    let mut progress = FetchResponseProgress::new(asked.bytes_min, bytes_max);
-    let wait = asked.wait.min(session.app.limits.request_deadline);
+    let is_near = args.rack.is_some() && session.own_rack().as_deref() == args.rack.as_deref();
+    let terms = FetchParams { isolation: args.isolation, rack: args.rack, is_same_rack: is_near };
+    fetch.partition_list.begin(terms, now);
+    let bytes_max = session.app.quotas.response_bytes_max(&session.auth, args.bytes_max);
+    let mut progress = FetchResponseProgress::new(args.bytes_min, bytes_max);
+    let wait = args.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
-    session.read_until_ready(&mut fetch.listing, &mut progress, now, wait).await;
+    session.read_until_ready(&mut fetch.partition_list, &mut progress, now, wait).await;
     // Check for injected faults again, because one may have been added while an idle consumer's request was waiting.
     if session.app.faults.is_armed() && !injected.has_fired {
-        injected = Box::pin(session.inject_fetch(&request, &fetch.listing)).await?;
+        injected = Box::pin(session.inject_fetch(&request, &fetch.partition_list)).await?;
     }
     if injected.has_error() {
         let code_of = |topic: &_| injected.error_for(session.name_of(topic).as_deref());
-        fetch.listing.fail(|topic| code_of(topic).map(|code| code.code()));
+        fetch.partition_list.fail(|topic| code_of(topic).map(|code| code.code()));
     }
     session.app.fetches.metrics().reads.add(progress.reads);
     let throttle_ms = session.throttle(Flow::Read, || progress.bytes);
-    let answer = response::write(&request, is_flexible, &fetch, &progress.redirects, throttle_ms);
+    let reply = response::write(&request, is_flexible, &fetch, &progress.redirects, throttle_ms);
     session.fetch.end(&session.app.fetches, fetch);
-    injected.deliver(Some(answer))
+    injected.deliver(Some(reply))
 }
 
 impl KafkaSession {
@@ -96,13 +96,13 @@ impl KafkaSession {
     /// because an incremental request also fetches the topics of its session that it does not name.
     async fn inject_fetch(
         &mut self,
-        request: &Request,
+        request: &KafkaRequest,
         listing: &FetchedPartitions,
     ) -> Result<InjectedFaultEffects, FatalRequestError> {
         self.client = request.client_id()?;
         let names =
             |name: &str| listing.topics().any(|topic| self.name_of(topic).as_deref() == Some(name));
-        self.inject(RequestKind::Fetch, names).await
+        self.inject(FaultTargetKind::Fetch, names).await
     }
 
     fn name_of(&self, topic: &TopicKey) -> Option<Arc<str>> {
@@ -124,21 +124,21 @@ impl KafkaSession {
         let mut drained = pin!(self.app.drain.clone().begun());
         let mut is_over = wait.is_zero() || listing.is_empty();
         loop {
-            let policy = self.pass.generation();
+            let policy = self.permissions.generation();
             listing.check_policy(policy);
             self.read_due(listing, progress).await;
             // If the access policy has changed since the records were read, check the client's permissions again before
             // sending them.
-            if policy != self.pass.generation() {
+            if policy != self.permissions.generation() {
                 continue;
             }
-            if is_over || progress.is_enough() || Instant::now() >= begun + wait {
+            if is_over || progress.is_ready() || Instant::now() >= begun + wait {
                 return;
             }
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| listing.changes.poll_marked(cx)) => {}
-                () = self.pass.news() => listing.mark_all_due(),
+                () = self.permissions.wait_for_change() => listing.mark_all_due(),
                 () = &mut timeout => is_over = true,
                 () = &mut drained => is_over = true,
             }

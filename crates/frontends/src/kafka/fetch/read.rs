@@ -20,7 +20,7 @@ use std::time::Duration;
 /// A fetch stops reading a partition after this many reads that found only aborted batches.
 const EMPTY_READS_MAX: u32 = 16;
 /// The response counts as full after this many batches were read but did not fit.
-const MISFITS_MAX: u32 = 4;
+const OVERSIZED_READS_MAX: u32 = 4;
 
 /// Tracks how full the response is.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub struct FetchResponseProgress {
     pub redirects: LeaderRedirects,
     bytes_min: usize,
     bytes_max: usize,
-    misfits: u32,
+    oversized_reads: u32,
     /// Whether to respond without waiting for more records. This is the case after an error or a redirect, or if a
     /// partition already has further records for the next fetch.
     is_urgent: bool,
@@ -43,12 +43,16 @@ impl FetchResponseProgress {
     }
 
     /// Returns whether the response can be sent.
-    pub fn is_enough(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         self.is_urgent || self.bytes >= self.bytes_min.min(self.bytes_max)
     }
 
     fn remaining_bytes(&self) -> usize {
-        if self.misfits < MISFITS_MAX { self.bytes_max.saturating_sub(self.bytes) } else { 0 }
+        if self.oversized_reads < OVERSIZED_READS_MAX {
+            self.bytes_max.saturating_sub(self.bytes)
+        } else {
+            0
+        }
     }
 }
 
@@ -65,25 +69,25 @@ impl KafkaSession {
             let read = self.read_partition(part, changes, slot, terms, progress);
             let Err(mut code) = read.await else { continue };
             if let (Code::UnknownTopicOrPartition, TopicKey::Id(id)) = (code, &part.topic)
-                && self.app.name_and_number(*id).is_none()
+                && self.app.name_and_id(*id).is_none()
             {
                 code = Code::UnknownTopicId;
             }
             if code != Code::OffsetOutOfRange {
-                part.ends = FetchPartitionOffsets::UNKNOWN;
+                part.offsets = FetchPartitionOffsets::UNKNOWN;
             }
             // Discard the records read earlier, because the client may have lost its permission for them.
-            progress.bytes -= part.found.bytes;
-            part.found =
-                FetchReadResult { code: code.code(), ..FetchReadResult::empty(part.wanted.offset) };
+            progress.bytes -= part.read_result.bytes;
+            part.read_result =
+                FetchReadResult { code: code.code(), ..FetchReadResult::empty(part.params.offset) };
             part.attached = None;
             progress.is_urgent = true;
             if matches!(code, Code::NotLeaderOrFollower | Code::FencedLeaderEpoch)
                 && let Some(name) = self.name_of(&part.topic)
                 && self.auth.may(Action::Consume, &name)
             {
-                let leader = progress.redirects.leader(&self.route, &name, part.wanted.index);
-                part.found.leader = Box::pin(leader).await;
+                let leader = progress.redirects.leader(&self.route, &name, part.params.index);
+                part.read_result.leader = Box::pin(leader).await;
             }
         }
     }
@@ -97,23 +101,24 @@ impl KafkaSession {
         terms: &FetchParams,
         progress: &mut FetchResponseProgress,
     ) -> Result<(), Code> {
-        if part.found.code != OK || part.found.nearer.is_some() {
+        if part.read_result.code != OK || part.read_result.preferred_read_replica.is_some() {
             return Ok(());
         }
-        let index = part.wanted.index;
-        let epoch = part.wanted.epoch;
+        let index = part.params.index;
+        let epoch = part.params.epoch;
         let (name, number) = match (&part.attached, &part.topic) {
             (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
             (None, TopicKey::Id(id)) => self
                 .app
-                .name_and_number(*id)
+                .name_and_id(*id)
                 .map(|(name, n)| (name, Some(n)))
                 .ok_or(Code::UnknownTopicId)?,
         };
-        if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
-            part.found.nearer = self.preferred_read_replica(&name, index, epoch, rack);
-            if part.found.nearer.is_some() {
-                part.ends = FetchPartitionOffsets::UNKNOWN;
+        if let (Some(rack), false, 0) = (&terms.rack, terms.is_same_rack, part.read_result.bytes) {
+            part.read_result.preferred_read_replica =
+                self.preferred_read_replica(&name, index, epoch, rack);
+            if part.read_result.preferred_read_replica.is_some() {
+                part.offsets = FetchPartitionOffsets::UNKNOWN;
                 part.attached = None;
                 progress.is_urgent = true;
                 return Ok(());
@@ -127,7 +132,7 @@ impl KafkaSession {
             return Err(Code::NotLeaderOrFollower);
         }
         if part.attached.is_none() {
-            let reader = here.reader(Some(self.peer), part.found.next);
+            let reader = here.reader(Some(self.peer), part.read_result.next);
             part.attached = reader.map(|reader| (Arc::clone(&name), reader));
         }
         if let Some((_, reader)) = &part.attached {
@@ -135,12 +140,12 @@ impl KafkaSession {
             reader.mark_at_change(changes, slot);
             reader.gone().map_or(Ok(()), |gone| Err(gone_error_code(gone, &part.topic)))?;
         }
-        if terms.is_near && here.is_follower() {
+        if terms.is_same_rack && here.is_follower() {
             self.check_follower(&here, &name, index).await?
         } else {
             check_leads(&here, epoch)?
         }
-        let from = part.found.next;
+        let from = part.read_result.next;
         let mut is_confirmed = false;
         while let Err(code) = read_batches(&here, part, terms.isolation, progress).await {
             if code != Code::OffsetOutOfRange || is_confirmed {
@@ -153,17 +158,18 @@ impl KafkaSession {
             confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
             is_confirmed = true;
         }
-        if part.found.batches.is_empty() && part.found.next > from {
+        if part.read_result.batches.is_empty() && part.read_result.next > from {
             skip_hole(part, progress);
         }
-        if part.found.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
+        if part.read_result.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
             // The replica's actors are down. If the partition has other replicas, new records go to one of them, so
             // redirect the consumer instead of letting it wait here.
             confirmed_end(&here, Duration::ZERO).await.map_err(|_| Code::NotLeaderOrFollower)?;
         }
         if let Some((_, reader)) = &part.attached {
-            let wait = if part.found.has_more { ReaderWait::Node } else { ReaderWait::Records };
-            reader.waits(wait, part.found.next);
+            let wait =
+                if part.read_result.has_more { ReaderWait::Node } else { ReaderWait::Records };
+            reader.waits(wait, part.read_result.next);
         }
         Ok(())
     }
@@ -179,8 +185,8 @@ fn gone_error_code(gone: Gone, topic: &TopicKey) -> Code {
 
 /// Reads a partition until its byte limit is reached, the response is full, or there are no more records.
 async fn read_batches(
-    here: &Partition,
-    FetchPartitionState { wanted, ends, found, .. }: &mut FetchPartitionState,
+    replica: &Partition,
+    FetchPartitionState { params: wanted, offsets: ends, read_result: found, .. }: &mut FetchPartitionState,
     isolation: Isolation,
     progress: &mut FetchResponseProgress,
 ) -> Result<(), Code> {
@@ -190,15 +196,15 @@ async fn read_batches(
     loop {
         // Read the stable offset before the high watermark, so that the reported stable offset never exceeds the high
         // watermark.
-        let stable = here.stable_offset();
-        let written = here.high_watermark();
-        let start = here.start_offset().0 as i64;
+        let stable = replica.stable_offset();
+        let written = replica.high_watermark();
+        let start = replica.start_offset().0 as i64;
         *ends = FetchPartitionOffsets {
             high_watermark: written.0 as i64,
             stable: stable.0 as i64,
             start,
         };
-        if found.next > here.written_end() {
+        if found.next > replica.written_end() {
             return Err(Code::OffsetOutOfRange);
         }
         // An offset beyond the high watermark is not an error, because a new leader may not yet know what was
@@ -215,7 +221,7 @@ async fn read_batches(
         if !is_first && (room == 0 || room < last_bytes) || empty_reads == EMPTY_READS_MAX {
             break;
         }
-        let chunk = match here.read_or_load(found.next, room, isolation).await {
+        let chunk = match replica.read_or_load(found.next, room, isolation).await {
             Err(ReadError::OutOfRange { .. }) if found.bytes > 0 => return Ok(()),
             read => read.map_err(|error| read_error_code(&error))?,
         };
@@ -234,7 +240,7 @@ async fn read_batches(
             return Ok(());
         }
         if chunk.batches.len() > room && !is_first {
-            progress.misfits += u32::from(chunk.batches.len() > progress.remaining_bytes());
+            progress.oversized_reads += u32::from(chunk.batches.len() > progress.remaining_bytes());
             break;
         }
         last_bytes = chunk.batches.len();
@@ -253,7 +259,7 @@ async fn read_batches(
 /// The function sends a made-up transaction marker, because every client skips a marker. A response without batches
 /// would not advance the position, and KafkaJS does not skip an empty batch.
 fn skip_hole(
-    FetchPartitionState { wanted, found, .. }: &mut FetchPartitionState,
+    FetchPartitionState { params: wanted, read_result: found, .. }: &mut FetchPartitionState,
     progress: &mut FetchResponseProgress,
 ) {
     let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };

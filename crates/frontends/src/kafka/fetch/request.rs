@@ -1,7 +1,7 @@
 //! The fields of a `Fetch` request.
 
 use super::isolation_of;
-use crate::kafka::fields::{FatalRequestError, Reader};
+use crate::kafka::fields::{FatalRequestError, KafkaFieldReader};
 use crate::kafka::leader::NO_EPOCH;
 use crate::kafka::topics::TopicUuid;
 use duramen_api::partition::Isolation;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum size of the records in one response, in bytes. A single larger batch is still sent.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The first version of `Fetch` that supports fetch sessions.
 pub const SESSIONS_SINCE: i16 = 7;
 /// The first version of `Fetch` in which a consumer can name its rack.
@@ -58,7 +58,7 @@ pub struct PartitionFetchParams {
 }
 
 impl FetchRequest {
-    pub fn read(mut message: Reader, version: i16) -> Result<Self, FatalRequestError> {
+    pub fn read(mut message: KafkaFieldReader, version: i16) -> Result<Self, FatalRequestError> {
         if version <= 14 {
             // Skip the replica id, which only follower brokers set.
             message.i32()?;
@@ -78,7 +78,7 @@ impl FetchRequest {
             PartitionFetchParams::read(message, version)
         })?;
         let forgotten = if has_sessions {
-            read_topics(&mut message, has_ids, Reader::i32)?
+            read_topics(&mut message, has_ids, KafkaFieldReader::i32)?
         } else {
             Vec::new()
         };
@@ -86,7 +86,7 @@ impl FetchRequest {
         Ok(Self {
             wait: Duration::from_millis(positive(wait_ms) as u64),
             bytes_min: positive(bytes_min),
-            bytes_max: positive(bytes_max).min(ANSWER_BYTES_MAX),
+            bytes_max: positive(bytes_max).min(RESPONSE_BYTES_MAX),
             isolation,
             session_id,
             session_epoch,
@@ -109,7 +109,7 @@ impl FetchRequest {
 }
 
 impl PartitionFetchParams {
-    fn read(message: &mut Reader, version: i16) -> Result<Self, FatalRequestError> {
+    fn read(message: &mut KafkaFieldReader, version: i16) -> Result<Self, FatalRequestError> {
         let index = message.i32()?;
         let epoch = if version >= 9 { message.i32()? } else { NO_EPOCH };
         // The cast turns a negative offset into one beyond the end of any log, so it is reported as out of range.
@@ -127,9 +127,9 @@ impl PartitionFetchParams {
 }
 
 fn read_topics<P>(
-    message: &mut Reader,
+    message: &mut KafkaFieldReader,
     has_ids: bool,
-    read_partition: impl Fn(&mut Reader) -> Result<P, FatalRequestError>,
+    read_partition: impl Fn(&mut KafkaFieldReader) -> Result<P, FatalRequestError>,
 ) -> Result<Vec<(TopicKey, Vec<P>)>, FatalRequestError> {
     let mut topics = Vec::new();
     for _ in 0..message.array_len()? {

@@ -16,14 +16,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of cached partitions across all connections. Each takes about 400 bytes.
-const KEPT_PARTITIONS_MAX: usize = 250_000;
+const CACHED_PARTITIONS_MAX: usize = 250_000;
 /// The maximum number of partitions in a session, which is as many as a request can list.
 const SESSION_PARTITIONS_MAX: usize = 32_768;
 /// The maximum length of a topic name. A request with a longer name is not cached.
 const NAME_BYTES_MAX: usize = 255;
 /// A request without a fetch session is cached only if it has at least this many partitions. With fewer, reading all of
 /// them for each request is as cheap as caching.
-const KEPT_PARTITIONS_MIN: usize = 16;
+const CACHED_PARTITIONS_MIN: usize = 16;
 /// The idle time after which a cached fetch is evicted if another connection needs the room.
 pub const IDLE_MAX: Duration = Duration::from_secs(120);
 /// The minimum interval between eviction scans of a full cache.
@@ -53,7 +53,7 @@ struct IdleFetchRegistry {
 
 /// One connection's share of the fetch cache budget, counted in partitions. The share is released on drop.
 #[derive(Debug)]
-struct FetchCacheCharge {
+struct FetchCacheReservation {
     budget: Arc<FetchCacheBudget>,
     partitions: usize,
 }
@@ -65,12 +65,12 @@ pub struct ConnectionFetchCache(Option<Arc<IdleFetchSlot>>);
 /// The state of a Kafka fetch: its partitions, and its fetch session if it has one.
 #[derive(Debug)]
 pub struct KafkaFetchState {
-    pub listing: FetchedPartitions,
+    pub partition_list: FetchedPartitions,
     /// Whether the response includes all partitions.
     pub is_full: bool,
     session: Option<FetchSession>,
     /// The charge against the cache budget, or `None` if nothing is cached after this request.
-    charge: Option<FetchCacheCharge>,
+    charge: Option<FetchCacheReservation>,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ struct FetchSession {
 
 impl FetchCache {
     pub fn new(metrics: Arc<Metrics>) -> Self {
-        Self::with_capacity(KEPT_PARTITIONS_MAX, metrics)
+        Self::with_capacity(CACHED_PARTITIONS_MAX, metrics)
     }
 
     pub(super) fn with_capacity(partitions: usize, metrics: Arc<Metrics>) -> Self {
@@ -99,7 +99,7 @@ impl FetchCache {
 
     /// Grows a connection's share of the cache budget to `partitions`, evicting idle fetches if necessary. Returns
     /// whether there was room.
-    fn raise(&self, charge: &mut FetchCacheCharge, partitions: usize, now: Instant) -> bool {
+    fn raise(&self, charge: &mut FetchCacheReservation, partitions: usize, now: Instant) -> bool {
         partitions <= SESSION_PARTITIONS_MAX
             && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))
     }
@@ -133,7 +133,7 @@ impl FetchCache {
     }
 }
 
-impl FetchCacheCharge {
+impl FetchCacheReservation {
     fn raise(&mut self, partitions: usize) -> bool {
         let more = partitions.saturating_sub(self.partitions);
         if more == 0 {
@@ -149,7 +149,7 @@ impl FetchCacheCharge {
     }
 }
 
-impl Drop for FetchCacheCharge {
+impl Drop for FetchCacheReservation {
     fn drop(&mut self) {
         self.budget.free.fetch_add(self.partitions, Ordering::Relaxed);
         self.budget.metrics.fetches.partitions_released.add(self.partitions as u64);
@@ -177,18 +177,19 @@ impl KafkaFetchState {
         self.session.as_ref().map_or(NO_SESSION, |session| session.id)
     }
 
-    fn for_one_request(asked: &FetchRequest) -> Self {
-        let listing = FetchedPartitions::for_one_request(&asked.topics);
-        Self { listing, is_full: true, session: None, charge: None }
+    fn for_one_request(request: &FetchRequest) -> Self {
+        let listing = FetchedPartitions::for_one_request(&request.topics);
+        Self { partition_list: listing, is_full: true, session: None, charge: None }
     }
 
     /// Checks that an incremental request is the next one of this session.
-    fn check(&self, asked: &FetchRequest, principal: &Option<Arc<str>>) -> Result<(), Code> {
-        let is_meant = |it: &&FetchSession| it.id == asked.session_id && it.principal == *principal;
+    fn check(&self, request: &FetchRequest, principal: &Option<Arc<str>>) -> Result<(), Code> {
+        let is_meant =
+            |it: &&FetchSession| it.id == request.session_id && it.principal == *principal;
         match self.session.as_ref().filter(is_meant) {
             None => Err(Code::FetchSessionIdNotFound),
-            Some(it) if it.epoch != asked.session_epoch => Err(Code::InvalidFetchSessionEpoch),
-            Some(it) if it.has_ids != asked.has_ids => Err(Code::FetchSessionTopicIdError),
+            Some(it) if it.epoch != request.session_epoch => Err(Code::InvalidFetchSessionEpoch),
+            Some(it) if it.has_ids != request.has_ids => Err(Code::FetchSessionTopicIdError),
             Some(_) => Ok(()),
         }
     }
@@ -203,81 +204,86 @@ impl ConnectionFetchCache {
     pub(super) fn begin(
         &self,
         cache: &FetchCache,
-        asked: &FetchRequest,
+        request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
     ) -> Result<KafkaFetchState, Code> {
-        if asked.is_full() {
-            return Ok(self.begin_full(cache, asked, principal, now));
+        if request.is_full() {
+            return Ok(self.begin_full(cache, request, principal, now));
         }
-        let begun = self.begin_incremental(cache, asked, principal, now);
+        let begun = self.begin_incremental(cache, request, principal, now);
         begun.inspect_err(|_| cache.metrics().session_errors.one())
     }
 
     fn begin_full(
         &self,
         cache: &FetchCache,
-        asked: &FetchRequest,
+        request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
     ) -> KafkaFetchState {
-        let opens = asked.session_epoch == OPENING_EPOCH;
-        let count = asked.partitions();
+        let opens = request.session_epoch == OPENING_EPOCH;
+        let count = request.partitions();
         let old = match &self.0 {
             None => None,
             Some(idle) => {
                 let mut idle = idle.lock();
                 let id = idle.as_ref().map_or(NO_SESSION, |(old, _)| old.session_id());
-                if !opens && id != NO_SESSION && id != asked.session_id {
+                if !opens && id != NO_SESSION && id != request.session_id {
                     // The request does not belong to the session, which is left unchanged.
-                    return KafkaFetchState::for_one_request(asked);
+                    return KafkaFetchState::for_one_request(request);
                 }
                 idle.take()
             }
         };
-        if count < (if opens { 1 } else { KEPT_PARTITIONS_MIN }) || has_long_name(asked) {
-            return KafkaFetchState::for_one_request(asked);
+        if count < (if opens { 1 } else { CACHED_PARTITIONS_MIN }) || has_long_name(request) {
+            return KafkaFetchState::for_one_request(request);
         }
         // Do not reuse the cached partition list if most of its slots would be empty, so that its memory is released.
-        let old = old.filter(|(old, _)| old.listing.capacity() <= 2 * count);
+        let old = old.filter(|(old, _)| old.partition_list.capacity() <= 2 * count);
         let (mut listing, charge) =
-            old.map(|(old, _)| (old.listing, old.charge)).unwrap_or_default();
-        let mut charge = charge.unwrap_or_else(|| FetchCacheCharge {
+            old.map(|(old, _)| (old.partition_list, old.charge)).unwrap_or_default();
+        let mut charge = charge.unwrap_or_else(|| FetchCacheReservation {
             budget: Arc::clone(&cache.budget),
             partitions: 0,
         });
         if cache.raise(&mut charge, count, now) {
-            listing.replace(&asked.topics);
+            listing.replace(&request.topics);
             if cache.raise(&mut charge, listing.capacity(), now) {
                 let session =
-                    opens.then(|| FetchSession::open(cache, asked.has_ids, principal.clone()));
-                return KafkaFetchState { listing, is_full: true, session, charge: Some(charge) };
+                    opens.then(|| FetchSession::open(cache, request.has_ids, principal.clone()));
+                return KafkaFetchState {
+                    partition_list: listing,
+                    is_full: true,
+                    session,
+                    charge: Some(charge),
+                };
             }
         }
         cache.metrics().not_kept.one();
-        KafkaFetchState::for_one_request(asked)
+        KafkaFetchState::for_one_request(request)
     }
 
     fn begin_incremental(
         &self,
         cache: &FetchCache,
-        asked: &FetchRequest,
+        request: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
     ) -> Result<KafkaFetchState, Code> {
         let unknown = Code::FetchSessionIdNotFound;
         let (mut fetch, _) = {
             let mut idle = self.0.as_ref().ok_or(unknown)?.lock();
-            idle.as_ref().ok_or(unknown)?.0.check(asked, principal)?;
+            idle.as_ref().ok_or(unknown)?.0.check(request, principal)?;
             idle.take().ok_or(unknown)?
         };
-        fetch.listing.update(&asked.topics, &asked.forgotten);
-        if fetch.listing.is_empty() {
+        fetch.partition_list.update(&request.topics, &request.forgotten);
+        if fetch.partition_list.is_empty() {
             return Ok(KafkaFetchState { session: None, charge: None, ..fetch });
         }
-        let capacity = fetch.listing.capacity();
+        let capacity = fetch.partition_list.capacity();
         let charge = fetch.charge.as_mut().ok_or(unknown)?;
-        if has_long_name(asked) || !cache.raise(charge, capacity, now) {
+        if has_long_name(request) || !cache.raise(charge, capacity, now) {
             return Err(unknown);
         }
         if let Some(session) = &mut fetch.session {
@@ -289,13 +295,13 @@ impl ConnectionFetchCache {
     /// Caches the partitions of a completed request for the next one, if there is room for them.
     pub(super) fn end(&mut self, cache: &FetchCache, mut fetch: KafkaFetchState) {
         if fetch.charge.is_some() {
-            fetch.listing.end();
+            fetch.partition_list.end();
             *self.0.get_or_insert_with(|| cache.register()).lock() = Some((fetch, Instant::now()));
         }
     }
 }
 
-fn has_long_name(asked: &FetchRequest) -> bool {
+fn has_long_name(request: &FetchRequest) -> bool {
     let is_long = |topic: &_| matches!(topic, TopicKey::Name(name) if name.len() > NAME_BYTES_MAX);
-    asked.topics.iter().any(|(topic, _)| is_long(topic))
+    request.topics.iter().any(|(topic, _)| is_long(topic))
 }

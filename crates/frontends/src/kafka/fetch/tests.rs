@@ -3,7 +3,7 @@
 use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
 use super::sessions::{ConnectionFetchCache, FetchCache, IDLE_MAX};
 use crate::kafka::errors::Code;
-use crate::kafka::fields::Reader;
+use crate::kafka::fields::KafkaFieldReader;
 use bytes::{Bytes, BytesMut};
 use duramen_model::Chance;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
@@ -32,8 +32,11 @@ fn encoded(version: i16, id: i32, epoch: i32, listed: Range<i32>, gone: Range<i3
 }
 
 fn request(session: (i32, i32), listed: Range<i32>) -> FetchRequest {
-    FetchRequest::read(Reader::new(encoded(11, session.0, session.1, listed, 0..0), false), 11)
-        .unwrap()
+    FetchRequest::read(
+        KafkaFieldReader::new(encoded(11, session.0, session.1, listed, 0..0), false),
+        11,
+    )
+    .unwrap()
 }
 
 /// Runs a request, and returns the session id of its response.
@@ -59,7 +62,7 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
         let listed = 0..below(5);
         let gone = 3..below(8);
         let bytes = encoded(version, session.0, session.1, listed.clone(), gone.clone());
-        let read = |bytes| FetchRequest::read(Reader::new(bytes, version >= 12), version);
+        let read = |bytes| FetchRequest::read(KafkaFieldReader::new(bytes, version >= 12), version);
         let asked = read(bytes.clone()).unwrap();
         assert_eq!((asked.session_id, asked.session_epoch), session, "seed {seed}");
         assert!(asked.topics[0].1.iter().map(|wanted| wanted.index).eq(listed), "seed {seed}");

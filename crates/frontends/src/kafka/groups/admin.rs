@@ -25,23 +25,23 @@ const DEAD: &str = "Dead";
 
 /// Lists the groups that this node coordinates, optionally filtered by state and type.
 pub async fn list_groups<C: GroupRequestContext>(
-    from: &mut C,
-    asked: ListGroupsRequest,
+    session: &mut C,
+    request: ListGroupsRequest,
 ) -> ListGroupsResponse {
     let response = ListGroupsResponse::default();
-    let listed = from.groups().list_with_types().await;
-    let listed = match visible(listed, &from.asker()) {
+    let listed = session.groups().list_with_types().await;
+    let listed = match visible(listed, &session.caller_permissions()) {
         Ok(listed) => listed,
         Err(error) => return response.with_error_code(code(&error).code()),
     };
     let has = |filter: &[StrBytes], name: &str| {
-        filter.is_empty() || filter.iter().any(|asked| asked.eq_ignore_ascii_case(name))
+        filter.is_empty() || filter.iter().any(|request| request.eq_ignore_ascii_case(name))
     };
-    let is_asked = |(group, kind): &(ListedGroup, GroupType)| {
-        has(&asked.states_filter, kind.state_name(group.state))
-            && has(&asked.types_filter, kind.name())
+    let is_requested = |(group, kind): &(ListedGroup, GroupType)| {
+        has(&request.states_filter, kind.state_name(group.state))
+            && has(&request.types_filter, kind.name())
     };
-    let listed = listed.into_iter().filter(is_asked).map(|(group, kind)| {
+    let listed = listed.into_iter().filter(is_requested).map(|(group, kind)| {
         Listed::default()
             .with_group_id(StrBytes::from(group.group).into())
             .with_protocol_type(group.protocol_type.into())
@@ -53,13 +53,13 @@ pub async fn list_groups<C: GroupRequestContext>(
 
 /// Describes classic groups with their members. As in Kafka, groups of other types are reported as unknown.
 pub async fn describe_groups<C: GroupRequestContext>(
-    from: &mut C,
-    asked: DescribeGroupsRequest,
+    session: &mut C,
+    request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let mut groups = Vec::with_capacity(asked.groups.len());
-    for id in asked.groups {
-        let mut group = match describe(from.groups(), &id, from.asker()).await {
-            Ok((mut group, None)) => match hide_topics(from, &mut group) {
+    let mut groups = Vec::with_capacity(request.groups.len());
+    for id in request.groups {
+        let mut group = match describe(session.groups(), &id, session.caller_permissions()).await {
+            Ok((mut group, None)) => match hide_topics(session, &mut group) {
                 Ok(()) => to_kafka_group(group),
                 Err(code) => Described::default().with_error_code(code.code()),
             },
@@ -68,8 +68,8 @@ pub async fn describe_groups<C: GroupRequestContext>(
             }
             Err(error) => Described::default().with_error_code(code(&error).code()),
         };
-        if asked.include_authorized_operations && group.error_code == OK {
-            group.authorized_operations = from.group_operations(&id);
+        if request.include_authorized_operations && group.error_code == OK {
+            group.authorized_operations = session.group_operations(&id);
         }
         groups.push(group.with_group_id(id));
     }
@@ -77,20 +77,23 @@ pub async fn describe_groups<C: GroupRequestContext>(
 }
 
 /// Hides the topics that the client may not consume, by removing them from the members' subscriptions and assignments.
-fn hide_topics<C: GroupRequestContext>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
-    if !from.may_consume(None)? {
+fn hide_topics<C: GroupRequestContext>(
+    session: &C,
+    group: &mut DescribedGroup,
+) -> Result<(), Code> {
+    if !session.may_consume(None)? {
         for member in &mut group.members {
             member.metadata = Payload::default();
             member.assignment = Payload::default();
         }
     } else if group.protocol_type == consumer::PROTOCOL_TYPE {
-        group.members.iter_mut().try_for_each(|member| hide_topics_of(from, member))?;
+        group.members.iter_mut().try_for_each(|member| hide_topics_of(session, member))?;
     }
     Ok(())
 }
 
 fn hide_topics_of<C: GroupRequestContext>(
-    from: &C,
+    session: &C,
     member: &mut DescribedMember,
 ) -> Result<(), Code> {
     let mut subscribed = consumer::topics(&member.metadata);
@@ -100,7 +103,7 @@ fn hide_topics_of<C: GroupRequestContext>(
     }
     let mut hidden = BTreeSet::new();
     for topic in subscribed.iter().chain(assigned.keys()) {
-        if !from.may_consume(Some(topic.as_str()))? {
+        if !session.may_consume(Some(topic.as_str()))? {
             hidden.insert(topic.clone());
         }
     }
@@ -133,12 +136,12 @@ fn to_kafka_group(group: DescribedGroup) -> Described {
 
 /// Deletes groups that have no members.
 pub async fn delete_groups<C: GroupRequestContext>(
-    from: &mut C,
-    asked: DeleteGroupsRequest,
+    session: &mut C,
+    request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut results = Vec::with_capacity(asked.groups_names.len());
-    for id in asked.groups_names {
-        let code = result_code(&from.ask(&id, GroupRequest::Delete).await);
+    let mut results = Vec::with_capacity(request.groups_names.len());
+    for id in request.groups_names {
+        let code = result_code(&session.send_request(&id, GroupRequest::Delete).await);
         let result = DeletableGroupResult::default().with_error_code(code);
         results.push(result.with_group_id(id));
     }

@@ -27,33 +27,35 @@ const CONSUMER_MEMBER: i8 = 1;
 /// Handles `ConsumerGroupHeartbeat`, with which a member joins, stays in or leaves a consumer group. The response
 /// carries the member's assignment.
 pub async fn consumer_heartbeat(
-    from: &mut KafkaSession,
-    asked: ConsumerGroupHeartbeatRequest,
+    session: &mut KafkaSession,
+    args: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    let newest_topic = from.app.control.catalogue().last_topic;
+    let newest_topic = session.app.control.catalogue().last_topic;
     // Drop invalid topic names from the subscription, because they cannot match any topic. Clients learn from
     // `Metadata` that such a name is invalid.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
     let beat = ConsumerHeartbeat {
-        member: asked.member_id.to_string(),
-        epoch: asked.member_epoch,
-        instance: text(asked.instance_id),
-        rack: text(asked.rack_id).filter(|rack| !rack.is_empty()),
-        client: from.client(),
-        host: from.host(),
-        rebalance_timeout: u64::try_from(asked.rebalance_timeout_ms)
-            .ok()
-            .map(Duration::from_millis),
-        names: asked.subscribed_topic_names.map(valid),
-        pattern: text(asked.subscribed_topic_regex),
-        assignor: text(asked.server_assignor),
-        owned: asked.topic_partitions.map(|topics| owned_partitions(&from.app, &topics)),
+        member: args.member_id.to_string(),
+        epoch: args.member_epoch,
+        instance: text(args.instance_id),
+        rack: text(args.rack_id).filter(|rack| !rack.is_empty()),
+        client: session.client(),
+        host: session.host(),
+        rebalance_timeout: u64::try_from(args.rebalance_timeout_ms).ok().map(Duration::from_millis),
+        names: args.subscribed_topic_names.map(valid),
+        pattern: text(args.subscribed_topic_regex),
+        assignor: text(args.server_assignor),
+        owned: args.topic_partitions.map(|topics| owned_partitions(&session.app, &topics)),
         newest_topic,
     };
     let request = ConsumerRequest::Heartbeat(Box::new(beat));
     let response = ConsumerGroupHeartbeatResponse::default();
-    match from.groups().ask_consumer(&asked.group_id, request, from.asker()).await {
+    match session
+        .groups()
+        .send_consumer_request(&args.group_id, request, session.caller_permissions())
+        .await
+    {
         Ok(ConsumerResponse::Assigned(HeartbeatAssignment {
             member,
             epoch,
@@ -63,7 +65,7 @@ pub async fn consumer_heartbeat(
             .with_member_id(Some(member.into()))
             .with_member_epoch(epoch)
             .with_heartbeat_interval_ms(i32::try_from(interval.as_millis()).unwrap_or(i32::MAX))
-            .with_assignment(partitions.map(|all| assignment(&from.app, &all))),
+            .with_assignment(partitions.map(|all| assignment(&session.app, &all))),
         Ok(_) => response.with_error_code(Code::UnknownServerError.code()),
         Err(error) => response
             .with_error_code(consumer_code(&error).code())
@@ -78,7 +80,7 @@ fn owned_partitions(
 ) -> TopicIdPartitionSet {
     let mut owned = TopicIdPartitionSet::new();
     for topic in topics {
-        let Some((_, number)) = app.name_and_number(topic.topic_id.into_bytes()) else { continue };
+        let Some((_, number)) = app.name_and_id(topic.topic_id.into_bytes()) else { continue };
         let partitions = topic.partitions.iter().filter_map(|index| u32::try_from(*index).ok());
         owned.extend(partitions.map(|partition| (TopicId(number), partition)));
     }
@@ -100,23 +102,29 @@ fn assignment(
 
 /// Describes KIP-848 consumer groups. For other groups, clients fall back to `DescribeGroups`.
 pub async fn consumer_describe(
-    from: &mut KafkaSession,
-    asked: ConsumerGroupDescribeRequest,
+    session: &mut KafkaSession,
+    request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(asked.group_ids.len());
-    for id in asked.group_ids {
-        let failed = |code: Code, why: String| {
+    let mut groups = Vec::with_capacity(request.group_ids.len());
+    for id in request.group_ids {
+        let failed = |code: Code, reason: String| {
             let group = describe_response::DescribedGroup::default().with_error_code(code.code());
-            group.with_error_message(Some(why.into()))
+            group.with_error_message(Some(reason.into()))
         };
-        let mut group = match crate::groups::describe(from.groups(), &id, from.asker()).await {
-            Ok((group, Some(details))) => describe_group(from, group, details)
+        let mut group = match crate::groups::describe(
+            session.groups(),
+            &id,
+            session.caller_permissions(),
+        )
+        .await
+        {
+            Ok((group, Some(details))) => describe_group(session, group, details)
                 .unwrap_or_else(|code| failed(code, code.to_string())),
             Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
             Err(error) => failed(code(&error), error.to_string()),
         };
-        if asked.include_authorized_operations && group.error_code == OK {
-            group.authorized_operations = from.group_operations(&id);
+        if request.include_authorized_operations && group.error_code == OK {
+            group.authorized_operations = session.group_operations(&id);
         }
         groups.push(group.with_group_id(id));
     }
@@ -124,13 +132,13 @@ pub async fn consumer_describe(
 }
 
 fn describe_group(
-    from: &KafkaSession,
+    session: &KafkaSession,
     group: DescribedGroup,
     details: ConsumerGroup,
 ) -> Result<describe_response::DescribedGroup, Code> {
     let mut members = Vec::with_capacity(group.members.len());
     for (member, details) in group.members.into_iter().zip(details.members) {
-        members.push(describe_member(from, member, details)?);
+        members.push(describe_member(session, member, details)?);
     }
     Ok(describe_response::DescribedGroup::default()
         .with_error_code(OK)
@@ -143,25 +151,25 @@ fn describe_group(
 
 /// Describes a member, omitting the topics that the client may not consume.
 fn describe_member(
-    from: &KafkaSession,
+    session: &KafkaSession,
     member: DescribedMember,
     details: ConsumerMember,
 ) -> Result<describe_response::Member, Code> {
     let name = |topic: TopicName| Name(String::from(topic).into());
     let mut names = Vec::new();
     for topic in details.names {
-        if from.may_consume(Some(topic.as_str()))? {
+        if session.may_consume(Some(topic.as_str()))? {
             names.push(name(topic));
         }
     }
     let visible = |topics: Vec<TopicPartitions>| {
         let mut all = Vec::new();
         for (TopicId(number), topic, partitions) in topics {
-            if from.may_consume(Some(topic.as_str()))? {
-                let one = describe_response::TopicPartitions::default()
-                    .with_topic_id(Uuid::from_bytes(from.app.id_of(number)))
+            if session.may_consume(Some(topic.as_str()))? {
+                let entry = describe_response::TopicPartitions::default()
+                    .with_topic_id(Uuid::from_bytes(session.app.id_of(number)))
                     .with_partitions(partitions.into_iter().map(|at| at as i32).collect());
-                all.push(one.with_topic_name(name(topic)));
+                all.push(entry.with_topic_name(name(topic)));
             }
         }
         Ok::<_, Code>(describe_response::Assignment::default().with_topic_partitions(all))
@@ -169,7 +177,7 @@ fn describe_member(
     let assigned = visible(details.assigned)?;
     let target = visible(details.target)?;
     // A pattern can reveal topic names, so it is only shown if it matched a topic that the client may see.
-    let is_shown = from.asker().is_none() || !target.topic_partitions.is_empty();
+    let is_shown = session.caller_permissions().is_none() || !target.topic_partitions.is_empty();
     let pattern = Some(details.pattern).filter(|pattern| is_shown || pattern.is_empty());
     Ok(describe_response::Member::default()
         .with_member_id(member.member.into())
@@ -187,11 +195,15 @@ fn describe_member(
 
 /// Checks the epoch of a member of a KIP-848 group. The check always passes for a classic group.
 pub(super) async fn check_epoch<C: GroupRequestContext>(
-    from: &mut C,
+    session: &mut C,
     group: &str,
     by: GroupMemberIdentity,
 ) -> Result<(), Code> {
-    let checking = from.groups().ask_consumer(group, ConsumerRequest::CheckEpoch(by), from.asker());
+    let checking = session.groups().send_consumer_request(
+        group,
+        ConsumerRequest::CheckEpoch(by),
+        session.caller_permissions(),
+    );
     checking.await.map(drop).map_err(|error| consumer_code(&error))
 }
 

@@ -32,7 +32,7 @@ const OK: i16 = 0;
 /// The generation id of a member that belongs to no generation.
 const NO_GENERATION: i32 = -1;
 /// The `FindCoordinator` key type that looks up a group's coordinator, as opposed to a transaction coordinator.
-pub(super) const KEY_OF_GROUP: i8 = 0;
+pub(super) const GROUP_KEY_TYPE: i8 = 0;
 /// The first version of `JoinGroup` in which a new member must obtain a member id before it joins.
 const JOIN_NEEDS_ID: i16 = 4;
 /// The first version of `JoinGroup` whose response can have a null protocol name.
@@ -60,9 +60,9 @@ pub trait GroupRequestContext {
     /// cannot name a leader or coordinator, because a node that is cut off will never learn of one.
     ///
     /// Such a node closes the connection after the response, since nothing else makes clients switch nodes.
-    fn send_elsewhere(&mut self);
+    fn close_if_isolated(&mut self);
     /// Returns the client's permissions, for the coordinator to check.
-    fn asker(&self) -> CallerPermissions;
+    fn caller_permissions(&self) -> CallerPermissions;
     /// Checks that the client may read a topic, and therefore commit offsets for it.
     fn check_consume(&self, topic: &str) -> Result<(), Code>;
     /// Returns whether the client may read `topic`, or at least one topic if `topic` is `None`. A denial is not
@@ -74,22 +74,22 @@ pub trait GroupRequestContext {
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
 
     /// Sends a request to the coordinator of a consumer group, with the client's permissions.
-    fn ask(&self, group: &str, request: GroupRequest) -> GroupFuture<GroupResponse> {
-        self.groups().ask(group, request, self.asker())
+    fn send_request(&self, group: &str, request: GroupRequest) -> GroupFuture<GroupResponse> {
+        self.groups().send_group_request(group, request, self.caller_permissions())
     }
 }
 
 /// Returns the node that coordinates a group.
 pub async fn find_coordinator<C: GroupRequestContext>(
-    from: &mut C,
-    asked: FindCoordinatorRequest,
+    session: &mut C,
+    request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let find = |group: &StrBytes| {
-        if asked.key_type != KEY_OF_GROUP {
+        if request.key_type != GROUP_KEY_TYPE {
             return Err(Code::InvalidRequest);
         }
-        let node = from.groups().coordinator(group);
-        node.and_then(|node| from.broker(node)).ok_or(Code::CoordinatorNotAvailable)
+        let node = session.groups().coordinator(group);
+        node.and_then(|node| session.broker(node)).ok_or(Code::CoordinatorNotAvailable)
     };
     let find = |group: StrBytes| {
         let (code, (id, host, port)) = match find(&group) {
@@ -104,11 +104,11 @@ pub async fn find_coordinator<C: GroupRequestContext>(
             .with_host(host.into())
             .with_port(port)
     };
-    let has_keys = from.version() >= FIND_HAS_KEYS;
-    let keys = if has_keys { asked.coordinator_keys } else { vec![asked.key] };
+    let has_keys = session.version() >= FIND_HAS_KEYS;
+    let keys = if has_keys { request.coordinator_keys } else { vec![request.key] };
     let found: Vec<Coordinator> = keys.into_iter().map(find).collect();
-    if found.iter().any(|one| one.error_code == Code::CoordinatorNotAvailable.code()) {
-        from.send_elsewhere();
+    if found.iter().any(|entry| entry.error_code == Code::CoordinatorNotAvailable.code()) {
+        session.close_if_isolated();
     }
     coordinators_response(found, has_keys)
 }
@@ -134,42 +134,42 @@ pub fn coordinators_response(
 
 /// Handles `JoinGroup`. The response is sent when the consumer group's next generation begins.
 pub async fn join<C: GroupRequestContext>(
-    from: &mut C,
-    asked: JoinGroupRequest,
+    session: &mut C,
+    request: JoinGroupRequest,
 ) -> JoinGroupResponse {
-    let version = from.version();
-    let session_timeout = millis(asked.session_timeout_ms);
-    let protocols = asked.protocols.into_iter().map(|protocol| AssignmentProtocol {
+    let version = session.version();
+    let session_timeout = millis(request.session_timeout_ms);
+    let protocols = request.protocols.into_iter().map(|protocol| AssignmentProtocol {
         name: protocol.name.to_string(),
         metadata: copy_payload(&protocol.metadata),
     });
     let join = JoinGroup {
-        member: asked.member_id.to_string(),
-        needs_id_first: version >= JOIN_NEEDS_ID && asked.group_instance_id.is_none(),
-        instance: text(asked.group_instance_id),
-        client: from.client(),
-        host: from.host(),
+        member: request.member_id.to_string(),
+        needs_id_first: version >= JOIN_NEEDS_ID && request.group_instance_id.is_none(),
+        instance: text(request.group_instance_id),
+        client: session.client(),
+        host: session.host(),
         session_timeout,
         rebalance_timeout: match version {
             0 => session_timeout,
-            _ => millis(asked.rebalance_timeout_ms),
+            _ => millis(request.rebalance_timeout_ms),
         },
-        protocol_type: asked.protocol_type.to_string(),
+        protocol_type: request.protocol_type.to_string(),
         protocols: protocols.collect(),
         may_skip_assignment: version >= JOIN_SKIPS_ASSIGNMENT,
-        reason: text(asked.reason),
+        reason: text(request.reason),
     };
-    let answer = from.ask(&asked.group_id, GroupRequest::Join(Box::new(join)));
-    let answer = match answer.await {
+    let response = session.send_request(&request.group_id, GroupRequest::Join(Box::new(join)));
+    let response = match response.await {
         Ok(GroupResponse::Joined(joined)) => return joined_response(joined),
-        answer => answer,
+        response => response,
     };
-    let member = match &answer {
+    let member = match &response {
         Err(GroupError::MemberIdRequired { member }) => member.clone().into(),
-        _ => asked.member_id,
+        _ => request.member_id,
     };
     JoinGroupResponse::default()
-        .with_error_code(rejection_code(&answer).code())
+        .with_error_code(rejection_code(&response).code())
         .with_generation_id(NO_GENERATION)
         .with_protocol_name((version < JOIN_HAS_TYPE).then(StrBytes::new))
         .with_member_id(member)
@@ -194,58 +194,59 @@ fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
 
 /// Handles `SyncGroup`. Responds with the member's assignment once the consumer group's leader has provided it.
 pub async fn sync<C: GroupRequestContext>(
-    from: &mut C,
-    asked: SyncGroupRequest,
+    session: &mut C,
+    request: SyncGroupRequest,
 ) -> SyncGroupResponse {
-    let assignments = asked.assignments.into_iter();
-    let assignments =
-        assignments.map(|one| (one.member_id.to_string(), copy_payload(&one.assignment))).collect();
+    let assignments = request.assignments.into_iter();
+    let assignments = assignments
+        .map(|entry| (entry.member_id.to_string(), copy_payload(&entry.assignment)))
+        .collect();
     let sync = SyncGroup {
-        by: membership(asked.generation_id, &asked.member_id, asked.group_instance_id),
-        protocol_type: text(asked.protocol_type),
-        protocol: text(asked.protocol_name),
+        by: membership(request.generation_id, &request.member_id, request.group_instance_id),
+        protocol_type: text(request.protocol_type),
+        protocol: text(request.protocol_name),
         assignments,
     };
     let response = SyncGroupResponse::default();
-    match from.ask(&asked.group_id, GroupRequest::Sync(sync)).await {
+    match session.send_request(&request.group_id, GroupRequest::Sync(sync)).await {
         Ok(GroupResponse::Synced(synced)) => response
             .with_protocol_type(Some(synced.protocol_type.into()))
             .with_protocol_name(Some(synced.protocol.into()))
             .with_assignment(synced.assignment.0),
-        answer => response.with_error_code(rejection_code(&answer).code()),
+        reply => response.with_error_code(rejection_code(&reply).code()),
     }
 }
 
 /// Keeps a member's session alive, and reports whether it must rejoin.
 pub async fn heartbeat<C: GroupRequestContext>(
-    from: &mut C,
-    asked: HeartbeatRequest,
+    session: &mut C,
+    request: HeartbeatRequest,
 ) -> HeartbeatResponse {
-    let by = membership(asked.generation_id, &asked.member_id, asked.group_instance_id);
-    let answer = from.ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
-    HeartbeatResponse::default().with_error_code(result_code(&answer))
+    let by = membership(request.generation_id, &request.member_id, request.group_instance_id);
+    let response = session.send_request(&request.group_id, GroupRequest::Heartbeat(by)).await;
+    HeartbeatResponse::default().with_error_code(result_code(&response))
 }
 
 /// Removes members from their group.
 pub async fn leave<C: GroupRequestContext>(
-    from: &mut C,
-    asked: LeaveGroupRequest,
+    session: &mut C,
+    request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
-    let has_members = from.version() >= LEAVE_HAS_MEMBERS;
+    let has_members = session.version() >= LEAVE_HAS_MEMBERS;
     let members = if has_members {
-        let members = asked.members.iter().map(|member| LeavingMember {
+        let members = request.members.iter().map(|member| LeavingMember {
             member: member.member_id.to_string(),
             instance: text(member.group_instance_id.clone()),
             reason: text(member.reason.clone()),
         });
         members.collect()
     } else {
-        vec![LeavingMember { member: asked.member_id.to_string(), instance: None, reason: None }]
+        vec![LeavingMember { member: request.member_id.to_string(), instance: None, reason: None }]
     };
     let response = LeaveGroupResponse::default();
-    match from.ask(&asked.group_id, GroupRequest::Leave(members)).await {
+    match session.send_request(&request.group_id, GroupRequest::Leave(members)).await {
         Ok(GroupResponse::Left(left)) if has_members => {
-            let members = asked.members.into_iter().zip(left).map(|(member, left)| {
+            let members = request.members.into_iter().zip(left).map(|(member, left)| {
                 MemberResponse::default()
                     .with_member_id(member.member_id)
                     .with_group_instance_id(member.group_instance_id)
@@ -257,7 +258,7 @@ pub async fn leave<C: GroupRequestContext>(
             let error = left.into_iter().find_map(Result::err);
             response.with_error_code(error.map_or(OK, |error| code(&error).code()))
         }
-        answer => response.with_error_code(rejection_code(&answer).code()),
+        reply => response.with_error_code(rejection_code(&reply).code()),
     }
 }
 
@@ -289,13 +290,13 @@ fn copy_payload(bytes: &Bytes) -> Payload {
 }
 
 /// Returns the error code for a request whose response only reports success or failure.
-fn result_code(answer: &Result<GroupResponse, GroupError>) -> i16 {
-    answer.as_ref().map_or_else(|error| code(error).code(), |_| OK)
+fn result_code(response: &Result<GroupResponse, GroupError>) -> i16 {
+    response.as_ref().map_or_else(|error| code(error).code(), |_| OK)
 }
 
 /// Returns the Kafka error code for a coordinator call that failed, or that returned the wrong type of response.
-fn rejection_code(answer: &Result<GroupResponse, GroupError>) -> Code {
-    answer.as_ref().map_or_else(code, |_| Code::UnknownServerError)
+fn rejection_code(response: &Result<GroupResponse, GroupError>) -> Code {
+    response.as_ref().map_or_else(code, |_| Code::UnknownServerError)
 }
 
 /// Maps a group error to Kafka's error code, which alone determines how clients react.

@@ -35,24 +35,24 @@ const FETCH_HAS_GROUPS: i16 = 8;
 /// The first version of `OffsetCommit` that may come from a member with a member epoch (KIP-848).
 const COMMIT_HAS_EPOCH: i16 = 9;
 /// The value that tells clients that there is no committed offset.
-const NO_POSITION: CommittedOffset =
+const NO_COMMITTED_OFFSET: CommittedOffset =
     CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
 
 /// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
 pub async fn commit<C: GroupRequestContext>(
-    from: &mut C,
-    asked: OffsetCommitRequest,
+    session: &mut C,
+    request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let generation = asked.generation_id_or_member_epoch;
-    let by = membership(generation, &asked.member_id, asked.group_instance_id);
-    let mut positions = Vec::new();
-    let mut topics = Vec::with_capacity(asked.topics.len());
-    for topic in asked.topics {
+    let generation = request.generation_id_or_member_epoch;
+    let by = membership(generation, &request.member_id, request.group_instance_id);
+    let mut offsets = Vec::new();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
         let partitions = topic.partitions.into_iter().map(|partition| {
             let index = partition.partition_index;
-            let code = match validate_offset(from, &topic.name, partition) {
-                Ok(position) => {
-                    positions.push(position);
+            let code = match validate_offset(session, &topic.name, partition) {
+                Ok(committed_offset) => {
+                    offsets.push(committed_offset);
                     OK
                 }
                 Err(code) => code.code(),
@@ -62,32 +62,35 @@ pub async fn commit<C: GroupRequestContext>(
                 .with_error_code(code)
         });
         let partitions = partitions.collect();
-        let answer = OffsetCommitResponseTopic::default().with_partitions(partitions);
-        topics.push(answer.with_name(topic.name));
+        let response = OffsetCommitResponseTopic::default().with_partitions(partitions);
+        topics.push(response.with_name(topic.name));
     }
-    if !positions.is_empty() {
-        let commit = CommitOffsets { by: (generation >= 0).then(|| by.clone()), positions };
-        let mut code = result_code(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
+    if !offsets.is_empty() {
+        let commit = CommitOffsets { by: (generation >= 0).then(|| by.clone()), offsets };
+        let mut code = result_code(
+            &session.send_request(&request.group_id, GroupRequest::Commit(commit)).await,
+        );
         // `ILLEGAL_GENERATION` may mean that a KIP-848 member has a stale epoch. Report that case with its own
         // error code, which lets the client stay in its consumer group.
-        if code == Code::IllegalGeneration.code() && from.version() >= COMMIT_HAS_EPOCH {
-            code =
-                check_epoch(from, &asked.group_id, by).await.map_or_else(|no| no.code(), |()| code);
+        if code == Code::IllegalGeneration.code() && session.version() >= COMMIT_HAS_EPOCH {
+            code = check_epoch(session, &request.group_id, by)
+                .await
+                .map_or_else(|error| error.code(), |()| code);
         }
         let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.filter(|one| one.error_code == OK).for_each(|one| one.error_code = code);
+        partitions.filter(|entry| entry.error_code == OK).for_each(|entry| entry.error_code = code);
     }
     OffsetCommitResponse::default().with_topics(topics)
 }
 
 /// Validates an offset to commit, and checks that the client may commit it.
 pub fn validate_offset<C: GroupRequestContext>(
-    from: &C,
+    session: &C,
     topic: &str,
     committed: OffsetCommitRequestPartition,
 ) -> Result<(TopicPartition, CommittedOffset), Code> {
-    let at = readable(from, topic, committed.partition_index)?;
-    from.check_partition(topic, at.partition)?;
+    let at = readable(session, topic, committed.partition_index)?;
+    session.check_partition(topic, at.partition)?;
     let text = committed.committed_metadata.unwrap_or_default();
     if text.len() > POSITION_TEXT_BYTES_MAX {
         return Err(Code::OffsetMetadataTooLarge);
@@ -99,11 +102,11 @@ pub fn validate_offset<C: GroupRequestContext>(
 
 /// Checks that the client may read a topic, and that the name and partition index are well-formed.
 fn readable<C: GroupRequestContext>(
-    from: &C,
+    session: &C,
     topic: &str,
     index: i32,
 ) -> Result<TopicPartition, Code> {
-    from.check_consume(topic)?;
+    session.check_consume(topic)?;
     let unknown = Code::UnknownTopicOrPartition;
     let topic = TopicName::new(topic).map_err(|_| unknown)?;
     Ok(TopicPartition { topic, partition: u32::try_from(index).map_err(|_| unknown)? })
@@ -139,39 +142,39 @@ macro_rules! response_topics {
 
 /// Fetches committed offsets.
 pub async fn fetch<C: GroupRequestContext>(
-    from: &mut C,
-    asked: OffsetFetchRequest,
+    session: &mut C,
+    request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
-    if from.version() < FETCH_HAS_GROUPS {
-        let topics = asked.topics.map(|topics| {
+    if session.version() < FETCH_HAS_GROUPS {
+        let topics = request.topics.map(|topics| {
             topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
         });
         let (code, topics) =
-            fetch_stable(from, &asked.group_id, topics, asked.require_stable).await;
+            fetch_stable(session, &request.group_id, topics, request.require_stable).await;
         let topics =
             response_topics!(topics, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
         return response.with_error_code(code).with_topics(topics);
     }
-    let mut groups = Vec::with_capacity(asked.groups.len());
-    for group in asked.groups {
+    let mut groups = Vec::with_capacity(request.groups.len());
+    for group in request.groups {
         if let Some(member) = group.member_id.filter(|id| !id.is_empty() && group.member_epoch > 0)
             && let by = membership(group.member_epoch, &member, None)
-            && let Err(code) = check_epoch(from, &group.group_id, by).await
+            && let Err(code) = check_epoch(session, &group.group_id, by).await
         {
-            let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-            groups.push(answer.with_error_code(code.code()));
+            let reply = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+            groups.push(reply.with_error_code(code.code()));
             continue;
         }
         let topics = group.topics.map(|topics| {
             topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
         });
         let (code, topics) =
-            fetch_stable(from, &group.group_id, topics, asked.require_stable).await;
+            fetch_stable(session, &group.group_id, topics, request.require_stable).await;
         let topics =
             response_topics!(topics, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
-        let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-        groups.push(answer.with_error_code(code).with_topics(topics));
+        let reply = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+        groups.push(reply.with_error_code(code).with_topics(topics));
     }
     response.with_groups(groups)
 }
@@ -182,27 +185,31 @@ pub async fn fetch<C: GroupRequestContext>(
 /// The pending offsets are queried before the committed ones, so that a transaction that ends between the two queries
 /// is not missed.
 async fn fetch_stable<C: GroupRequestContext>(
-    from: &mut C,
+    session: &mut C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
     is_stable: bool,
 ) -> (i16, Vec<TopicCommittedOffsets>) {
     if !is_stable || is_injected(InjectedBug::IgnoreRequireStable) {
-        return fetch_group(from, group, topics).await;
+        return fetch_group(session, group, topics).await;
     }
-    let asked = from.groups().ask_transactional(group, TxnOffsetsRequest::Pending, from.asker());
-    let pending = match asked.await {
+    let request = session.groups().send_txn_offsets_request(
+        group,
+        TxnOffsetsRequest::Pending,
+        session.caller_permissions(),
+    );
+    let pending = match request.await {
         Ok(pending) => pending,
         Err(error) => return (super::code(&error).code(), Vec::new()),
     };
     let pending: BTreeSet<_> =
         pending.iter().map(|at| (at.topic.as_str(), at.partition.cast_signed())).collect();
-    let (code, mut topics) = fetch_group(from, group, topics).await;
+    let (code, mut topics) = fetch_group(session, group, topics).await;
     for (name, partitions) in &mut topics {
-        for (index, code, position) in partitions {
+        for (index, code, committed_offset) in partitions {
             if *code == OK && pending.contains(&(name.as_str(), *index)) {
                 *code = Code::UnstableOffsetCommit.code();
-                *position = NO_POSITION;
+                *committed_offset = NO_COMMITTED_OFFSET;
             }
         }
     }
@@ -211,37 +218,37 @@ async fn fetch_stable<C: GroupRequestContext>(
 
 /// Fetches one group's committed offsets for the given topics, or for all topics.
 async fn fetch_group<C: GroupRequestContext>(
-    from: &mut C,
+    session: &mut C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
 ) -> (i16, Vec<TopicCommittedOffsets>) {
     let Some(topics) = topics else {
-        let found = extract_offsets(from.ask(group, GroupRequest::Fetch(None)).await);
-        let shown = found.and_then(|found| by_topic(from, found));
-        return shown.map_or_else(|code| (code.code(), Vec::new()), |shown| (OK, shown));
+        let found = extract_offsets(session.send_request(group, GroupRequest::Fetch(None)).await);
+        let visible = found.and_then(|found| by_topic(session, found));
+        return visible.map_or_else(|code| (code.code(), Vec::new()), |visible| (OK, visible));
     };
     let checked = topics.into_iter().map(|(name, indexes)| {
-        let partitions = indexes.into_iter().map(|index| (index, readable(from, &name, index)));
+        let partitions = indexes.into_iter().map(|index| (index, readable(session, &name, index)));
         let partitions: Vec<_> = partitions.collect();
         (name, partitions)
     });
     let checked: Vec<_> = checked.collect();
     let all = checked.iter().flat_map(|(_, partitions)| partitions).map(|(_, at)| at.clone());
-    let (some, codes): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
+    let (valid, codes): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
     let undecided = codes.into_iter().filter_map(Result::err).find(|code| is_undecided(*code));
-    let request = GroupRequest::Fetch(Some(some.into_iter().flatten().collect()));
+    let request = GroupRequest::Fetch(Some(valid.into_iter().flatten().collect()));
     let found = match undecided {
         Some(code) => Err(code),
-        None => extract_offsets(from.ask(group, request).await),
+        None => extract_offsets(session.send_request(group, request).await),
     };
     let (code, found) = found.map_or_else(|code| (code.code(), BTreeMap::new()), |all| (OK, all));
-    if code != OK && from.version() >= FETCH_HAS_ERROR {
+    if code != OK && session.version() >= FETCH_HAS_ERROR {
         return (code, Vec::new());
     }
     let topics = checked.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, at)| match at {
-            Ok(at) => (index, code, found.get(&at).cloned().unwrap_or(NO_POSITION)),
-            Err(code) => (index, code.code(), NO_POSITION),
+            Ok(at) => (index, code, found.get(&at).cloned().unwrap_or(NO_COMMITTED_OFFSET)),
+            Err(code) => (index, code.code(), NO_COMMITTED_OFFSET),
         });
         (name, partitions.collect())
     });
@@ -250,42 +257,47 @@ async fn fetch_group<C: GroupRequestContext>(
 
 /// Extracts the committed offsets from the group coordinator's response.
 fn extract_offsets(
-    answer: Result<GroupResponse, GroupError>,
+    response: Result<GroupResponse, GroupError>,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Code> {
-    let Ok(GroupResponse::Positions(found)) = answer else { return Err(rejection_code(&answer)) };
-    Ok(found.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
+    let Ok(GroupResponse::Positions(found)) = response else {
+        return Err(rejection_code(&response));
+    };
+    Ok(found
+        .into_iter()
+        .filter_map(|(at, committed_offset)| Some((at, committed_offset?)))
+        .collect())
 }
 
 /// Groups committed offsets by topic, omitting topics that the client may not consume.
 fn by_topic<C: GroupRequestContext>(
-    from: &C,
+    session: &C,
     found: BTreeMap<TopicPartition, CommittedOffset>,
 ) -> Result<Vec<TopicCommittedOffsets>, Code> {
     let mut topics: BTreeMap<TopicName, Vec<_>> = BTreeMap::new();
-    for (TopicPartition { topic, partition }, position) in found {
-        topics.entry(topic).or_default().push((partition as i32, OK, position));
+    for (TopicPartition { topic, partition }, committed_offset) in found {
+        topics.entry(topic).or_default().push((partition as i32, OK, committed_offset));
     }
-    let mut shown = Vec::new();
+    let mut visible = Vec::new();
     for (topic, partitions) in topics {
-        if from.may_consume(Some(topic.as_str()))? {
-            shown.push((Name(StrBytes::from(String::from(topic))), partitions));
+        if session.may_consume(Some(topic.as_str()))? {
+            visible.push((Name(StrBytes::from(String::from(topic))), partitions));
         }
     }
-    Ok(shown)
+    Ok(visible)
 }
 
 /// Deletes committed offsets, except for topics that members of the group subscribe to.
 pub async fn delete_committed_offsets<C: GroupRequestContext>(
-    from: &mut C,
-    asked: OffsetDeleteRequest,
+    session: &mut C,
+    request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let response = OffsetDeleteResponse::default();
     let mut deleted = Vec::new();
-    let mut topics = Vec::with_capacity(asked.topics.len());
-    for topic in asked.topics {
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for index in topic.partitions.iter().map(|partition| partition.partition_index) {
-            let code = match readable(from, &topic.name, index).map(|at| deleted.push(at)) {
+            let code = match readable(session, &topic.name, index).map(|at| deleted.push(at)) {
                 Ok(()) => OK,
                 Err(code) if is_undecided(code) => return response.with_error_code(code.code()),
                 Err(code) => code.code(),
@@ -293,16 +305,19 @@ pub async fn delete_committed_offsets<C: GroupRequestContext>(
             let partition = OffsetDeleteResponsePartition::default().with_partition_index(index);
             partitions.push(partition.with_error_code(code));
         }
-        let answer = OffsetDeleteResponseTopic::default().with_partitions(partitions);
-        topics.push(answer.with_name(topic.name));
+        let reply = OffsetDeleteResponseTopic::default().with_partitions(partitions);
+        topics.push(reply.with_name(topic.name));
     }
-    let kept = match from.ask(&asked.group_id, GroupRequest::DeletePositions(deleted)).await {
-        Ok(GroupResponse::Kept(kept)) => kept,
-        answer => return response.with_error_code(rejection_code(&answer).code()),
-    };
+    let kept =
+        match session.send_request(&request.group_id, GroupRequest::DeletePositions(deleted)).await
+        {
+            Ok(GroupResponse::Kept(kept)) => kept,
+            reply => return response.with_error_code(rejection_code(&reply).code()),
+        };
     let read = topics.iter_mut().filter(|topic| kept.contains(topic.name.as_str()));
-    for one in read.flat_map(|topic| &mut topic.partitions).filter(|one| one.error_code == OK) {
-        one.error_code = Code::GroupSubscribedToTopic.code();
+    for entry in read.flat_map(|topic| &mut topic.partitions).filter(|entry| entry.error_code == OK)
+    {
+        entry.error_code = Code::GroupSubscribedToTopic.code();
     }
     response.with_topics(topics)
 }

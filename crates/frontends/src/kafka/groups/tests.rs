@@ -27,7 +27,7 @@ struct FakeGroupConnection {
 }
 
 impl GroupsApi for FakeGroupConnection {
-    fn ask(
+    fn send_group_request(
         &self,
         group: &str,
         request: GroupRequest,
@@ -75,9 +75,9 @@ impl GroupRequestContext for FakeGroupConnection {
         Some((node.0 as i32, "host".into(), 9092))
     }
 
-    fn send_elsewhere(&mut self) {}
+    fn close_if_isolated(&mut self) {}
 
-    fn asker(&self) -> CallerPermissions {
+    fn caller_permissions(&self) -> CallerPermissions {
         None
     }
 
@@ -98,8 +98,8 @@ impl GroupRequestContext for FakeGroupConnection {
     }
 }
 
-fn fake(version: i16, answer: Result<GroupResponse, GroupError>) -> FakeGroupConnection {
-    FakeGroupConnection { answer, asked: Mutex::new(None), version }
+fn fake(version: i16, response: Result<GroupResponse, GroupError>) -> FakeGroupConnection {
+    FakeGroupConnection { answer: response, asked: Mutex::new(None), version }
 }
 
 impl FakeGroupConnection {
@@ -190,8 +190,8 @@ fn joining_works_in_all_versions() {
         skips_assignment: version == 9,
     };
     for version in ALL {
-        let answer = Ok(GroupResponse::Joined(joined(version)));
-        talk!([version], answer.clone(), join, join_request, |version, fake, read| {
+        let response = Ok(GroupResponse::Joined(joined(version)));
+        talk!([version], response.clone(), join, join_request, |version, fake, read| {
             let GroupRequest::Join(join) = fake.asked() else { panic!("another request") };
             let rebalance = if version == 0 { 6 } else { 60 };
             assert_eq!(join.session_timeout, Duration::from_secs(6));
@@ -221,12 +221,12 @@ fn syncing_works_in_all_versions() {
             .with_member_id(str("m"))
             .with_assignments(vec![assignment])
     };
-    let answer = Ok(GroupResponse::Synced(SyncGroupOutcome {
+    let response = Ok(GroupResponse::Synced(SyncGroupOutcome {
         protocol_type: "consumer".into(),
         protocol: "range".into(),
         assignment: Payload("x".into()),
     }));
-    talk!(0..=5, answer.clone(), sync, request, |_version, fake, read| {
+    talk!(0..=5, response.clone(), sync, request, |_version, fake, read| {
         let GroupRequest::Sync(sync) = fake.asked() else { panic!("another request") };
         assert_eq!(sync.assignments, [("m".to_owned(), Payload("x".into()))]);
         assert_eq!((read.error_code, &read.assignment[..]), (0, &b"x"[..]));
@@ -284,9 +284,10 @@ fn a_commit_stores_what_it_can_and_says_what_is_wrong_with_the_rest() {
         let request = OffsetCommitRequest::default().with_group_id(str("g").into());
         request.with_generation_id_or_member_epoch(-1).with_topics(topics.clone())
     };
-    for (answer, first) in [(Ok(GroupResponse::Done), 0), (Err(GroupError::UnknownMember), 25)] {
-        talk!(2..=9, answer.clone(), commit, request, |_version, fake, read| {
-            let GroupRequest::Commit(CommitOffsets { by: None, positions }) = fake.asked() else {
+    for (response, first) in [(Ok(GroupResponse::Done), 0), (Err(GroupError::UnknownMember), 25)] {
+        talk!(2..=9, response.clone(), commit, request, |_version, fake, read| {
+            let GroupRequest::Commit(CommitOffsets { by: None, offsets: positions }) = fake.asked()
+            else {
                 panic!("another request")
             };
             assert_eq!((positions.len(), positions[0].1.offset), (1, 5));

@@ -10,17 +10,17 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use super::fields::{FatalRequestError, Reader};
+use super::fields::{FatalRequestError, KafkaFieldReader};
 
 /// A request whose fields are known, so that it can be checked before it is decoded.
 pub trait RequestLayout {
     /// The fields of all supported versions, in the order in which they are sent.
-    const FIELDS: &[Field];
+    const FIELDS: &[FieldSpec];
 }
 
 /// A field of a request, or of a struct in it.
 #[derive(Debug)]
-pub struct Field {
+pub struct FieldSpec {
     name: &'static str,
     value_type: WireFieldType,
     first_version: i16,
@@ -44,9 +44,9 @@ enum WireFieldType {
     /// An array of single values.
     Array(&'static WireFieldType),
     /// An array of structs with these fields.
-    Structs(&'static [Field]),
+    Structs(&'static [FieldSpec]),
     /// One struct with these fields, after a byte that says whether it is present.
-    NullableStruct(&'static [Field]),
+    NullableStruct(&'static [FieldSpec]),
 }
 
 /// Checks that a request has all the fields of its version, and that no length in it exceeds what was sent.
@@ -54,9 +54,9 @@ enum WireFieldType {
 /// # Errors
 /// A field is missing or invalid, or the arrays have too many items.
 pub fn check(
-    fields: &[Field],
+    fields: &[FieldSpec],
     version: i16,
-    request: &mut Reader,
+    request: &mut KafkaFieldReader,
 ) -> Result<(), FatalRequestError> {
     for field in fields.iter().filter(|field| field.exists_in(version)) {
         skip(field.value_type, version, request).map_err(|error| field.add_to_error(&error))?;
@@ -67,7 +67,7 @@ pub fn check(
 fn skip(
     value_type: WireFieldType,
     version: i16,
-    request: &mut Reader,
+    request: &mut KafkaFieldReader,
 ) -> Result<(), FatalRequestError> {
     match value_type {
         WireFieldType::Bool | WireFieldType::Int8 => request.array::<1>().map(drop),
@@ -91,11 +91,11 @@ fn skip(
 }
 
 /// Declares a field that exists in all versions.
-const fn field(name: &'static str, value_type: WireFieldType) -> Field {
-    Field { name, value_type, first_version: 0, last_version: i16::MAX }
+const fn field(name: &'static str, value_type: WireFieldType) -> FieldSpec {
+    FieldSpec { name, value_type, first_version: 0, last_version: i16::MAX }
 }
 
-impl Field {
+impl FieldSpec {
     /// Limits the field to this version and later ones.
     const fn since(self, first_version: i16) -> Self {
         Self { first_version, ..self }

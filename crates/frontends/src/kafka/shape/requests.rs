@@ -6,11 +6,11 @@
 use super::WireFieldType::{
     Array, Blob, Bool, Float64, Int8, Int16, Int32, Int64, NullableStruct, Structs, Text, Uuid,
 };
-use super::{Field, RequestLayout, field};
+use super::{FieldSpec, RequestLayout, field};
 use kafka_protocol::messages;
 
 impl RequestLayout for messages::ListOffsetsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("replica_id", Int32),
         field("isolation_level", Int8).since(2),
         field("topics", Structs(&[
@@ -26,7 +26,7 @@ impl RequestLayout for messages::ListOffsetsRequest {
 }
 
 impl RequestLayout for messages::OffsetForLeaderEpochRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("replica_id", Int32).since(3),
         field("topics", Structs(&[
             field("topic", Text),
@@ -40,7 +40,7 @@ impl RequestLayout for messages::OffsetForLeaderEpochRequest {
 }
 
 impl RequestLayout for messages::MetadataRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("topic_id", Uuid).since(10),
             field("name", Text),
@@ -52,19 +52,19 @@ impl RequestLayout for messages::MetadataRequest {
 }
 
 impl RequestLayout for messages::SaslHandshakeRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("mechanism", Text),
     ];
 }
 
 impl RequestLayout for messages::SaslAuthenticateRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("auth_bytes", Blob),
     ];
 }
 
 impl RequestLayout for messages::DescribeUserScramCredentialsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("users", Structs(&[
             field("name", Text),
         ])),
@@ -72,7 +72,7 @@ impl RequestLayout for messages::DescribeUserScramCredentialsRequest {
 }
 
 impl RequestLayout for messages::AlterUserScramCredentialsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("deletions", Structs(&[
             field("name", Text),
             field("mechanism", Int8),
@@ -88,7 +88,7 @@ impl RequestLayout for messages::AlterUserScramCredentialsRequest {
 }
 
 impl RequestLayout for messages::InitProducerIdRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("transaction_timeout_ms", Int32),
         field("producer_id", Int64).since(3),
@@ -97,7 +97,7 @@ impl RequestLayout for messages::InitProducerIdRequest {
 }
 
 impl RequestLayout for messages::FindCoordinatorRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("key", Text).until(3),
         field("key_type", Int8).since(1),
         field("coordinator_keys", Array(&Text)).since(4),
@@ -105,7 +105,7 @@ impl RequestLayout for messages::FindCoordinatorRequest {
 }
 
 impl RequestLayout for messages::AddPartitionsToTxnRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("v3_and_below_transactional_id", Text),
         field("v3_and_below_producer_id", Int64),
         field("v3_and_below_producer_epoch", Int16),
@@ -117,7 +117,7 @@ impl RequestLayout for messages::AddPartitionsToTxnRequest {
 }
 
 impl RequestLayout for messages::AddOffsetsToTxnRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("producer_id", Int64),
         field("producer_epoch", Int16),
@@ -126,7 +126,7 @@ impl RequestLayout for messages::AddOffsetsToTxnRequest {
 }
 
 impl RequestLayout for messages::TxnOffsetCommitRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("group_id", Text),
         field("producer_id", Int64),
@@ -147,7 +147,7 @@ impl RequestLayout for messages::TxnOffsetCommitRequest {
 }
 
 impl RequestLayout for messages::EndTxnRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("transactional_id", Text),
         field("producer_id", Int64),
         field("producer_epoch", Int16),
@@ -156,7 +156,7 @@ impl RequestLayout for messages::EndTxnRequest {
 }
 
 impl RequestLayout for messages::ListTransactionsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("state_filters", Array(&Text)),
         field("producer_id_filters", Array(&Int64)),
         field("duration_filter", Int64).since(1),
@@ -164,13 +164,13 @@ impl RequestLayout for messages::ListTransactionsRequest {
 }
 
 impl RequestLayout for messages::DescribeTransactionsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("transactional_ids", Array(&Text)),
     ];
 }
 
 impl RequestLayout for messages::WriteTxnMarkersRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("markers", Structs(&[
             field("producer_id", Int64),
             field("producer_epoch", Int16),
@@ -185,7 +185,7 @@ impl RequestLayout for messages::WriteTxnMarkersRequest {
 }
 
 impl RequestLayout for messages::JoinGroupRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("session_timeout_ms", Int32),
         field("rebalance_timeout_ms", Int32).since(1),
@@ -201,7 +201,7 @@ impl RequestLayout for messages::JoinGroupRequest {
 }
 
 impl RequestLayout for messages::SyncGroupRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("generation_id", Int32),
         field("member_id", Text),
@@ -216,7 +216,7 @@ impl RequestLayout for messages::SyncGroupRequest {
 }
 
 impl RequestLayout for messages::HeartbeatRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("generation_id", Int32),
         field("member_id", Text),
@@ -225,7 +225,7 @@ impl RequestLayout for messages::HeartbeatRequest {
 }
 
 impl RequestLayout for messages::LeaveGroupRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("member_id", Text).until(2),
         field("members", Structs(&[
@@ -237,7 +237,7 @@ impl RequestLayout for messages::LeaveGroupRequest {
 }
 
 impl RequestLayout for messages::ConsumerGroupHeartbeatRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("member_id", Text),
         field("member_epoch", Int32),
@@ -255,14 +255,14 @@ impl RequestLayout for messages::ConsumerGroupHeartbeatRequest {
 }
 
 impl RequestLayout for messages::ConsumerGroupDescribeRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_ids", Array(&Text)),
         field("include_authorized_operations", Bool),
     ];
 }
 
 impl RequestLayout for messages::OffsetCommitRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("generation_id_or_member_epoch", Int32),
         field("member_id", Text),
@@ -281,7 +281,7 @@ impl RequestLayout for messages::OffsetCommitRequest {
 }
 
 impl RequestLayout for messages::OffsetFetchRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text).until(7),
         field("topics", Structs(&[
             field("name", Text),
@@ -301,27 +301,27 @@ impl RequestLayout for messages::OffsetFetchRequest {
 }
 
 impl RequestLayout for messages::ListGroupsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("states_filter", Array(&Text)).since(4),
         field("types_filter", Array(&Text)).since(5),
     ];
 }
 
 impl RequestLayout for messages::DescribeGroupsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("groups", Array(&Text)),
         field("include_authorized_operations", Bool).since(3),
     ];
 }
 
 impl RequestLayout for messages::DeleteGroupsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("groups_names", Array(&Text)),
     ];
 }
 
 impl RequestLayout for messages::OffsetDeleteRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("topics", Structs(&[
             field("name", Text),
@@ -333,7 +333,7 @@ impl RequestLayout for messages::OffsetDeleteRequest {
 }
 
 impl RequestLayout for messages::CreateTopicsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
             field("num_partitions", Int32),
@@ -353,7 +353,7 @@ impl RequestLayout for messages::CreateTopicsRequest {
 }
 
 impl RequestLayout for messages::DeleteTopicsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
             field("topic_id", Uuid),
@@ -364,7 +364,7 @@ impl RequestLayout for messages::DeleteTopicsRequest {
 }
 
 impl RequestLayout for messages::DeleteRecordsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
             field("partitions", Structs(&[
@@ -377,7 +377,7 @@ impl RequestLayout for messages::DeleteRecordsRequest {
 }
 
 impl RequestLayout for messages::CreatePartitionsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
             field("count", Int32),
@@ -391,7 +391,7 @@ impl RequestLayout for messages::CreatePartitionsRequest {
 }
 
 impl RequestLayout for messages::DescribeConfigsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
             field("resource_name", Text),
@@ -403,7 +403,7 @@ impl RequestLayout for messages::DescribeConfigsRequest {
 }
 
 impl RequestLayout for messages::AlterConfigsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
             field("resource_name", Text),
@@ -417,7 +417,7 @@ impl RequestLayout for messages::AlterConfigsRequest {
 }
 
 impl RequestLayout for messages::IncrementalAlterConfigsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
             field("resource_name", Text),
@@ -432,7 +432,7 @@ impl RequestLayout for messages::IncrementalAlterConfigsRequest {
 }
 
 impl RequestLayout for messages::DescribeProducersRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
             field("partition_indexes", Array(&Int32)),
@@ -441,7 +441,7 @@ impl RequestLayout for messages::DescribeProducersRequest {
 }
 
 impl RequestLayout for messages::DescribeClusterRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("include_cluster_authorized_operations", Bool),
         field("endpoint_type", Int8).since(1),
         field("include_fenced_brokers", Bool).since(2),
@@ -449,7 +449,7 @@ impl RequestLayout for messages::DescribeClusterRequest {
 }
 
 impl RequestLayout for messages::DescribeTopicPartitionsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("name", Text),
         ])),
@@ -462,7 +462,7 @@ impl RequestLayout for messages::DescribeTopicPartitionsRequest {
 }
 
 impl RequestLayout for messages::DescribeAclsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("resource_type_filter", Int8),
         field("resource_name_filter", Text),
         field("pattern_type_filter", Int8),
@@ -474,7 +474,7 @@ impl RequestLayout for messages::DescribeAclsRequest {
 }
 
 impl RequestLayout for messages::CreateAclsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("creations", Structs(&[
             field("resource_type", Int8),
             field("resource_name", Text),
@@ -488,7 +488,7 @@ impl RequestLayout for messages::CreateAclsRequest {
 }
 
 impl RequestLayout for messages::DeleteAclsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("filters", Structs(&[
             field("resource_type_filter", Int8),
             field("resource_name_filter", Text),
@@ -502,7 +502,7 @@ impl RequestLayout for messages::DeleteAclsRequest {
 }
 
 impl RequestLayout for messages::DescribeLogDirsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("topic", Text),
             field("partitions", Array(&Int32)),
@@ -511,7 +511,7 @@ impl RequestLayout for messages::DescribeLogDirsRequest {
 }
 
 impl RequestLayout for messages::ElectLeadersRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("election_type", Int8).since(1),
         field("topic_partitions", Structs(&[
             field("topic", Text),
@@ -522,7 +522,7 @@ impl RequestLayout for messages::ElectLeadersRequest {
 }
 
 impl RequestLayout for messages::ListPartitionReassignmentsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("timeout_ms", Int32),
         field("topics", Structs(&[
             field("name", Text),
@@ -532,7 +532,7 @@ impl RequestLayout for messages::ListPartitionReassignmentsRequest {
 }
 
 impl RequestLayout for messages::AlterPartitionReassignmentsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("timeout_ms", Int32),
         field("allow_replication_factor_change", Bool).since(1),
         field("topics", Structs(&[
@@ -546,7 +546,7 @@ impl RequestLayout for messages::AlterPartitionReassignmentsRequest {
 }
 
 impl RequestLayout for messages::DescribeQuorumRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("topics", Structs(&[
             field("topic_name", Text),
             field("partitions", Structs(&[
@@ -557,7 +557,7 @@ impl RequestLayout for messages::DescribeQuorumRequest {
 }
 
 impl RequestLayout for messages::UpdateFeaturesRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("timeout_ms", Int32),
         field("feature_updates", Structs(&[
             field("feature", Text),
@@ -570,7 +570,7 @@ impl RequestLayout for messages::UpdateFeaturesRequest {
 }
 
 impl RequestLayout for messages::DescribeClientQuotasRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("components", Structs(&[
             field("entity_type", Text),
             field("match_type", Int8),
@@ -581,7 +581,7 @@ impl RequestLayout for messages::DescribeClientQuotasRequest {
 }
 
 impl RequestLayout for messages::AlterClientQuotasRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("entries", Structs(&[
             field("entity", Structs(&[
                 field("entity_type", Text),
@@ -598,13 +598,13 @@ impl RequestLayout for messages::AlterClientQuotasRequest {
 }
 
 impl RequestLayout for messages::ListConfigResourcesRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("resource_types", Array(&Int8)).since(1),
     ];
 }
 
 impl RequestLayout for messages::ShareGroupHeartbeatRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("member_id", Text),
         field("member_epoch", Int32),
@@ -614,14 +614,14 @@ impl RequestLayout for messages::ShareGroupHeartbeatRequest {
 }
 
 impl RequestLayout for messages::ShareGroupDescribeRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_ids", Array(&Text)),
         field("include_authorized_operations", Bool),
     ];
 }
 
 impl RequestLayout for messages::AlterShareGroupOffsetsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("topics", Structs(&[
             field("topic_name", Text),
@@ -634,7 +634,7 @@ impl RequestLayout for messages::AlterShareGroupOffsetsRequest {
 }
 
 impl RequestLayout for messages::DeleteShareGroupOffsetsRequest {
-    const FIELDS: &[Field] = &[
+    const FIELDS: &[FieldSpec] = &[
         field("group_id", Text),
         field("topics", Structs(&[
             field("topic_name", Text),

@@ -1,14 +1,14 @@
 //! Compares the declared fields with what `kafka-protocol` decodes and encodes.
 
-use super::{Field, RequestLayout, WireFieldType, check, field};
-use crate::kafka::fields::{FatalRequestError, Reader, Writer};
+use super::{FieldSpec, RequestLayout, WireFieldType, check, field};
+use crate::kafka::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use crate::kafka::table::KafkaApiSpec;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// The requests that need no declared field layout, because `kafka-protocol` does not decode them. Their bodies are
-/// either read with [`Reader`] or ignored.
+/// either read with [`KafkaFieldReader`] or ignored.
 const READ_BY_HAND: [ApiKey; 6] = [
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -19,14 +19,14 @@ const READ_BY_HAND: [ApiKey; 6] = [
 ];
 
 /// Writes a struct in which every array has two items, and no value is null or zero.
-fn write_sample(fields: &[Field], version: i16, writer: &mut Writer) {
+fn write_sample(fields: &[FieldSpec], version: i16, writer: &mut KafkaFieldWriter) {
     for field in fields.iter().filter(|field| field.exists_in(version)) {
         write_value(field.value_type, version, writer);
     }
     writer.end_struct();
 }
 
-fn write_value(value_type: WireFieldType, version: i16, writer: &mut Writer) {
+fn write_value(value_type: WireFieldType, version: i16, writer: &mut KafkaFieldWriter) {
     // The filler is large so that a layout mismatch fails the test: a decoder that mistakes the filler for a length
     // runs past the end of the request.
     const FILLER: u8 = 0x7e;
@@ -66,22 +66,22 @@ fn reencode<Q: Decodable + Encodable>(mut request: Bytes, version: i16) -> Resul
 
 fn compare(
     api: &KafkaApiSpec,
-    fields: &[Field],
+    fields: &[FieldSpec],
     reencode: fn(Bytes, i16) -> Result<Bytes, String>,
 ) {
     for version in api.versions.0..=api.versions.1 {
         let case = format!("{:?}, version {version}", api.key);
         let is_flexible = api.is_flexible(version);
-        let mut writer = Writer::new(is_flexible);
+        let mut writer = KafkaFieldWriter::new(is_flexible);
         write_sample(fields, version, &mut writer);
         let sample = Bytes::from(writer.finish().concat());
         assert_eq!(reencode(sample.clone(), version), Ok(sample.clone()), "{case}");
 
-        let mut whole = Reader::new(sample.clone(), is_flexible);
+        let mut whole = KafkaFieldReader::new(sample.clone(), is_flexible);
         assert_eq!(check(fields, version, &mut whole), Ok(()), "{case}");
         assert!(whole.rest().is_empty(), "{case}");
         for length in 0..sample.len() {
-            let mut truncated = Reader::new(sample.slice(..length), is_flexible);
+            let mut truncated = KafkaFieldReader::new(sample.slice(..length), is_flexible);
             assert!(check(fields, version, &mut truncated).is_err(), "{case}, {length} bytes");
         }
     }
@@ -162,7 +162,7 @@ fn every_supported_version_has_the_fields_that_kafka_protocol_encodes() {
 #[test]
 fn a_field_exists_only_in_its_versions() {
     let versions =
-        |field: Field| (0..6).filter(|version| field.exists_in(*version)).collect::<Vec<i16>>();
+        |field: FieldSpec| (0..6).filter(|version| field.exists_in(*version)).collect::<Vec<i16>>();
     assert_eq!(versions(field("id", WireFieldType::Int32)), [0, 1, 2, 3, 4, 5]);
     assert_eq!(versions(field("id", WireFieldType::Int32).since(3)), [3, 4, 5]);
     assert_eq!(versions(field("id", WireFieldType::Int32).until(2)), [0, 1, 2]);
@@ -175,7 +175,7 @@ fn a_nested_array_that_claims_too_many_items_is_rejected_by_name() {
     let partition_count = i32::MAX.to_be_bytes();
     let replica_id = [0xff; 4];
     let request = [&replica_id[..], &one_topic, &partition_count].concat();
-    let mut reader = Reader::new(request.into(), false);
+    let mut reader = KafkaFieldReader::new(request.into(), false);
     let expected = "a request ends before its last field, in `partitions`, in `topics`";
     assert_eq!(
         check(messages::ListOffsetsRequest::FIELDS, 1, &mut reader),

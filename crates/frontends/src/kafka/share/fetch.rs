@@ -12,15 +12,15 @@
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
-use super::part::{SentExchangeSummary, ShareFetchPartition, read_rejection};
+use super::part::{CoordinatorRequestSummary, ShareFetchPartition, read_rejection};
 use super::read::{ResponseSizeBudget, ShareReadResult};
 use super::request::{ShareFetchLimits, ShareRequest, TopicIdPartition};
 use super::response::{self, ShareResponseHeader};
-use super::sessions::{CLOSES, OPENS, ShareSessionRequest};
+use super::sessions::{CLOSING_EPOCH, OPENING_EPOCH, ShareSessionRequest};
 use super::stored;
 use crate::kafka::errors::{Code, KafkaError, denial_error_code, read_error_code};
 use crate::kafka::fields::FatalRequestError;
-use crate::kafka::frame::{Request, ResponseFrame};
+use crate::kafka::frame::{KafkaRequest, ResponseFrame};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
@@ -45,16 +45,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The maximum size of a `ShareFetch` response, in bytes. A single larger batch is still sent.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of round trips to the share coordinator after a fetch's wait has elapsed. Extra round trips are
 /// needed to skip offsets without records, and to find the start of a group that begins at a timestamp.
-const LATE_EXCHANGES_MAX: u32 = 4;
+const EXTRA_ROUND_TRIPS_MAX: u32 = 4;
 /// The timeout for reading locked records is the lock duration divided by this number. If the read takes longer, the
 /// fetch releases the locks.
-const READ_SHARE_OF_LOCK: u32 = 3;
+const READ_TIMEOUT_DIVISOR: u32 = 3;
 /// The timeout for looking up a share group's start offsets by timestamp is the lock duration divided by this number.
 /// The timeout applies only while the fetch already holds locks on records of other partitions.
-const SEARCH_SHARE_OF_LOCK: u32 = 10;
+const SEARCH_TIMEOUT_DIVISOR: u32 = 10;
 /// The longest time that a share fetch waits when its client is over quota. It is short because acknowledgements on the
 /// same connection queue behind the fetch.
 const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -65,18 +65,18 @@ const THROTTLE_MAX: Duration = Duration::from_millis(100);
 /// The state of a `ShareFetch` or `ShareAcknowledge` request in progress.
 struct ShareFetchState<'r> {
     group: &'r str,
-    visit: ShareSessionRequest,
-    parts: Vec<ShareFetchPartition>,
+    session_request: ShareSessionRequest,
+    partitions: Vec<ShareFetchPartition>,
     /// The group's settings, as last reported by the coordinator.
-    terms: ShareGroupConfig,
+    group_config: ShareGroupConfig,
     is_client_gone: bool,
 }
 
 /// A partition that this node leads, with the available offsets that it reports to the share coordinator.
-pub struct LeaderPartitionOffer {
-    pub part: usize,
-    pub here: Partition,
-    pub offer: AvailableOffsets,
+pub struct ShareFetchLeaderPartition {
+    pub state_index: usize,
+    pub replica: Partition,
+    pub available: AvailableOffsets,
     changes: watch::Receiver<Offset>,
     /// The first offset on this node's disk, if earlier records are in the object store.
     pub disk_start: Option<u64>,
@@ -91,11 +91,11 @@ fn rejection_for_code(code: Code) -> KafkaError {
 /// Handles a `ShareFetch` or `ShareAcknowledge` request.
 pub async fn handle_share_request(
     session: &mut KafkaSession,
-    request: Request,
+    request: KafkaRequest,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let is_fetch = request.key == ApiKey::ShareFetch as i16;
-    let asked = ShareRequest::read(request.message(true)?, request.version, is_fetch)?;
-    let (outcome, lock, mut parts) = match session.serve_share(asked).await {
+    let args = ShareRequest::read(request.message(true)?, request.version, is_fetch)?;
+    let (outcome, lock, mut parts) = match session.serve_share(args).await {
         Ok((terms, parts)) => (Ok(()), terms.lock, parts),
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
     };
@@ -103,11 +103,11 @@ pub async fn handle_share_request(
     let mut redirects =
         if has_records { LeaderRedirects::without_wait() } else { LeaderRedirects::default() };
     for part in &mut parts {
-        if matches!(part.fetched, Err((Code::NotLeaderOrFollower, _)))
-            && let Some(name) = session.app.name(part.place.0)
+        if matches!(part.fetch_result, Err((Code::NotLeaderOrFollower, _)))
+            && let Some(name) = session.app.name(part.topic_partition.0)
             && session.auth.may(Action::Consume, &name)
         {
-            part.leader = redirects.leader(&session.route, &name, part.place.1).await;
+            part.leader = redirects.leader(&session.route, &name, part.topic_partition.1).await;
         }
     }
     let throttle = if is_fetch { session.shares.quota_pause() } else { Duration::ZERO };
@@ -119,26 +119,28 @@ pub async fn handle_share_request(
 impl KafkaSession {
     async fn serve_share(
         &mut self,
-        mut asked: ShareRequest,
+        mut request: ShareRequest,
     ) -> Result<(ShareGroupConfig, Vec<ShareFetchPartition>), KafkaError> {
-        self.check_group(Action::Consume, &asked.group)?;
-        let limits = asked.limits.filter(|it| it.records_max > 0 && asked.epoch != CLOSES);
-        if asked.renews && limits.is_some() {
+        self.check_group(Action::Consume, &request.group)?;
+        let limits =
+            request.limits.filter(|it| it.records_max > 0 && request.epoch != CLOSING_EPOCH);
+        if request.renews && limits.is_some() {
             return Err((
                 Code::InvalidRequest,
                 "a fetch that renews locks must not request records".into(),
             ));
         }
         let node = self.app.control.node();
-        let now = self.app.late_ends.clock.wall();
+        let now = self.app.late_end_txn.clock.wall();
         let principal = self.auth.caller().subject.clone();
-        let visit = self.shares.begin_request(principal, &asked, node.unwrap_or(NodeId(0)), now)?;
-        let parts = self.share_partition_states(&mut asked, &visit);
+        let session_request =
+            self.shares.begin_request(principal, &request, node.unwrap_or(NodeId(0)), now)?;
+        let parts = self.share_partition_states(&mut request, &session_request);
         let mut fetch = ShareFetchState {
-            group: &asked.group,
-            visit,
-            parts,
-            terms: ShareGroupConfig::default(),
+            group: &request.group,
+            session_request,
+            partitions: parts,
+            group_config: ShareGroupConfig::default(),
             is_client_gone: false,
         };
         self.release_unsent().await;
@@ -146,21 +148,27 @@ impl KafkaSession {
             Some(limits) => self.fetch_within_quota(&mut fetch, limits).await,
             None => _ = self.sync_with_coordinator(&mut fetch, 0).await,
         }
-        let ShareFetchState { visit, mut parts, terms, .. } = fetch;
+        let ShareFetchState { session_request, partitions: mut parts, group_config: terms, .. } =
+            fetch;
         let unsent: Vec<_> = parts.iter().filter_map(ShareFetchPartition::unsent).collect();
         if !unsent.is_empty() {
-            let exchange =
-                AckAndAcquireRequest { by: visit.by.clone(), records_max: 0, partitions: unsent };
-            self.shares.keep_unsent(asked.group.clone(), exchange);
+            let exchange = AckAndAcquireRequest {
+                by: session_request.fetch_id.clone(),
+                records_max: 0,
+                partitions: unsent,
+            };
+            self.shares.keep_unsent(request.group.clone(), exchange);
         }
-        if asked.epoch == CLOSES {
+        if request.epoch == CLOSING_EPOCH {
             // If this fails, the locks simply expire.
-            let _ = self.relay(&asked.group, RelayedShareRequest::Close(visit.by)).await;
+            let _ = self
+                .relay(&request.group, RelayedShareRequest::Close(session_request.fetch_id))
+                .await;
         }
         let has_news = |it: &ShareFetchPartition| {
-            it.fetched.is_err() || it.acked.is_some() || !it.batches.is_empty()
+            it.fetch_result.is_err() || it.ack_result.is_some() || !it.batches.is_empty()
         };
-        parts.retain(|part| asked.epoch == OPENS || has_news(part));
+        parts.retain(|part| request.epoch == OPENING_EPOCH || has_news(part));
         Ok((terms, parts))
     }
 
@@ -204,12 +212,15 @@ impl KafkaSession {
                 return;
             }
         }
-        let bytes_max = self.app.quotas.answer_bytes_max(&self.auth, limits.bytes_max);
+        let bytes_max = self.app.quotas.response_bytes_max(&self.auth, limits.bytes_max);
         self.acquire_and_read(fetch, ShareFetchLimits { bytes_max, ..limits }).await;
-        let offsets = fetch.parts.iter().filter_map(|part| Some((part.place, part.next_delivery?)));
-        fetch.visit.cursor.next_deliveries = offsets.collect();
-        self.shares.save_cursor(&fetch.visit);
-        let bytes = || fetch.parts.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
+        let offsets = fetch
+            .partitions
+            .iter()
+            .filter_map(|part| Some((part.topic_partition, part.next_delivery?)));
+        fetch.session_request.cursor.next_deliveries = offsets.collect();
+        self.shares.save_cursor(&fetch.session_request);
+        let bytes = || fetch.partitions.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
         let pause = self.app.quotas.throttle(Some(&self.auth), Flow::Read, 1, bytes);
         self.shares.pause_for_quota(pause.min(self.app.limits.request_deadline));
     }
@@ -218,17 +229,18 @@ impl KafkaSession {
     /// acknowledgements.
     fn share_partition_states(
         &mut self,
-        asked: &mut ShareRequest,
-        visit: &ShareSessionRequest,
+        request: &mut ShareRequest,
+        session_request: &ShareSessionRequest,
     ) -> Vec<ShareFetchPartition> {
         let mut acks = BTreeMap::new();
-        for (place, own) in asked.partitions.drain(..) {
+        for (place, own) in request.partitions.drain(..) {
             let twice = Err("a partition's acknowledgements appear twice in the request");
             if own.as_ref().map_or(true, |own| !own.is_empty()) {
                 acks.entry(place).and_modify(|known| *known = twice).or_insert(own);
             }
         }
-        let mut all: Vec<_> = visit.places.iter().map(|at| (*at, true, acks.remove(at))).collect();
+        let mut all: Vec<_> =
+            session_request.partitions.iter().map(|at| (*at, true, acks.remove(at))).collect();
         all.extend(acks.into_iter().map(|(place, acks)| (place, false, Some(acks))));
         let parts = all.into_iter().map(|(place, is_fetched, acks)| {
             let mut found = self.new_partition_exchange(place).map_err(rejection_for_code);
@@ -246,16 +258,16 @@ impl KafkaSession {
                 _ => Ok(()),
             };
             ShareFetchPartition {
-                place,
-                fetched,
-                acked,
+                topic_partition: place,
+                fetch_result: fetched,
+                ack_result: acked,
                 batches: Vec::new(),
                 acquired: Vec::new(),
                 leader: None,
                 pending: found.ok(),
                 is_fetched,
-                begin: None,
-                next_delivery: visit.cursor.next_deliveries.get(&place).copied(),
+                initial_offset: None,
+                next_delivery: session_request.cursor.next_deliveries.get(&place).copied(),
                 may_hold_unsent: false,
             }
         });
@@ -266,8 +278,10 @@ impl KafkaSession {
         &mut self,
         (id, index): TopicIdPartition,
     ) -> Result<PartitionAckAndAcquire, Code> {
-        let (name, number) = self.app.name_and_number(id).ok_or(Code::UnknownTopicId)?;
-        self.pass.check(Action::Consume, &name).map_err(|denied| denial_error_code(&denied))?;
+        let (name, number) = self.app.name_and_id(id).ok_or(Code::UnknownTopicId)?;
+        self.permissions
+            .check(Action::Consume, &name)
+            .map_err(|denied| denial_error_code(&denied))?;
         let unknown = Code::UnknownTopicOrPartition;
         let name = TopicName::new(&name).map_err(|_| unknown)?;
         Ok(PartitionAckAndAcquire::new(
@@ -284,36 +298,40 @@ impl KafkaSession {
         fetch: &mut ShareFetchState<'_>,
         records_max: u32,
     ) -> BTreeMap<usize, PartitionAcquireOutcome> {
-        let mut asked = Vec::new();
+        let mut sent_partitions = Vec::new();
         let mut partitions = Vec::new();
-        for (index, part) in fetch.parts.iter_mut().enumerate() {
+        for (index, part) in fetch.partitions.iter_mut().enumerate() {
             let Some(pending) = &mut part.pending else { continue };
             let nothing =
                 PartitionAckAndAcquire::new(pending.name.clone(), pending.topic, pending.partition);
             if *pending != nothing {
-                asked.push(index);
+                sent_partitions.push(index);
                 partitions.push(std::mem::replace(pending, nothing));
             }
         }
         if partitions.is_empty() {
             return BTreeMap::new();
         }
-        let contents: Vec<_> = partitions.iter().map(SentExchangeSummary::of).collect();
-        let request = AckAndAcquireRequest { by: fetch.visit.by.clone(), records_max, partitions };
-        let (answer, is_repeated) =
+        let contents: Vec<_> = partitions.iter().map(CoordinatorRequestSummary::of).collect();
+        let request = AckAndAcquireRequest {
+            by: fetch.session_request.fetch_id.clone(),
+            records_max,
+            partitions,
+        };
+        let (response, is_repeated) =
             self.relay(fetch.group, RelayedShareRequest::Exchange(request)).await;
-        let Ok(RelayedShareResponse::Exchanged(exchanged)) = answer else {
-            let error = answer.err().unwrap_or(RelayError::Unavailable);
-            for (index, contents) in asked.into_iter().zip(contents) {
-                fetch.parts[index].fail(&error, contents);
+        let Ok(RelayedShareResponse::Exchanged(exchanged)) = response else {
+            let error = response.err().unwrap_or(RelayError::Unavailable);
+            for (index, contents) in sent_partitions.into_iter().zip(contents) {
+                fetch.partitions[index].fail(&error, contents);
             }
             return BTreeMap::new();
         };
-        fetch.terms = exchanged.terms;
-        let outcomes = asked.into_iter().zip(exchanged.partitions);
+        fetch.group_config = exchanged.terms;
+        let outcomes = sent_partitions.into_iter().zip(exchanged.partitions);
         let noted = outcomes.inspect(|(index, outcome)| {
             if let Some(acked) = outcome.acked {
-                fetch.parts[*index].acked =
+                fetch.partitions[*index].ack_result =
                     Some(acked.map_err(|it| ack_rejection(it, is_repeated)));
             }
         });
@@ -330,12 +348,12 @@ impl KafkaSession {
         let until = Instant::now() + limits.wait.min(self.app.limits.request_deadline);
         let mut late = 0;
         loop {
-            let led = self.offers(fetch).await;
+            let leaders = self.offers(fetch).await;
             let outcomes = self.sync_with_coordinator(fetch, limits.records_max).await;
-            note_next_deliveries(&mut fetch.parts, &led, &outcomes);
+            note_next_deliveries(&mut fetch.partitions, &leaders, &outcomes);
             let has_locked = outcomes.values().any(|outcome| !outcome.acquired.is_empty());
-            let search_max = fetch.terms.lock / SEARCH_SHARE_OF_LOCK;
-            let search = self.find_start_offsets(fetch, &led, &outcomes);
+            let search_max = fetch.group_config.lock / SEARCH_TIMEOUT_DIVISOR;
+            let search = self.find_start_offsets(fetch, &leaders, &outcomes);
             let has_begun = if has_locked {
                 // Put a timeout on the search for start offsets, because the locks already held could expire while it
                 // waits for the object store. The downloads continue, so a later fetch can complete the search.
@@ -343,26 +361,29 @@ impl KafkaSession {
             } else {
                 search.await
             };
-            let has_passed = self.read_locked(fetch, &led, &outcomes, limits).await;
+            let skipped_hole = self.read_locked(fetch, &leaders, &outcomes, limits).await;
             if fetch.is_client_gone {
                 return;
             }
             let is_ready =
-                |part: &ShareFetchPartition| part.fetched.is_err() || !part.batches.is_empty();
+                |part: &ShareFetchPartition| part.fetch_result.is_err() || !part.batches.is_empty();
             late += u32::from(Instant::now() >= until);
-            if fetch.parts.iter().any(is_ready) || late > LATE_EXCHANGES_MAX || led.is_empty() {
+            if fetch.partitions.iter().any(is_ready)
+                || late > EXTRA_ROUND_TRIPS_MAX
+                || leaders.is_empty()
+            {
                 return;
             }
             // If this request has locked records and released them again, it returns instead of locking them a second
             // time. It still waits first, so that the client does not retry in a tight loop.
-            if !(has_begun || has_passed)
+            if !(has_begun || skipped_hole)
                 && (late > 0
-                    || !self.wait_for_share_records(fetch, led, &outcomes, until).await
+                    || !self.wait_for_share_records(fetch, leaders, &outcomes, until).await
                     || has_locked)
             {
                 return;
             }
-            if !self.shares.is_open(&fetch.visit)
+            if !self.shares.is_open(&fetch.session_request)
                 || self.check_group(Action::Consume, fetch.group).is_err()
             {
                 return;
@@ -372,22 +393,23 @@ impl KafkaSession {
 
     /// Prepares the available offsets of each partition that this node leads, to be sent with the next request to the
     /// share coordinator.
-    async fn offers(&mut self, fetch: &mut ShareFetchState<'_>) -> Vec<LeaderPartitionOffer> {
-        let mut led = Vec::new();
-        for (index, part) in fetch.parts.iter_mut().enumerate().filter(|(_, it)| it.is_fetched) {
+    async fn offers(&mut self, fetch: &mut ShareFetchState<'_>) -> Vec<ShareFetchLeaderPartition> {
+        let mut leaders = Vec::new();
+        for (index, part) in fetch.partitions.iter_mut().enumerate().filter(|(_, it)| it.is_fetched)
+        {
             let Some(pending) = &part.pending else { continue };
-            match self.offer(pending, index, part.begin) {
-                Ok(one) => led.push(one),
-                Err(code) => part.fetched = Err(rejection_for_code(code)),
+            match self.offer(pending, index, part.initial_offset) {
+                Ok(leader) => leaders.push(leader),
+                Err(code) => part.fetch_result = Err(rejection_for_code(code)),
             }
         }
-        stored::offer_loaded(&mut led, &fetch.parts).await;
-        for one in &led {
-            if let Some(pending) = &mut fetch.parts[one.part].pending {
-                pending.offer = Some(one.offer);
+        stored::offer_loaded(&mut leaders, &fetch.partitions).await;
+        for leader in &leaders {
+            if let Some(pending) = &mut fetch.partitions[leader.state_index].pending {
+                pending.offer = Some(leader.available);
             }
         }
-        led
+        leaders
     }
 
     fn offer(
@@ -395,7 +417,7 @@ impl KafkaSession {
         of: &PartitionAckAndAcquire,
         part: usize,
         begin: Option<u64>,
-    ) -> Result<LeaderPartitionOffer, Code> {
+    ) -> Result<ShareFetchLeaderPartition, Code> {
         let here = self.local_replica(of.name.as_str(), of.partition.cast_signed())?;
         check_leads(&here, NO_EPOCH)?;
         // Compare the topic ids, because the replica may belong to an earlier or a later topic with the same name.
@@ -415,7 +437,14 @@ impl KafkaSession {
             disk_start = None;
         }
         let offer = AvailableOffsets { term, start, stable, end, begin, readable_from: disk_start };
-        Ok(LeaderPartitionOffer { part, here, offer, changes, disk_start, load_failure: None })
+        Ok(ShareFetchLeaderPartition {
+            state_index: part,
+            replica: here,
+            available: offer,
+            changes,
+            disk_start,
+            load_failure: None,
+        })
     }
 
     /// Looks up the start offsets of a share group that is configured to start at a timestamp. Returns whether any
@@ -423,25 +452,33 @@ impl KafkaSession {
     async fn find_start_offsets(
         &self,
         fetch: &mut ShareFetchState<'_>,
-        led: &[LeaderPartitionOffer],
+        leaders: &[ShareFetchLeaderPartition],
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
     ) -> bool {
-        let ShareOffsetReset::Ago(ago) = fetch.terms.begin else { return false };
+        let ShareOffsetReset::Ago(ago) = fetch.group_config.begin else { return false };
         let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
-        let at = Timestamp(self.app.late_ends.clock.wall().0.saturating_sub(ago).max(0));
+        let at = Timestamp(self.app.late_end_txn.clock.wall().0.saturating_sub(ago).max(0));
         let mut is_needed = false;
-        for one in led.iter().filter(|it| outcomes.get(&it.part).is_some_and(|it| it.needs_begin)) {
-            match one.here.find_time(at).await {
+        for leader in leaders
+            .iter()
+            .filter(|it| outcomes.get(&it.state_index).is_some_and(|it| it.needs_begin))
+        {
+            match leader.replica.find_time(at).await {
                 Ok(Offset(found)) => {
-                    let part = &mut fetch.parts[one.part];
-                    part.begin = Some(found);
+                    let part = &mut fetch.partitions[leader.state_index];
+                    part.initial_offset = Some(found);
                     // The coordinator must learn the start offset even if the request now completes with records of
                     // other partitions.
                     if let Some(pending) = &mut part.pending {
-                        pending.offer = Some(AvailableOffsets { begin: part.begin, ..one.offer });
+                        pending.offer = Some(AvailableOffsets {
+                            begin: part.initial_offset,
+                            ..leader.available
+                        });
                     }
                 }
-                Err(error) => fetch.parts[one.part].fetched = Err(read_rejection(&error)),
+                Err(error) => {
+                    fetch.partitions[leader.state_index].fetch_result = Err(read_rejection(&error))
+                }
             }
             is_needed = true;
         }
@@ -453,33 +490,38 @@ impl KafkaSession {
     async fn read_locked(
         &self,
         fetch: &mut ShareFetchState<'_>,
-        led: &[LeaderPartitionOffer],
+        leaders: &[ShareFetchLeaderPartition],
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         limits: ShareFetchLimits,
     ) -> bool {
-        let isolation = if fetch.terms.reads_committed {
+        let isolation = if fetch.group_config.reads_committed {
             Isolation::CommittedWithMarkers
         } else {
             Isolation::Everything
         };
         let mut all_locked = Vec::new();
-        for one in led {
-            if let Some(outcome) = outcomes.get(&one.part).filter(|it| !it.acquired.is_empty()) {
-                all_locked.push((one, &outcome.acquired));
+        for leader in leaders {
+            if let Some(outcome) =
+                outcomes.get(&leader.state_index).filter(|it| !it.acquired.is_empty())
+            {
+                all_locked.push((leader, &outcome.acquired));
             }
         }
         let Some((first, _)) = all_locked.first() else { return false };
-        fetch.visit.cursor.last_turn = Some(fetch.parts[first.part].place);
+        fetch.session_request.cursor.last_served =
+            Some(fetch.partitions[first.state_index].topic_partition);
         let mut reading = pin!(async {
             let mut room =
-                ResponseSizeBudget { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
+                ResponseSizeBudget { used: 0, max: limits.bytes_max.min(RESPONSE_BYTES_MAX) };
             let mut all = Vec::with_capacity(all_locked.len());
-            for (one, locked) in &all_locked {
-                all.push(ShareReadResult::read(&one.here, locked, isolation, &mut room).await);
+            for (leader, locked) in &all_locked {
+                all.push(
+                    ShareReadResult::read(&leader.replica, locked, isolation, &mut room).await,
+                );
             }
             all
         });
-        let mut read_max = fetch.terms.lock / READ_SHARE_OF_LOCK;
+        let mut read_max = fetch.group_config.lock / READ_TIMEOUT_DIVISOR;
         if is_injected(InjectedBug::LockBeforeLoad) {
             read_max = self.app.limits.request_deadline;
         }
@@ -487,8 +529,8 @@ impl KafkaSession {
         fetch.is_client_gone = self.shares.closed_signal().notified().now_or_never().is_some();
         let is_sent = in_time.is_some() && !fetch.is_client_gone;
         if !is_sent {
-            for (one, _) in &all_locked {
-                if let Some(pending) = &mut fetch.parts[one.part].pending {
+            for (leader, _) in &all_locked {
+                if let Some(pending) = &mut fetch.partitions[leader.state_index].pending {
                     pending.unsent_from = Some(0);
                 }
             }
@@ -501,14 +543,18 @@ impl KafkaSession {
             None => reading.await,
         };
         let has_holes = all_found.iter().any(|found| !found.holes.is_empty());
-        for ((one, locked), found) in all_locked.iter().zip(&mut all_found) {
+        for ((leader, locked), found) in all_locked.iter().zip(&mut all_found) {
             let may_take_rest = is_sent && !limits.is_strict;
-            fetch.parts[one.part].note_read(found, locked, may_take_rest);
+            fetch.partitions[leader.state_index].note_read(found, locked, may_take_rest);
         }
         let later = self.sync_with_coordinator(fetch, 0).await;
         if is_sent {
-            for ((one, locked), found) in all_locked.iter().zip(all_found) {
-                fetch.parts[one.part].deliver(found, locked, later.get(&one.part));
+            for ((leader, locked), found) in all_locked.iter().zip(all_found) {
+                fetch.partitions[leader.state_index].deliver(
+                    found,
+                    locked,
+                    later.get(&leader.state_index),
+                );
             }
         }
         has_holes
@@ -519,35 +565,38 @@ impl KafkaSession {
     async fn wait_for_share_records(
         &mut self,
         fetch: &ShareFetchState<'_>,
-        led: Vec<LeaderPartitionOffer>,
+        leaders: Vec<ShareFetchLeaderPartition>,
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         until: Instant,
     ) -> bool {
         // Leave out partitions whose next records are still in the object store, because the coordinator would end the
         // wait at once for them.
-        let readable = led.iter().filter(|one| one.stored_offset(&fetch.parts).is_none());
-        let partitions = readable.filter_map(|one| {
-            let of = fetch.parts[one.part].pending.as_ref()?;
-            Some((of.topic, of.partition, one.offer.end_for(&fetch.terms)))
+        let readable =
+            leaders.iter().filter(|leader| leader.stored_offset(&fetch.partitions).is_none());
+        let partitions = readable.filter_map(|leader| {
+            let of = fetch.partitions[leader.state_index].pending.as_ref()?;
+            Some((of.topic, of.partition, leader.available.end_for(&fetch.group_config)))
         });
-        let by = fetch.visit.by.clone();
+        let by = fetch.session_request.fetch_id.clone();
         let at_most = until.saturating_duration_since(Instant::now());
         let wait = RelayedShareRequest::Wait(ShareWaitRequest {
             by,
             partitions: partitions.collect(),
             at_most,
         });
-        let asked = self.app.groups.relay(fetch.group, wait);
+        let coordinator_wait = self.app.groups.relay(fetch.group, wait);
         let released = async {
-            if asked.await.is_err() {
+            if coordinator_wait.await.is_err() {
                 sleep(super::RETRY_PAUSE).await;
             }
         };
         // Do not watch a partition that has reached its lock limit, because its new records cannot be acquired.
-        let mut watched: Vec<_> = led
+        let mut watched: Vec<_> = leaders
             .iter()
-            .filter(|one| outcomes.get(&one.part).is_none_or(|outcome| !outcome.is_full))
-            .map(|one| one.changes.clone())
+            .filter(|leader| {
+                outcomes.get(&leader.state_index).is_none_or(|outcome| !outcome.is_full)
+            })
+            .map(|leader| leader.changes.clone())
             .collect();
         let mut changes: FuturesUnordered<_> = watched.iter_mut().map(|it| it.changed()).collect();
         let has_changes = !changes.is_empty();
@@ -557,7 +606,7 @@ impl KafkaSession {
             () = self.shares.closed_signal().notified() => false,
             () = self.app.drain.clone().begun() => false,
             changed = changes.next(), if has_changes => matches!(changed, Some(Ok(()))),
-            () = stored::wait_for_any_load(&led, &fetch.parts) => true,
+            () = stored::wait_for_any_load(&leaders, &fetch.partitions) => true,
             () = released => true,
         }
     }
@@ -567,18 +616,18 @@ impl KafkaSession {
 /// where that offset cannot be loaded from the object store.
 fn note_next_deliveries(
     parts: &mut [ShareFetchPartition],
-    led: &[LeaderPartitionOffer],
+    leaders: &[ShareFetchLeaderPartition],
     outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
 ) {
-    for one in led {
-        let Some(outcome) = outcomes.get(&one.part) else { continue };
-        let part = &mut parts[one.part];
+    for leader in leaders {
+        let Some(outcome) = outcomes.get(&leader.state_index) else { continue };
+        let part = &mut parts[leader.state_index];
         part.next_delivery = outcome.next_delivery;
-        if let Some((offset, error)) = &one.load_failure
+        if let Some((offset, error)) = &leader.load_failure
             && outcome.next_delivery == Some(*offset)
             && outcome.acquired.is_empty()
         {
-            part.fetched = Err(read_rejection(error));
+            part.fetch_result = Err(read_rejection(error));
         }
     }
 }
@@ -586,9 +635,9 @@ fn note_next_deliveries(
 fn ack_rejection(error: AckError, is_repeated: bool) -> KafkaError {
     match error {
         AckError::NotLocked if is_repeated => {
-            let why =
+            let reason =
                 "the coordinator has failed meanwhile; the acknowledgements may have been stored";
-            (Code::RequestTimedOut, why.into())
+            (Code::RequestTimedOut, reason.into())
         }
         AckError::NotLocked | AckError::MayNotRenew => {
             (Code::InvalidRecordState, error.to_string())

@@ -22,23 +22,27 @@ use uuid::Uuid;
 /// Handles `ShareGroupHeartbeat`, with which a member joins, stays in or leaves a share group. The response carries the
 /// member's assignment.
 pub async fn heartbeat(
-    from: &mut KafkaSession,
-    asked: ShareGroupHeartbeatRequest,
+    session: &mut KafkaSession,
+    args: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     // Drop invalid topic names from the subscription, because they cannot match any topic. Clients learn from
     // `Metadata` that such a name is invalid.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
     let request = ShareRequest::Heartbeat(ShareHeartbeat {
-        member: asked.member_id.to_string(),
-        epoch: asked.member_epoch,
-        rack: asked.rack_id.map(|rack| rack.to_string()),
-        client: from.client(),
-        host: from.host(),
-        names: asked.subscribed_topic_names.map(valid),
+        member: args.member_id.to_string(),
+        epoch: args.member_epoch,
+        rack: args.rack_id.map(|rack| rack.to_string()),
+        client: session.client(),
+        host: session.host(),
+        names: args.subscribed_topic_names.map(valid),
     });
     let response = ShareGroupHeartbeatResponse::default();
-    let (code, why) = match from.groups().ask_share(&asked.group_id, request, from.asker()).await {
+    let (code, reason) = match session
+        .groups()
+        .send_share_request(&args.group_id, request, session.caller_permissions())
+        .await
+    {
         Ok(ShareGroupResponse::Assigned(HeartbeatAssignment {
             member,
             epoch,
@@ -49,30 +53,31 @@ pub async fn heartbeat(
                 .with_member_id(Some(member.into()))
                 .with_member_epoch(epoch)
                 .with_heartbeat_interval_ms(interval.as_millis() as i32)
-                .with_assignment(partitions.map(|all| from.share_assignment(&all)));
+                .with_assignment(partitions.map(|all| session.share_assignment(&all)));
         }
         Ok(_) => unexpected(),
         Err(error) => share_rejection(&error),
     };
-    response.with_error_code(code.code()).with_error_message(Some(why.into()))
+    response.with_error_code(code.code()).with_error_message(Some(reason.into()))
 }
 
 /// Describes share groups with their members.
 pub async fn describe(
-    from: &mut KafkaSession,
-    asked: ShareGroupDescribeRequest,
+    session: &mut KafkaSession,
+    request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(asked.group_ids.len());
-    for id in asked.group_ids {
-        let found = from.share_group(&id).await.and_then(|group| from.describe_share_group(group));
+    let mut groups = Vec::with_capacity(request.group_ids.len());
+    for id in request.group_ids {
+        let found =
+            session.share_group(&id).await.and_then(|group| session.describe_share_group(group));
         let group = match found {
-            Ok(group) if asked.include_authorized_operations => {
-                group.with_authorized_operations(from.group_operations(&id))
+            Ok(group) if request.include_authorized_operations => {
+                group.with_authorized_operations(session.group_operations(&id))
             }
             Ok(group) => group,
-            Err((code, why)) => describe_response::DescribedGroup::default()
+            Err((code, reason)) => describe_response::DescribedGroup::default()
                 .with_error_code(code.code())
-                .with_error_message(Some(why.into())),
+                .with_error_message(Some(reason.into())),
         };
         groups.push(group.with_group_id(id));
     }
@@ -81,7 +86,11 @@ pub async fn describe(
 
 impl KafkaSession {
     pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, KafkaError> {
-        match self.groups().ask_share(id, ShareRequest::Describe, self.asker()).await {
+        match self
+            .groups()
+            .send_share_request(id, ShareRequest::Describe, self.caller_permissions())
+            .await
+        {
             Ok(ShareGroupResponse::Described(group)) => Ok(*group),
             Ok(_) => Err(unexpected()),
             Err(error) => Err(share_rejection(&error)),
@@ -134,10 +143,10 @@ impl KafkaSession {
         }
         for (TopicId(number), topic, partitions) in details.assigned {
             if self.may_reveal_topic(&topic)? {
-                let one = describe_response::TopicPartitions::default()
+                let entry = describe_response::TopicPartitions::default()
                     .with_topic_id(Uuid::from_bytes(self.app.id_of(number)))
                     .with_partitions(partitions.into_iter().map(|at| at as i32).collect());
-                assigned.push(one.with_topic_name(name(topic)));
+                assigned.push(entry.with_topic_name(name(topic)));
             }
         }
         Ok(describe_response::Member::default()

@@ -67,10 +67,10 @@ impl KafkaSession {
         let until = Instant::now() + ELECTION_MAX.min(self.app.limits.request_deadline);
         let mut is_repeated = false;
         loop {
-            let answer = self.app.groups.relay(group, request.clone()).await;
+            let response = self.app.groups.relay(group, request.clone()).await;
             let next = Instant::now() + RETRY_PAUSE;
-            if answer != Err(RelayError::Unavailable) || next >= until {
-                return (answer, is_repeated);
+            if response != Err(RelayError::Unavailable) || next >= until {
+                return (response, is_repeated);
             }
             is_repeated = true;
             sleep_until(next).await;
@@ -79,7 +79,9 @@ impl KafkaSession {
 
     /// Checks that the ACLs allow the client to perform `action` on a share group.
     pub fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
-        let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
+        let checked = self
+            .caller_permissions()
+            .map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         checked.map_err(|error| share_rejection(&error.into()))
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{share_rejection, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};
-use crate::kafka::fields::{FatalRequestError, Reader, Writer};
-use crate::kafka::frame::{Request, ResponseFrame};
+use crate::kafka::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
+use crate::kafka::frame::{KafkaRequest, ResponseFrame};
 use crate::kafka::groups::GroupRequestContext;
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::TopicPartition;
@@ -21,7 +21,7 @@ use uuid::Uuid;
 /// The first version of `DescribeShareGroupOffsets` that reports the lag.
 const LAG_SINCE: i16 = 1;
 /// The maximum number of partitions in one response.
-const SHOWN_MAX: usize = 100_000;
+const RESPONSE_PARTITIONS_MAX: usize = 100_000;
 
 /// The requested topics, each with its partitions.
 type RequestedTopics = Vec<(StrBytes, Vec<i32>)>;
@@ -30,7 +30,7 @@ type ShareStartOffsets = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
 
 /// Reads the topics requested for one group. `None` means all topics.
 fn read_requested_topics(
-    message: &mut Reader,
+    message: &mut KafkaFieldReader,
 ) -> Result<Option<RequestedTopics>, FatalRequestError> {
     let is_null = message.rest().first() == Some(&0);
     let mut topics = Vec::new();
@@ -50,45 +50,46 @@ fn read_requested_topics(
 /// crate does not support version 1, which reports the lag.
 pub async fn describe_offsets(
     session: &mut KafkaSession,
-    request: Request,
+    request: KafkaRequest,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let mut message = request.message(true)?;
-    let mut answer = Writer::new(true);
+    let mut writer = KafkaFieldWriter::new(true);
     let groups = message.array_len()?;
-    let mut shown = 0;
-    answer.i32(0);
-    answer.array_len(Some(groups));
+    let mut partition_count = 0;
+    writer.i32(0);
+    writer.array_len(Some(groups));
     for _ in 0..groups {
         let group = message.text()?.unwrap_or_default();
-        let asked = read_requested_topics(&mut message)?;
+        let requested_topics = read_requested_topics(&mut message)?;
         let starts = session.share_start_offsets(&group, request.version >= LAG_SINCE).await;
-        let (code, why) = code_and_text(&starts);
+        let (code, reason) = code_and_text(&starts);
         let topics = match &starts {
-            Ok(starts) => asked.unwrap_or_else(|| all_of(starts)),
+            Ok(starts) => requested_topics.unwrap_or_else(|| all_topics(starts)),
             Err(_) => Vec::new(),
         };
-        shown += topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
-        if shown > SHOWN_MAX {
-            let why =
-                format!("the groups have more than {SHOWN_MAX} offsets; request fewer at once");
-            return Err(FatalRequestError::Invalid(why));
+        partition_count += topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
+        if partition_count > RESPONSE_PARTITIONS_MAX {
+            let reason = format!(
+                "the groups have more than {RESPONSE_PARTITIONS_MAX} offsets; request fewer at once"
+            );
+            return Err(FatalRequestError::Invalid(reason));
         }
-        answer.text(Some(&group));
+        writer.text(Some(&group));
         session.write_start_offsets(
-            &mut answer,
+            &mut writer,
             &topics,
             &starts.unwrap_or_default(),
             request.version,
         );
-        answer.i16(code);
-        answer.text(why.as_deref());
-        answer.end_struct();
+        writer.i16(code);
+        writer.text(reason.as_deref());
+        writer.end_struct();
     }
-    answer.end_struct();
-    Ok(Some(ResponseFrame::new(&request, true, answer.finish())))
+    writer.end_struct();
+    Ok(Some(ResponseFrame::new(&request, true, writer.finish())))
 }
 
-fn all_of(starts: &ShareStartOffsets) -> RequestedTopics {
+fn all_topics(starts: &ShareStartOffsets) -> RequestedTopics {
     let all: Vec<_> = starts.keys().collect();
     let topics = all.chunk_by(|a, b| a.0 == b.0);
     topics.map(|same| (same[0].0.clone(), same.iter().map(|at| at.1).collect())).collect()
@@ -106,53 +107,53 @@ impl KafkaSession {
             Err((Code::GroupIdNotFound, _)) => return Ok(ShareStartOffsets::new()),
             found => found?,
         };
-        let mut shown: Vec<SharePartition> = Vec::new();
-        for one in partitions {
-            if one.next.is_some() && self.may_reveal_topic(&one.at.topic)? {
-                shown.push(one);
+        let mut visible: Vec<SharePartition> = Vec::new();
+        for entry in partitions {
+            if entry.next.is_some() && self.may_reveal_topic(&entry.at.topic)? {
+                visible.push(entry);
             }
         }
-        let mut extents = match &self.app.ends {
+        let mut extents = match &self.app.end_offsets {
             Some(ends) if with_lag => {
-                ends.extents(shown.iter().map(|it| (it.at.clone(), None)).collect()).await
+                ends.extents(visible.iter().map(|it| (it.at.clone(), None)).collect()).await
             }
             _ => Vec::new(),
         };
-        extents.resize(shown.len(), None);
-        let starts = shown.into_iter().zip(extents).filter_map(|(one, extent)| {
-            let lag = extent.and_then(|extent| one.lag_in(extent, &terms));
-            let at = (one.at.topic.to_string().into(), one.at.partition as i32);
-            Some((at, (one.start()?, lag)))
+        extents.resize(visible.len(), None);
+        let starts = visible.into_iter().zip(extents).filter_map(|(entry, extent)| {
+            let lag = extent.and_then(|extent| entry.lag_in(extent, &terms));
+            let at = (entry.at.topic.to_string().into(), entry.at.partition as i32);
+            Some((at, (entry.start()?, lag)))
         });
         Ok(starts.collect())
     }
 
     fn write_start_offsets(
         &self,
-        answer: &mut Writer,
+        writer: &mut KafkaFieldWriter,
         topics: &RequestedTopics,
         starts: &ShareStartOffsets,
         version: i16,
     ) {
-        answer.array_len(Some(topics.len()));
+        writer.array_len(Some(topics.len()));
         for (topic, partitions) in topics {
             let denied = self.check_consume(topic).err();
-            answer.text(Some(topic));
-            answer.bytes(self.uuid_of(topic, denied.is_none()).as_bytes());
-            answer.array_len(Some(partitions.len()));
+            writer.text(Some(topic));
+            writer.bytes(self.uuid_of(topic, denied.is_none()).as_bytes());
+            writer.array_len(Some(partitions.len()));
             for partition in partitions {
                 let (start, lag) = starts.get(&(topic.clone(), *partition)).copied().unzip();
-                answer.i32(*partition);
-                answer.i64(start.map_or(-1, u64::cast_signed));
-                answer.i32(0);
+                writer.i32(*partition);
+                writer.i64(start.map_or(-1, u64::cast_signed));
+                writer.i32(0);
                 if version >= LAG_SINCE {
-                    answer.i64(lag.flatten().map_or(-1, u64::cast_signed));
+                    writer.i64(lag.flatten().map_or(-1, u64::cast_signed));
                 }
-                answer.i16(denied.map_or(0, |code| code.code()));
-                answer.text(None);
-                answer.end_struct();
+                writer.i16(denied.map_or(0, |code| code.code()));
+                writer.text(None);
+                writer.end_struct();
             }
-            answer.end_struct();
+            writer.end_struct();
         }
     }
 
@@ -184,65 +185,70 @@ impl KafkaSession {
         request: ShareRequest,
         what: &str,
     ) -> Result<ShareGroupResponse, KafkaError> {
-        let answer = self.groups().ask_share(group, request, self.asker()).await;
-        let outcome = answer.as_ref().map_or_else(ToString::to_string, |_| "done".into());
-        self.auth.changed(format!("{what} of the share group {group:?}"), outcome);
-        answer.map_err(|error| share_rejection(&error))
+        let response =
+            self.groups().send_share_request(group, request, self.caller_permissions()).await;
+        let outcome = response.as_ref().map_or_else(ToString::to_string, |_| "done".into());
+        self.auth.audit_client_change(format!("{what} of the share group {group:?}"), outcome);
+        response.map_err(|error| share_rejection(&error))
     }
 }
 
 /// Sets the start offsets of a group that has no members.
 pub async fn alter_offsets(
     session: &mut KafkaSession,
-    asked: AlterShareGroupOffsetsRequest,
+    args: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let mut starts = Vec::new();
     let mut topics = Vec::new();
-    for topic in asked.topics {
-        let partitions = topic.partitions.iter().map(|one| {
-            let found = session.share_partition(&topic.topic_name, one.partition_index);
+    for topic in args.topics {
+        let partitions = topic.partitions.iter().map(|entry| {
+            let found = session.share_partition(&topic.topic_name, entry.partition_index);
             let negative = |_| (Code::InvalidRequest, "a start offset must not be negative".into());
             let found =
-                found.and_then(|at| Ok((at, one.start_offset.try_into().map_err(negative)?)));
-            let (code, why) = code_and_text(&found);
+                found.and_then(|at| Ok((at, entry.start_offset.try_into().map_err(negative)?)));
+            let (code, reason) = code_and_text(&found);
             starts.extend(found);
             alter_response::AlterShareGroupOffsetsResponsePartition::default()
-                .with_partition_index(one.partition_index)
+                .with_partition_index(entry.partition_index)
                 .with_error_code(code)
-                .with_error_message(why)
+                .with_error_message(reason)
         });
         let is_shown = session.may_consume(Some(&topic.topic_name)) == Ok(true);
-        let answer = alter_response::AlterShareGroupOffsetsResponseTopic::default()
+        let reply = alter_response::AlterShareGroupOffsetsResponseTopic::default()
             .with_partitions(partitions.collect())
             .with_topic_id(session.uuid_of(&topic.topic_name, is_shown));
-        topics.push(answer.with_topic_name(topic.topic_name));
+        topics.push(reply.with_topic_name(topic.topic_name));
     }
     let request = ShareRequest::SetStarts(starts);
-    let done = session.change_share_group(&asked.group_id, request, "set offsets").await;
-    let (code, why) = code_and_text(&done);
+    let done = session.change_share_group(&args.group_id, request, "set offsets").await;
+    let (code, reason) = code_and_text(&done);
     let response = AlterShareGroupOffsetsResponse::default().with_error_code(code);
-    response.with_error_message(why).with_responses(if done.is_ok() { topics } else { Vec::new() })
+    response.with_error_message(reason).with_responses(if done.is_ok() {
+        topics
+    } else {
+        Vec::new()
+    })
 }
 
 /// Deletes the offsets for some topics from a group that has no members.
 pub async fn delete_offsets(
     session: &mut KafkaSession,
-    asked: DeleteShareGroupOffsetsRequest,
+    args: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let found = asked.topics.iter().map(|topic| session.share_partition(&topic.topic_name, 0));
+    let found = args.topics.iter().map(|topic| session.share_partition(&topic.topic_name, 0));
     let found: Vec<_> = found.map(|at| at.map(|at| at.topic)).collect();
     let request = ShareRequest::Forget(found.iter().flatten().cloned().collect());
     let response = DeleteShareGroupOffsetsResponse::default();
-    let done = session.change_share_group(&asked.group_id, request, "delete offsets").await;
+    let done = session.change_share_group(&args.group_id, request, "delete offsets").await;
     let forgotten: BTreeSet<_> = match done {
         Ok(ShareGroupResponse::Forgotten(topics)) => topics.into_iter().collect(),
         other => {
-            let (code, why) = other.err().unwrap_or_else(unexpected);
-            return response.with_error_code(code.code()).with_error_message(Some(why.into()));
+            let (code, reason) = other.err().unwrap_or_else(unexpected);
+            return response.with_error_code(code.code()).with_error_message(Some(reason.into()));
         }
     };
-    let topics = asked.topics.into_iter().zip(found).map(|(topic, found)| {
-        let (code, why) = code_and_text(&found.and_then(|name| {
+    let topics = args.topics.into_iter().zip(found).map(|(topic, found)| {
+        let (code, reason) = code_and_text(&found.and_then(|name| {
             if forgotten.contains(&name) {
                 Ok(())
             } else {
@@ -256,7 +262,7 @@ pub async fn delete_offsets(
             .with_topic_id(session.uuid_of(&topic.topic_name, code == 0))
             .with_topic_name(topic.topic_name)
             .with_error_code(code)
-            .with_error_message(why)
+            .with_error_message(reason)
     });
     response.with_responses(topics.collect())
 }

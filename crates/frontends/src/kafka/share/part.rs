@@ -14,10 +14,10 @@ use duramen_api::partition::ReadError;
 /// The state of one partition in a `ShareFetch` or `ShareAcknowledge` request.
 #[derive(Debug)]
 pub struct ShareFetchPartition {
-    pub place: TopicIdPartition,
-    pub fetched: Result<(), KafkaError>,
+    pub topic_partition: TopicIdPartition,
+    pub fetch_result: Result<(), KafkaError>,
     /// The result of the acknowledgements, or `None` if there are none or they have not been sent yet.
-    pub acked: Option<Result<(), KafkaError>>,
+    pub ack_result: Option<Result<(), KafkaError>>,
     pub batches: Vec<Bytes>,
     pub acquired: Vec<AcquiredRecordRange>,
     /// The current leader, set if the client sent the request to the wrong node.
@@ -25,7 +25,7 @@ pub struct ShareFetchPartition {
     /// The data for the next request to the share coordinator, or `None` if the client may not access the partition.
     pub pending: Option<PartitionAckAndAcquire>,
     pub is_fetched: bool,
-    pub begin: Option<u64>,
+    pub initial_offset: Option<u64>,
     /// In a tiered partition, the next offset to deliver to the share group, as last reported by the coordinator.
     pub next_delivery: Option<u64>,
     /// Whether the fetch may hold locks on records that it does not send to the client. This is possible after a
@@ -35,13 +35,13 @@ pub struct ShareFetchPartition {
 
 /// A summary of what a request to the share coordinator contained for one partition.
 #[derive(Clone, Copy)]
-pub struct SentExchangeSummary {
+pub struct CoordinatorRequestSummary {
     has_acks: bool,
     has_offer: bool,
     changes_locks: bool,
 }
 
-impl SentExchangeSummary {
+impl CoordinatorRequestSummary {
     pub fn of(sent: &PartitionAckAndAcquire) -> Self {
         let has_offer = sent.offer.is_some();
         let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
@@ -70,7 +70,9 @@ impl ShareFetchPartition {
             // An out-of-range offset is not an error. Retention has just removed it, and the next fetch starts at a
             // later offset.
             None | Some(ReadError::OutOfRange { .. }) => {}
-            Some(error) if found.batches.is_empty() => self.fetched = Err(read_rejection(&error)),
+            Some(error) if found.batches.is_empty() => {
+                self.fetch_result = Err(read_rejection(&error))
+            }
             Some(_) => {}
         }
     }
@@ -112,7 +114,7 @@ impl ShareFetchPartition {
     }
 
     /// Records that a request to the share coordinator failed.
-    pub fn fail(&mut self, error: &RelayError, sent: SentExchangeSummary) {
+    pub fn fail(&mut self, error: &RelayError, sent: CoordinatorRequestSummary) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
         // Use only error codes that clients expect in these responses, because they treat any other code as a bug.
         let (of_acks, of_fetch) = match error {
@@ -123,10 +125,10 @@ impl ShareFetchPartition {
             _ => (Code::UnknownServerError, Code::UnknownServerError),
         };
         if sent.has_acks {
-            self.acked = Some(Err((of_acks, error.to_string())));
+            self.ack_result = Some(Err((of_acks, error.to_string())));
         }
         if sent.has_offer {
-            self.fetched = Err((of_fetch, error.to_string()));
+            self.fetch_result = Err((of_fetch, error.to_string()));
         }
     }
 }

@@ -41,7 +41,7 @@ impl ShareReadResult {
     /// Reads the locked records that are on the disk or in the cache. The read does not wait for the object store,
     /// because the locks could expire in the meantime.
     pub async fn read(
-        here: &Partition,
+        replica: &Partition,
         locked: &[AcquiredRecordRange],
         isolation: Isolation,
         room: &mut ResponseSizeBudget,
@@ -60,9 +60,9 @@ impl ShareReadResult {
             let bytes = wanted.map_or(READ_BYTES_MAX, |wanted| found.bytes_for(&wanted));
             found.next = from;
             let read = if is_injected(InjectedBug::LockBeforeLoad) {
-                here.read_isolated(Offset(from), bytes, isolation).await.map(Some)
+                replica.read_isolated(Offset(from), bytes, isolation).await.map(Some)
             } else {
-                here.read_or_load(Offset(from), bytes, isolation).await
+                replica.read_or_load(Offset(from), bytes, isolation).await
             };
             match read {
                 Ok(Some(chunk)) if chunk.next.0 > from => {
@@ -88,7 +88,7 @@ impl ShareReadResult {
 
     /// Returns the first range of locked offsets that has not been read yet.
     fn first_unread_range(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
-        let first = locked.get(locked.partition_point(|one| one.0.end <= self.next))?;
+        let first = locked.get(locked.partition_point(|range| range.0.end <= self.next))?;
         Some(first.0.start.max(self.next)..first.0.end)
     }
 

@@ -1,6 +1,6 @@
 //! Decodes `ShareFetch` and `ShareAcknowledge` by hand, because `kafka-protocol` lacks their version 2.
 
-use crate::kafka::fields::{FatalRequestError, Reader};
+use crate::kafka::fields::{FatalRequestError, KafkaFieldReader};
 use crate::kafka::topics::TopicUuid;
 use duramen_api::groups::share::{ShareAckKind, ShareAcknowledgement};
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub struct ShareFetchLimits {
 
 impl ShareRequest {
     pub fn read(
-        mut message: Reader,
+        mut message: KafkaFieldReader,
         version: i16,
         is_fetch: bool,
     ) -> Result<Self, FatalRequestError> {
@@ -59,7 +59,7 @@ impl ShareRequest {
             || Ok::<_, FatalRequestError>(message.text()?.unwrap_or_default().to_string());
         let group = text()?;
         let member = text()?;
-        let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
+        let mut request = Self { group, member, epoch: message.i32()?, ..Self::default() };
         if is_fetch {
             let mut number = || message.i32().map(|number| number.max(0).cast_unsigned());
             // Ignore the request's `MinBytes` and `BatchSize` fields, which are only hints.
@@ -69,15 +69,17 @@ impl ShareRequest {
             let wait = Duration::from_millis(wait.into());
             let bytes_max = bytes_max as usize;
             let records_max = records_max.min(RECORDS_MAX);
-            asked.limits = Some(ShareFetchLimits { wait, bytes_max, records_max, is_strict });
+            request.limits = Some(ShareFetchLimits { wait, bytes_max, records_max, is_strict });
         }
-        asked.renews = version >= RENEWS_SINCE && message.i8()? != 0;
+        request.renews = version >= RENEWS_SINCE && message.i8()? != 0;
         let mut room = ACKS_MAX;
         for _ in 0..message.array_len()? {
             let topic = message.array()?;
             for _ in 0..message.array_len()? {
                 let place = (topic, message.i32()?);
-                asked.partitions.push((place, read_acks(&mut message, asked.renews, &mut room)?));
+                request
+                    .partitions
+                    .push((place, read_acks(&mut message, request.renews, &mut room)?));
                 message.skip_tagged_fields()?;
             }
             message.skip_tagged_fields()?;
@@ -85,11 +87,11 @@ impl ShareRequest {
         for _ in 0..if is_fetch { message.array_len()? } else { 0 } {
             let topic = message.array()?;
             for _ in 0..message.array_len()? {
-                asked.forgotten.push((topic, message.i32()?));
+                request.forgotten.push((topic, message.i32()?));
             }
             message.skip_tagged_fields()?;
         }
-        Ok(asked)
+        Ok(request)
     }
 
     pub fn has_acks(&self) -> bool {
@@ -98,7 +100,7 @@ impl ShareRequest {
 }
 
 fn read_acks(
-    message: &mut Reader,
+    message: &mut KafkaFieldReader,
     renews: bool,
     room: &mut usize,
 ) -> Result<PartitionAcks, FatalRequestError> {

@@ -3,8 +3,8 @@
 use super::part::ShareFetchPartition;
 use super::request::RENEWS_SINCE;
 use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
-use crate::kafka::fields::Writer;
-use crate::kafka::frame::{Request, ResponseFrame};
+use crate::kafka::fields::KafkaFieldWriter;
+use crate::kafka::frame::{KafkaRequest, ResponseFrame};
 use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::groups::share::AcquiredRecordRange;
 use std::time::Duration;
@@ -19,45 +19,49 @@ pub struct ShareResponseHeader {
     pub redirects: LeaderRedirects,
 }
 
-fn write_outcome(answer: &mut Writer, outcome: &Result<(), KafkaError>) -> i16 {
-    let (code, why) = code_and_text(outcome);
-    answer.i16(code);
-    answer.text(why.as_deref());
+fn write_outcome(writer: &mut KafkaFieldWriter, outcome: &Result<(), KafkaError>) -> i16 {
+    let (code, reason) = code_and_text(outcome);
+    writer.i16(code);
+    writer.text(reason.as_deref());
     code
 }
 
 pub fn write(
-    request: &Request,
+    request: &KafkaRequest,
     head: &ShareResponseHeader,
     mut parts: Vec<ShareFetchPartition>,
 ) -> ResponseFrame {
-    parts.sort_by_key(|part| part.place);
-    let mut answer = Writer::new(true);
-    answer.i32(head.throttle_ms);
-    let mut codes = vec![write_outcome(&mut answer, &head.outcome)];
+    parts.sort_by_key(|part| part.topic_partition);
+    let mut writer = KafkaFieldWriter::new(true);
+    writer.i32(head.throttle_ms);
+    let mut codes = vec![write_outcome(&mut writer, &head.outcome)];
     if head.is_fetch || request.version >= RENEWS_SINCE {
-        answer.i32(head.lock.as_millis() as i32);
+        writer.i32(head.lock.as_millis() as i32);
     }
-    let topics = || parts.chunk_by(|a, b| a.place.0 == b.place.0);
-    answer.array_len(Some(topics().count()));
+    let topics = || parts.chunk_by(|a, b| a.topic_partition.0 == b.topic_partition.0);
+    writer.array_len(Some(topics().count()));
     for same in topics() {
-        answer.bytes(&same[0].place.0);
-        answer.array_len(Some(same.len()));
-        codes.extend(same.iter().map(|part| write_partition(&mut answer, part, head.is_fetch)));
-        answer.end_struct();
+        writer.bytes(&same[0].topic_partition.0);
+        writer.array_len(Some(same.len()));
+        codes.extend(same.iter().map(|part| write_partition(&mut writer, part, head.is_fetch)));
+        writer.end_struct();
     }
-    head.redirects.write(&mut answer);
-    answer.end_struct();
+    head.redirects.write(&mut writer);
+    writer.end_struct();
     let code = codes.into_iter().find(|code| *code != 0).unwrap_or(0);
-    ResponseFrame::new(request, true, answer.finish()).with_outcome(outcome_of(code))
+    ResponseFrame::new(request, true, writer.finish()).with_outcome(outcome_of(code))
 }
 
 /// Writes one partition of the response. Returns the fetch's error code if the fetch failed, and otherwise the error
 /// code of the acknowledgements.
-fn write_partition(answer: &mut Writer, part: &ShareFetchPartition, is_fetch: bool) -> i16 {
-    answer.i32(part.place.1);
-    let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };
-    let acked = write_outcome(answer, part.acked.as_ref().unwrap_or(&Ok(())));
+fn write_partition(
+    answer: &mut KafkaFieldWriter,
+    part: &ShareFetchPartition,
+    is_fetch: bool,
+) -> i16 {
+    answer.i32(part.topic_partition.1);
+    let fetched = if is_fetch { write_outcome(answer, &part.fetch_result) } else { 0 };
+    let acked = write_outcome(answer, part.ack_result.as_ref().unwrap_or(&Ok(())));
     let code = if fetched == 0 { acked } else { fetched };
     // Clients only read the current leader field after `NOT_LEADER_OR_FOLLOWER`. In all other cases Kafka writes zeros
     // there.

@@ -13,13 +13,13 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The session epoch with which a request opens a share session.
-pub const OPENS: i32 = 0;
+pub const OPENING_EPOCH: i32 = 0;
 /// The session epoch with which a request closes its share session.
-pub const CLOSES: i32 = -1;
+pub const CLOSING_EPOCH: i32 = -1;
 /// The maximum number of sessions on one node.
 const SESSIONS_MAX: usize = 10_000;
 /// The maximum total number of partitions in all share sessions of one node.
-const PLACES_MAX: usize = 1_000_000;
+const TOTAL_PARTITIONS_MAX: usize = 1_000_000;
 /// The maximum number of requests that a connection queues for releasing records that were locked but not sent. If the
 /// queue is full, further locks are left to expire.
 const UNSENT_MAX: usize = 8;
@@ -40,7 +40,7 @@ pub struct ShareSessions(Arc<Mutex<ShareSessionTable>>);
 #[derive(Debug, Default)]
 struct ShareSessionTable {
     sessions: BTreeMap<ShareSessionKey, ShareSessionState>,
-    places: usize,
+    partition_count: usize,
     /// The time and counter of the last request stamp that this node issued, without the node id.
     ticks: u64,
 }
@@ -49,7 +49,7 @@ struct ShareSessionTable {
 struct ShareSessionState {
     id: u64,
     epoch: i32,
-    places: BTreeSet<TopicIdPartition>,
+    partitions: BTreeSet<TopicIdPartition>,
     cursor: ShareSessionCursor,
 }
 
@@ -59,7 +59,7 @@ pub struct ShareSessionCursor {
     /// The first partition that returned records in the last fetch. The next fetch starts with the partition after it,
     /// so that the partitions with records take turns at being first. Empty partitions and other requests do not
     /// disturb this rotation.
-    pub last_turn: Option<TopicIdPartition>,
+    pub last_served: Option<TopicIdPartition>,
     /// For each tiered partition, the next offset to deliver to the share group.
     pub next_deliveries: BTreeMap<TopicIdPartition, u64>,
 }
@@ -67,9 +67,9 @@ pub struct ShareSessionCursor {
 /// A request that has been validated against its session.
 #[derive(Debug)]
 pub struct ShareSessionRequest {
-    pub by: ShareFetchId,
+    pub fetch_id: ShareFetchId,
     /// The partitions to fetch from, in round-robin order.
-    pub places: Vec<TopicIdPartition>,
+    pub partitions: Vec<TopicIdPartition>,
     pub cursor: ShareSessionCursor,
     key: ShareSessionKey,
 }
@@ -79,7 +79,7 @@ pub struct ShareSessionRequest {
 pub struct ConnectionShareSessions {
     all: ShareSessions,
     own: BTreeMap<ShareSessionKey, u64>,
-    is_gone: Arc<Notify>,
+    closed: Arc<Notify>,
     /// The connection locks no records before this time, because its client is over a quota.
     paused_until: Option<Instant>,
     /// The pending coordinator requests that release records which were locked but not sent, each with its group,
@@ -89,39 +89,39 @@ pub struct ConnectionShareSessions {
 
 impl ShareSessionTable {
     fn remove(&mut self, key: &ShareSessionKey) -> Option<ShareSessionState> {
-        self.sessions.remove(key).inspect(|kept| self.places -= kept.places.len())
+        self.sessions.remove(key).inspect(|state| self.partition_count -= state.partitions.len())
     }
 
     fn is_open(&self, key: &ShareSessionKey, id: u64) -> bool {
-        self.sessions.get(key).is_some_and(|kept| kept.id == id)
+        self.sessions.get(key).is_some_and(|state| state.id == id)
     }
 
     /// Takes the request's share session out of the table, or creates a new session if the request opens one.
     fn take(
         &mut self,
         key: &ShareSessionKey,
-        asked: &ShareRequest,
+        request: &ShareRequest,
         stamp: u64,
     ) -> Result<ShareSessionState, KafkaError> {
         let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
-        let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
-        match asked.epoch {
-            OPENS if asked.limits.is_none() => wrong("only a fetch opens a session"),
-            OPENS if asked.has_acks() => Err((
+        let wrong = |reason: &str| Err((Code::InvalidShareSessionEpoch, reason.into()));
+        match request.epoch {
+            OPENING_EPOCH if request.limits.is_none() => wrong("only a fetch opens a session"),
+            OPENING_EPOCH if request.has_acks() => Err((
                 Code::InvalidRequest,
                 "a session's first fetch must not acknowledge records".into(),
             )),
-            OPENS => {
+            OPENING_EPOCH => {
                 self.remove(key);
                 Ok(ShareSessionState {
                     id: stamp,
-                    epoch: OPENS,
-                    places: BTreeSet::new(),
+                    epoch: OPENING_EPOCH,
+                    partitions: BTreeSet::new(),
                     cursor: ShareSessionCursor::default(),
                 })
             }
             epoch
-                if epoch != CLOSES
+                if epoch != CLOSING_EPOCH
                     && self.sessions.get(key).ok_or_else(unknown)?.epoch != epoch =>
             {
                 wrong("the epoch does not follow that of the session's last request")
@@ -136,7 +136,7 @@ impl ConnectionShareSessions {
         Self {
             all,
             own: BTreeMap::new(),
-            is_gone: Arc::default(),
+            closed: Arc::default(),
             paused_until: None,
             unsent: VecDeque::new(),
         }
@@ -145,43 +145,46 @@ impl ConnectionShareSessions {
     /// Returns the signal that tells a waiting fetch that the connection has closed. Without it, the fetch would keep
     /// the member's locks and acquire more.
     pub fn closed_signal(&self) -> &Arc<Notify> {
-        &self.is_gone
+        &self.closed
     }
 
     /// Opens, continues or closes the session of a request.
     pub(super) fn begin_request(
         &mut self,
         principal: Option<Arc<str>>,
-        asked: &ShareRequest,
+        request: &ShareRequest,
         node: NodeId,
         now: Timestamp,
     ) -> Result<ShareSessionRequest, KafkaError> {
-        if [&asked.group, &asked.member].iter().any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
+        if [&request.group, &request.member]
+            .iter()
+            .any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
         {
-            let why = format!("the group id and member id must have 1 to {NAME_BYTES_MAX} bytes");
-            return Err((Code::InvalidRequest, why));
+            let reason =
+                format!("the group id and member id must have 1 to {NAME_BYTES_MAX} bytes");
+            return Err((Code::InvalidRequest, reason));
         }
-        let key = (principal, asked.group.clone(), asked.member.clone());
+        let key = (principal, request.group.clone(), request.member.clone());
         let mut table = self.all.0.lock();
         table.ticks = (table.ticks + 1).max(now.0.max(0).cast_unsigned() << COUNTER_BITS);
         let stamp = table.ticks << NODE_BITS | (u64::from(node.0) % (1 << NODE_BITS));
-        let mut kept = table.take(&key, asked, stamp)?;
-        let by = ShareFetchId { member: asked.member.clone(), session: kept.id, stamp };
-        if asked.epoch == CLOSES {
+        let mut state = table.take(&key, request, stamp)?;
+        let by = ShareFetchId { member: request.member.clone(), session: state.id, stamp };
+        if request.epoch == CLOSING_EPOCH {
             self.own.remove(&key);
             return Ok(ShareSessionRequest {
-                by,
-                places: Vec::new(),
+                fetch_id: by,
+                partitions: Vec::new(),
                 cursor: ShareSessionCursor::default(),
                 key,
             });
         }
         let mut places: Vec<TopicIdPartition> = Vec::new();
-        if asked.limits.is_some() {
-            kept.places.extend(asked.partitions.iter().map(|(place, _)| *place));
-            asked.forgotten.iter().for_each(|place| _ = kept.places.remove(place));
-            places.extend(&kept.places);
-            let first = match kept.cursor.last_turn {
+        if request.limits.is_some() {
+            state.partitions.extend(request.partitions.iter().map(|(place, _)| *place));
+            request.forgotten.iter().for_each(|place| _ = state.partitions.remove(place));
+            places.extend(&state.partitions);
+            let first = match state.cursor.last_served {
                 Some(last) => places.partition_point(|place| *place <= last),
                 // Start a new session at a random partition. A client that opens a session for each fetch would
                 // otherwise always read the same partition first.
@@ -190,32 +193,33 @@ impl ConnectionShareSessions {
             places.rotate_left(first);
         }
         if table.sessions.len() >= SESSIONS_MAX
-            || kept.places.len() > PARTITIONS_MAX.min(PLACES_MAX - table.places)
+            || state.partitions.len()
+                > PARTITIONS_MAX.min(TOTAL_PARTITIONS_MAX - table.partition_count)
         {
-            let why = format!(
+            let reason = format!(
                 "a node has at most {SESSIONS_MAX} share sessions, with {PARTITIONS_MAX} \
-                 partitions each and {PLACES_MAX} in total: close consumers, or add nodes"
+                 partitions each and {TOTAL_PARTITIONS_MAX} in total: close consumers, or add nodes"
             );
-            return Err((Code::ShareSessionLimitReached, why));
+            return Err((Code::ShareSessionLimitReached, reason));
         }
-        if asked.epoch == OPENS {
+        if request.epoch == OPENING_EPOCH {
             self.own.retain(|key, id| table.is_open(key, *id));
-            self.own.insert(key.clone(), kept.id);
+            self.own.insert(key.clone(), state.id);
         }
-        kept.epoch = kept.epoch.checked_add(1).unwrap_or(1);
-        table.places += kept.places.len();
-        let cursor = kept.cursor.clone();
-        table.sessions.insert(key.clone(), kept);
-        Ok(ShareSessionRequest { by, places, cursor, key })
+        state.epoch = state.epoch.checked_add(1).unwrap_or(1);
+        table.partition_count += state.partitions.len();
+        let cursor = state.cursor.clone();
+        table.sessions.insert(key.clone(), state);
+        Ok(ShareSessionRequest { fetch_id: by, partitions: places, cursor, key })
     }
 
     /// Saves the cursor of a finished fetch, so that the session's next fetch continues from it.
-    pub(super) fn save_cursor(&self, visit: &ShareSessionRequest) {
+    pub(super) fn save_cursor(&self, session_request: &ShareSessionRequest) {
         let mut table = self.all.0.lock();
-        if let Some(kept) = table.sessions.get_mut(&visit.key)
-            && kept.id == visit.by.session
+        if let Some(state) = table.sessions.get_mut(&session_request.key)
+            && state.id == session_request.fetch_id.session
         {
-            kept.cursor.clone_from(&visit.cursor);
+            state.cursor.clone_from(&session_request.cursor);
         }
     }
 
@@ -243,8 +247,8 @@ impl ConnectionShareSessions {
     }
 
     /// Returns whether a request's session is still open.
-    pub(super) fn is_open(&self, visit: &ShareSessionRequest) -> bool {
-        self.all.0.lock().is_open(&visit.key, visit.by.session)
+    pub(super) fn is_open(&self, session_request: &ShareSessionRequest) -> bool {
+        self.all.0.lock().is_open(&session_request.key, session_request.fetch_id.session)
     }
 
     /// Ends this connection's share sessions. For each, returns the group id and the id under which it holds its locks.
@@ -290,24 +294,27 @@ mod tests {
     fn a_session_is_of_its_principal_and_ends_with_the_connection_that_opened_it() {
         let all = ShareSessions::default();
         let [mut first, mut second] = [0, 1].map(|_| ConnectionShareSessions::new(all.clone()));
-        let opened = visit(&mut first, "alice", OPENS).unwrap();
+        let opened = visit(&mut first, "alice", OPENING_EPOCH).unwrap();
         assert_eq!(visit(&mut second, "bob", 1).unwrap_err(), Code::ShareSessionNotFound);
         assert_eq!(visit(&mut second, "alice", 2).unwrap_err(), Code::InvalidShareSessionEpoch);
         let next = visit(&mut second, "alice", 1).unwrap();
-        assert!(next.by.session == opened.by.session && next.by.stamp > opened.by.stamp);
-        assert_eq!(BTreeSet::from_iter(&next.places), [&([0; 16], 0), &([0; 16], 1)].into());
+        assert!(
+            next.fetch_id.session == opened.fetch_id.session
+                && next.fetch_id.stamp > opened.fetch_id.stamp
+        );
+        assert_eq!(BTreeSet::from_iter(&next.partitions), [&([0; 16], 0), &([0; 16], 1)].into());
         drop(first);
         assert!(!second.is_open(&next));
-        assert_eq!(all.0.lock().places, 0);
+        assert_eq!(all.0.lock().partition_count, 0);
     }
 
     #[test]
     fn a_connection_does_not_end_the_session_that_has_replaced_its_own() {
         let all = ShareSessions::default();
         let [mut first, mut second] = [0, 1].map(|_| ConnectionShareSessions::new(all.clone()));
-        visit(&mut first, "alice", OPENS).unwrap();
-        let again = visit(&mut second, "alice", OPENS).unwrap();
+        visit(&mut first, "alice", OPENING_EPOCH).unwrap();
+        let again = visit(&mut second, "alice", OPENING_EPOCH).unwrap();
         assert_eq!(first.end(), []);
-        assert_eq!(second.end(), [("g".into(), again.by)]);
+        assert_eq!(second.end(), [("g".into(), again.fetch_id)]);
     }
 }

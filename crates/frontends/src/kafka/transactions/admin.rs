@@ -6,10 +6,10 @@ use crate::kafka::session::KafkaSession;
 use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::Found;
+use duramen_api::topics::PartitionLookup;
 use duramen_api::transactions::{
-    CoordinatorScope, Participant, TransactionDescription, TransactionError, TransactionFilter,
-    TransactionPhase,
+    CoordinatorScope, TransactionDescription, TransactionError, TransactionFilter,
+    TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::access::{ANYONE, Action, Denied, Named};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
@@ -54,7 +54,7 @@ impl KafkaSession {
     async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Code> {
         let denied = Code::TransactionalIdAuthorizationFailed;
         let checked = self.auth.check_named(Action::Describe, Named::Transaction, id);
-        checked.map_err(|why| self.denied_as(&why, denied))?;
+        checked.map_err(|reason| self.denied_as(&reason, denied))?;
         let filter = TransactionFilter { id: Some(id.into()), ..TransactionFilter::default() };
         let found = self.list_transactional_ids(filter, CoordinatorScope::Here).await?.pop();
         let found = found.ok_or(Code::TransactionalIdNotFound)?;
@@ -78,14 +78,15 @@ impl KafkaSession {
         let found = self.list_transactional_ids(filter, CoordinatorScope::Cluster).await?.pop();
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
         let here = match self.app.topics.partition(topic, partition) {
-            Ok(Found::Here(here)) if !here.is_follower() => here,
+            Ok(PartitionLookup::Here(here)) if !here.is_follower() => here,
             Ok(_) => return Err(Code::NotLeaderOrFollower),
             Err(_) => return Err(Code::UnknownTopicOrPartition),
         };
         if !here.has_open_transaction(producer_id, marker.producer_epoch) {
             return Err(Code::InvalidTxnState);
         }
-        let TransactionDescription { id, number, .. } = found.ok_or(Code::InvalidTxnState)?;
+        let TransactionDescription { id, transaction_number: number, .. } =
+            found.ok_or(Code::InvalidTxnState)?;
         let aborted: Result<(), TransactionError> = async {
             self.transactions()?.abort(&id, Some(number), CoordinatorScope::Cluster).await
         }
@@ -98,49 +99,50 @@ impl KafkaSession {
 /// Lists the transactional ids that this node coordinates.
 pub async fn list_transactions(
     session: &mut KafkaSession,
-    asked: ListTransactionsRequest,
+    request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    let phase =
-        |name: &StrBytes| TransactionPhase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
-    let phases: Vec<TransactionPhase> = asked.state_filters.iter().filter_map(phase).collect();
+    let phase = |name: &StrBytes| {
+        TransactionPhase::ALL.into_iter().find(|entry| entry.kafka_name() == &**name)
+    };
+    let phases: Vec<TransactionPhase> = request.state_filters.iter().filter_map(phase).collect();
     let is_unknown =
         |name: &&StrBytes| phase(name).is_none() && !UNUSED_STATES.contains(&name.as_str());
-    let unknown = asked.state_filters.iter().filter(is_unknown).cloned().collect();
+    let unknown = request.state_filters.iter().filter(is_unknown).cloned().collect();
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
-    if phases.is_empty() && !asked.state_filters.is_empty() {
+    if phases.is_empty() && !request.state_filters.is_empty() {
         return response;
     }
-    let producers = asked.producer_id_filters.iter().map(|id| id.0).collect();
+    let producers = request.producer_id_filters.iter().map(|id| id.0).collect();
     let listed = session.list_transactional_ids(
         TransactionFilter { phases, producers, ..TransactionFilter::default() },
         CoordinatorScope::Here,
     );
-    let shown = listed.await.and_then(|all| {
-        let mut shown = Vec::new();
-        for one in all {
-            let age_ms = one.began.map_or(0, |(_, age)| age.as_millis() as i64);
-            if age_ms > asked.duration_filter && session.may_see_transactional_id(&one)? {
+    let visible = listed.await.and_then(|all| {
+        let mut visible = Vec::new();
+        for entry in all {
+            let age_ms = entry.began.map_or(0, |(_, age)| age.as_millis() as i64);
+            if age_ms > request.duration_filter && session.may_see_transactional_id(&entry)? {
                 let state = list_transactions_response::TransactionState::default()
-                    .with_transactional_id(StrBytes::from(one.id).into())
-                    .with_producer_id(one.producer.id.into());
-                shown.push(state.with_transaction_state(one.phase.kafka_name().into()));
+                    .with_transactional_id(StrBytes::from(entry.id).into())
+                    .with_producer_id(entry.producer.id.into());
+                visible.push(state.with_transaction_state(entry.phase.kafka_name().into()));
             }
         }
-        Ok(shown)
+        Ok(visible)
     });
-    match shown {
-        Ok(shown) => response.with_transaction_states(shown),
+    match visible {
+        Ok(visible) => response.with_transaction_states(visible),
         Err(code) => response.with_error_code(code.code()),
     }
 }
 
 pub async fn describe_transactions(
     session: &mut KafkaSession,
-    asked: DescribeTransactionsRequest,
+    request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    let mut states = Vec::with_capacity(asked.transactional_ids.len());
+    let mut states = Vec::with_capacity(request.transactional_ids.len());
     let mut is_loading = false;
-    for id in asked.transactional_ids {
+    for id in request.transactional_ids {
         // Once one id has found its coordinator still loading, give the remaining ids the same error, so that the
         // request does not wait again for each of them.
         let loading = Code::CoordinatorLoadInProgress;
@@ -149,13 +151,13 @@ pub async fn describe_transactions(
         let state = describe_transactions_response::TransactionState::default();
         let state = state.with_transactional_id(id);
         states.push(match found {
-            Ok(one) => state
-                .with_transaction_state(one.phase.kafka_name().into())
-                .with_transaction_timeout_ms(one.timeout.as_millis() as i32)
-                .with_transaction_start_time_ms(one.began.map_or(-1, |(at, _)| at.0))
-                .with_producer_id(one.producer.id.into())
-                .with_producer_epoch(one.producer.epoch)
-                .with_topics(topics(session, &one.participants)),
+            Ok(entry) => state
+                .with_transaction_state(entry.phase.kafka_name().into())
+                .with_transaction_timeout_ms(entry.timeout.as_millis() as i32)
+                .with_transaction_start_time_ms(entry.began.map_or(-1, |(at, _)| at.0))
+                .with_producer_id(entry.producer.id.into())
+                .with_producer_epoch(entry.producer.epoch)
+                .with_topics(topics(session, &entry.participants)),
             Err(code) => state.with_error_code(code.code()),
         });
     }
@@ -163,18 +165,20 @@ pub async fn describe_transactions(
 }
 
 /// Returns the participating partitions, limited to the topics that the client may see.
-fn topics(session: &KafkaSession, participants: &[Participant]) -> Vec<TopicData> {
-    let partitions = participants.iter().filter_map(|one| match one {
-        Participant::Partition(topic, partition) => Some((*topic, partition.cast_signed())),
-        Participant::Group(_) => None,
+fn topics(session: &KafkaSession, participants: &[TransactionParticipant]) -> Vec<TopicData> {
+    let partitions = participants.iter().filter_map(|entry| match entry {
+        TransactionParticipant::Partition(topic, partition) => {
+            Some((*topic, partition.cast_signed()))
+        }
+        TransactionParticipant::Group(_) => None,
     });
     let partitions: Vec<_> = partitions.collect();
     let catalogue = session.app.control.catalogue();
-    let topics = partitions.chunk_by(|a, b| a.0 == b.0).filter_map(|some| {
-        let name = catalogue.topic_name(some.first()?.0)?.as_str();
+    let topics = partitions.chunk_by(|a, b| a.0 == b.0).filter_map(|same_topic| {
+        let name = catalogue.topic_name(same_topic.first()?.0)?.as_str();
         let topic = TopicData::default().with_topic(StrBytes::from(name.to_owned()).into());
-        let topic = topic.with_partitions(some.iter().map(|(_, index)| *index).collect());
-        session.auth.sees(name).is_ok_and(|sees| sees).then_some(topic)
+        let topic = topic.with_partitions(same_topic.iter().map(|(_, index)| *index).collect());
+        session.auth.may_see_topic(name).is_ok_and(|sees| sees).then_some(topic)
     });
     topics.collect()
 }
@@ -183,11 +187,11 @@ fn topics(session: &KafkaSession, participants: &[Participant]) -> Vec<TopicData
 /// for the first partition in the request.
 pub async fn write_markers(
     session: &mut KafkaSession,
-    asked: WriteTxnMarkersRequest,
+    request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut markers = Vec::new();
     let mut is_first = true;
-    for marker in &asked.markers {
+    for marker in &request.markers {
         let mut topics = Vec::new();
         for topic in &marker.topics {
             let mut partitions = Vec::new();

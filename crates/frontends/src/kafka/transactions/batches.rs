@@ -7,9 +7,9 @@ use super::code;
 use crate::kafka::errors::Code;
 use crate::kafka::session::KafkaSession;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::Found;
+use duramen_api::topics::PartitionLookup;
 use duramen_api::transactions::{
-    EnlistParticipants, Participant, ProducerIdAndEpoch, TransactionError,
+    EnlistParticipants, ProducerIdAndEpoch, TransactionError, TransactionParticipant,
 };
 use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
@@ -28,15 +28,16 @@ impl KafkaSession {
         topic: &str,
         index: i32,
         producer: ProducerIdAndEpoch,
-    ) -> Result<Option<Participant>, Code> {
+    ) -> Result<Option<TransactionParticipant>, Code> {
         let found = u32::try_from(index).ok().map(|index| self.app.topics.partition(topic, index));
         if !self.auth.may(Action::Produce, topic) {
             return Ok(None);
         }
-        let Some(Ok(Found::Here(here))) = found else { return Ok(None) };
+        let Some(Ok(PartitionLookup::Here(here))) = found else { return Ok(None) };
         // With access control, only skip the coordinator if it has already accepted this producer on this connection.
         // Anybody who reads the topic can learn a producer id, and only the coordinator knows who owns it.
-        let is_accepted = !self.auth.is_judged() || self.producers.0.contains_key(&producer.id);
+        let is_accepted =
+            !self.auth.is_access_control_on() || self.producers.0.contains_key(&producer.id);
         if is_accepted && here.has_open_transaction(producer.id, producer.epoch) {
             return Ok(None);
         }

@@ -17,16 +17,16 @@ pub struct LateEndTxnCheck {
     /// The same clock that this node's transaction coordinators use.
     pub clock: Arc<dyn Clock>,
     logger: Logger,
-    logged: Mutex<LogThrottle>,
+    log_throttle: Mutex<LogThrottle>,
 }
 
 impl LateEndTxnCheck {
     pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Self {
-        Self { clock, logger, logged: Mutex::default() }
+        Self { clock, logger, log_throttle: Mutex::default() }
     }
 
     pub(super) fn note_rejection(&self, id: &str, client: &str, peer: SocketAddr) {
-        if self.logged.lock().take(self.clock.monotonic(), LOG_INTERVAL) {
+        if self.log_throttle.lock().take(self.clock.monotonic(), LOG_INTERVAL) {
             info!(self.logger,
                 "an EndTxn came on a connection that was not used in its transaction, and has to be repeated; \
                  for a client that fails instead, such as KafkaJS, set kafka.reject_late_end_txn = false";

@@ -17,8 +17,9 @@ use super::errors::{Code, OK, topic_error_code};
 use super::groups::{self, GroupRequestContext};
 use super::session::{KafkaPortState, KafkaSession};
 use duramen_api::transactions::{
-    EndTransaction, EndTransactionGuard, EnlistParticipants, Participant, ProducerIdAndEpoch,
-    TransactionCaller, TransactionError, TransactionGrant, TransactionRequest, TransactionsApi,
+    EndTransaction, EndTransactionGuard, EnlistParticipants, ProducerIdAndEpoch, TransactionCaller,
+    TransactionError, TransactionGrant, TransactionParticipant, TransactionRequest,
+    TransactionsApi,
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
@@ -36,7 +37,7 @@ use std::slice::from_ref;
 use std::time::Duration;
 
 /// The `FindCoordinator` key type of a transactional id.
-const KEY_OF_TRANSACTION: i8 = 1;
+const TRANSACTION_KEY_TYPE: i8 = 1;
 /// The first version of `InitProducerId` whose clients understand the error `PRODUCER_FENCED`.
 const INIT_KNOWS_FENCED: i16 = 4;
 /// The first version of `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn` whose clients understand
@@ -105,10 +106,10 @@ impl KafkaSession {
     /// owns the id.
     fn requester(&self, id: &str) -> Result<TransactionCaller, Code> {
         let auth = &self.auth;
-        if !auth.is_judged() {
+        if !auth.is_access_control_on() {
             return Ok(TransactionCaller::default());
         }
-        let checked = auth.check(Action::Produce, &auth.some_object(Action::Produce));
+        let checked = auth.check(Action::Produce, &auth.any_permitted_object(Action::Produce));
         let checked =
             checked.and_then(|()| auth.check_named(Action::Produce, Named::Transaction, id));
         checked
@@ -122,7 +123,7 @@ impl KafkaSession {
     }
 
     /// Checks that the client may add a partition to a transaction, and returns it as a participant.
-    fn participant(&self, topic: &str, index: i32) -> Result<Participant, Code> {
+    fn participant(&self, topic: &str, index: i32) -> Result<TransactionParticipant, Code> {
         let checked = self.auth.check(Action::Produce, topic);
         checked.map_err(|denied| self.denied_as(&denied, Code::TopicAuthorizationFailed))?;
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
@@ -139,25 +140,26 @@ impl KafkaSession {
             {
                 Err(Code::InvalidTopicException)
             }
-            Some(known) => Ok(Participant::Partition(known.id, partition)),
+            Some(known) => Ok(TransactionParticipant::Partition(known.id, partition)),
             None => Err(Code::UnknownTopicOrPartition),
         }
     }
 
     /// Checks that the client may add a group to a transaction, and returns it as a participant.
-    fn group_participant(&self, group: &str) -> Result<Participant, Code> {
-        let checked = self.auth.check(Action::Consume, &self.auth.some_object(Action::Consume));
+    fn group_participant(&self, group: &str) -> Result<TransactionParticipant, Code> {
+        let checked =
+            self.auth.check(Action::Consume, &self.auth.any_permitted_object(Action::Consume));
         let checked =
             checked.and_then(|()| self.auth.check_named(Action::Consume, Named::Group, group));
         checked.map_err(|denied| self.denied_as(&denied, Code::GroupAuthorizationFailed))?;
-        Ok(Participant::Group(group.into()))
+        Ok(TransactionParticipant::Group(group.into()))
     }
 
     /// Records in the audit log that a client tried to use a transactional id that belongs to another principal.
     fn audit_rejection(&self, id: &str, error: TransactionError) {
         if error == TransactionError::NotOwner {
             let what = format!("{} {}", Action::Produce, Named::Transaction.object(id));
-            self.auth.was_denied(what, error.to_string());
+            self.auth.audit_denied_command(what, error.to_string());
         }
     }
 
@@ -179,29 +181,30 @@ impl KafkaSession {
             }
         };
         let enlists = matches!(request, TransactionRequest::Enlist(_));
-        let asked = self.transactions().map_err(|error| code(error, true))?.ask(id, request, by);
-        let answer = asked.await;
-        match answer {
-            Ok(TransactionGrant { number, .. }) if enlists => {
+        let pending =
+            self.transactions().map_err(|error| code(error, true))?.send_request(id, request, by);
+        let response = pending.await;
+        match response {
+            Ok(TransactionGrant { transaction_number: number, .. }) if enlists => {
                 *self.producers.number_mut(producer.id) = number
             }
             // The `EndTxn` may be a delayed request from an earlier transaction, so reject it. A retry on this
             // connection will be accepted, because it proves that the client is still waiting for the response.
             Err(TransactionError::Unconfirmed(number)) => {
-                self.app.late_ends.note_rejection(id, &self.client, self.peer);
+                self.app.late_end_txn.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;
             }
             Err(error) => self.audit_rejection(id, error),
             Ok(_) => {}
         }
-        answer.map_err(|error| code(error, knows_fenced))
+        response.map_err(|error| code(error, knows_fenced))
     }
 
     async fn add(
         &mut self,
         id: &str,
         producer: ProducerIdAndEpoch,
-        participants: Vec<Participant>,
+        participants: Vec<TransactionParticipant>,
     ) -> i16 {
         let request =
             TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
@@ -227,17 +230,18 @@ impl KafkaSession {
 /// Returns the node that coordinates a transactional id or a group.
 pub async fn find_coordinator(
     session: &mut KafkaSession,
-    asked: FindCoordinatorRequest,
+    request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let has_keys = session.version >= groups::FIND_HAS_KEYS;
-    if asked.key_type != KEY_OF_TRANSACTION {
-        if asked.key_type == groups::KEY_OF_GROUP {
-            let names = if has_keys { &asked.coordinator_keys[..] } else { from_ref(&asked.key) };
+    if request.key_type != TRANSACTION_KEY_TYPE {
+        if request.key_type == groups::GROUP_KEY_TYPE {
+            let names =
+                if has_keys { &request.coordinator_keys[..] } else { from_ref(&request.key) };
             until_elected(session, names).await;
         }
-        return groups::find_coordinator(session, asked).await;
+        return groups::find_coordinator(session, request).await;
     }
-    let ids = if has_keys { asked.coordinator_keys } else { vec![asked.key] };
+    let ids = if has_keys { request.coordinator_keys } else { vec![request.key] };
     let unavailable = Code::CoordinatorNotAvailable;
     let mut found = Vec::with_capacity(ids.len());
     let mut has_waited = false;
@@ -250,20 +254,21 @@ pub async fn find_coordinator(
             session.coordinator_of(&id).await
         };
         has_waited = broker.as_ref().is_err_and(|(code, _)| *code == unavailable);
-        let one = Coordinator::default().with_key(id);
+        let entry = Coordinator::default().with_key(id);
         found.push(match broker {
             Ok((node, host, port)) => {
-                let one = one.with_error_message(None).with_node_id(node.into());
-                one.with_host(host.into()).with_port(port)
+                let entry = entry.with_error_message(None).with_node_id(node.into());
+                entry.with_host(host.into()).with_port(port)
             }
             Err((code, message)) => {
-                let one = one.with_error_code(code.code()).with_error_message(Some(message.into()));
-                one.with_node_id((-1).into()).with_port(-1)
+                let entry =
+                    entry.with_error_code(code.code()).with_error_message(Some(message.into()));
+                entry.with_node_id((-1).into()).with_port(-1)
             }
         });
     }
     if has_waited {
-        session.send_elsewhere();
+        session.close_if_isolated();
     }
     groups::coordinators_response(found, has_keys)
 }
@@ -275,7 +280,7 @@ async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
     let mut missing = groups;
     let elected = async {
         while let Some(first) = missing.iter().position(|group| api.coordinator(group).is_none())
-            && !topics.is_cut_off()
+            && !topics.is_isolated()
         {
             missing = &missing[first..];
             tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
@@ -289,10 +294,10 @@ async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
 pub async fn init(
     session: &mut KafkaSession,
     id: &str,
-    asked: &InitProducerIdRequest,
+    args: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let timeout = Duration::from_millis(u64::try_from(asked.transaction_timeout_ms).unwrap_or(0));
-    let current = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let timeout = Duration::from_millis(u64::try_from(args.transaction_timeout_ms).unwrap_or(0));
+    let current = ProducerIdAndEpoch { id: args.producer_id.0, epoch: args.producer_epoch };
     let granted = if (current.id < 0) == (current.epoch < 0) {
         let request =
             TransactionRequest::Init { timeout, current: (current.id >= 0).then_some(current) };
@@ -312,13 +317,13 @@ fn outcome(granted: Result<TransactionGrant, Code>) -> (i16, ProducerIdAndEpoch)
 /// Handles `AddPartitionsToTxn`. Either all of the request's partitions are added to the transaction, or none are.
 pub async fn add_partitions(
     session: &mut KafkaSession,
-    asked: AddPartitionsToTxnRequest,
+    request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
-    let id = &asked.v3_and_below_transactional_id;
-    let topics = asked.v3_and_below_topics;
+    let id = &request.v3_and_below_transactional_id;
+    let topics = request.v3_and_below_topics;
     let producer = ProducerIdAndEpoch {
-        id: asked.v3_and_below_producer_id.0,
-        epoch: asked.v3_and_below_producer_epoch,
+        id: request.v3_and_below_producer_id.0,
+        epoch: request.v3_and_below_producer_epoch,
     };
     let may_use = session.requester(id).map(drop);
     let mut checked = Vec::new();
@@ -330,7 +335,8 @@ pub async fn add_partitions(
         Ok(participants) => session.add(id, producer, participants).await,
         Err(_) => Code::OperationNotAttempted.code(),
     };
-    let mut codes = checked.iter().map(|one| one.as_ref().map_or_else(Code::code, |_| of_others));
+    let mut codes =
+        checked.iter().map(|entry| entry.as_ref().map_or_else(Code::code, |_| of_others));
     let topics = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut codes).map(|(index, code)| {
             let result = AddPartitionsToTxnPartitionResult::default();
@@ -345,34 +351,34 @@ pub async fn add_partitions(
 /// Handles `AddOffsetsToTxn`, which adds a consumer group to a transaction.
 pub async fn add_group(
     session: &mut KafkaSession,
-    asked: AddOffsetsToTxnRequest,
+    request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
-    let id = &asked.transactional_id;
-    let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
-    let code = match session.requester(id).and_then(|_| session.group_participant(&asked.group_id))
-    {
-        Ok(group) => session.add(id, producer, vec![group]).await,
-        Err(code) => code.code(),
-    };
+    let id = &request.transactional_id;
+    let producer = ProducerIdAndEpoch { id: request.producer_id.0, epoch: request.producer_epoch };
+    let code =
+        match session.requester(id).and_then(|_| session.group_participant(&request.group_id)) {
+            Ok(group) => session.add(id, producer, vec![group]).await,
+            Err(code) => code.code(),
+        };
     AddOffsetsToTxnResponse::default().with_error_code(code)
 }
 
 /// Commits or aborts a transaction. Success means that every participant has stored its marker on a majority of its
 /// replicas.
-pub async fn end(session: &mut KafkaSession, asked: EndTxnRequest) -> EndTxnResponse {
-    let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
+pub async fn end(session: &mut KafkaSession, args: EndTxnRequest) -> EndTxnResponse {
+    let producer = ProducerIdAndEpoch { id: args.producer_id.0, epoch: args.producer_epoch };
     let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);
-    let guard = match session.greeting.confirmed_at() {
+    let guard = match session.api_versions_time.confirmed_at() {
         _ if session.version >= END_RAISES_EPOCH => EndTransactionGuard::NewEpoch,
-        _ if !session.app.limits.rejects_late_ends => EndTransactionGuard::Off,
+        _ if !session.app.limits.rejects_late_end_txn => EndTransactionGuard::Off,
         Some(at) => EndTransactionGuard::NumberOrTime(number, at),
         None => EndTransactionGuard::Number(number),
     };
     let request =
-        TransactionRequest::End(EndTransaction { producer, is_commit: asked.committed, guard });
+        TransactionRequest::End(EndTransaction { producer, is_commit: args.committed, guard });
     let knows_fenced = session.version >= KNOWS_FENCED;
     let (code, next) =
-        outcome(session.call_coordinator(&asked.transactional_id, request, knows_fenced).await);
+        outcome(session.call_coordinator(&args.transactional_id, request, knows_fenced).await);
     let next = if guard == EndTransactionGuard::NewEpoch { next } else { NO_PRODUCER };
     let response = EndTxnResponse::default().with_error_code(code);
     response.with_producer_id(next.id.into()).with_producer_epoch(next.epoch)

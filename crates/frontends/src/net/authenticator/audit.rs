@@ -15,7 +15,7 @@ impl AuthContext {
             denied = Denied::Unauthenticated(NO_CREDENTIALS.into());
         }
         if let Some(authenticator) = &self.authenticator {
-            authenticator.denials.denied(self.from.1, &denied);
+            authenticator.denials.record_denial(self.origin.1, &denied);
         }
         self.write_audit_entry("denied", what.to_owned(), denied.to_string());
         denied
@@ -34,18 +34,18 @@ impl AuthContext {
     }
 
     /// Writes an audit entry for a command that was denied when it was applied, rather than when its request arrived.
-    pub fn was_denied(&self, what: String, outcome: String) {
+    pub fn audit_denied_command(&self, what: String, outcome: String) {
         self.write_audit_entry("denied", what, outcome);
     }
 
     /// Audits an administrative command and its outcome.
-    pub fn acted(&self, what: String, outcome: String) {
+    pub fn audit_admin_action(&self, what: String, outcome: String) {
         self.write_audit_entry("act", what, outcome);
     }
 
     /// Writes an audit entry for a change that needs only a producer's or consumer's permissions. As with denials, the
     /// number of such entries per client is limited.
-    pub fn changed(&self, what: String, outcome: String) {
+    pub fn audit_client_change(&self, what: String, outcome: String) {
         self.write_audit_entry("change", what, outcome);
     }
 
@@ -58,11 +58,11 @@ impl AuthContext {
         let Caller { subject, peer, .. } = &self.caller;
         // Another node has no subject name, so identify it by the node name in its certificate.
         let node = || peer.as_ref().map(|name| format!("duramen://peer/{name}"));
-        audit.note(AuditNote {
+        audit.record_event(AuditNote {
             kind,
             subject: subject.as_ref().map(ToString::to_string).or_else(node),
-            peer: self.from.0.ip().to_string(),
-            call: self.from.2.to_string(),
+            peer: self.origin.0.ip().to_string(),
+            call: self.origin.2.to_string(),
             what,
             outcome,
         });

@@ -6,7 +6,7 @@ use duramen_metadata::access::{ANYONE, Action, Denied};
 
 impl AuthContext {
     /// The permissions that each allow a client to see a topic.
-    pub const TOPIC_USES: [Action; 3] = [Action::Produce, Action::Consume, Action::Describe];
+    pub const TOPIC_ACTIONS: [Action; 3] = [Action::Produce, Action::Consume, Action::Describe];
 
     /// Returns whether the caller may perform at least one of `actions` on `object`. A denial is not recorded in the
     /// metrics or the audit log.
@@ -34,12 +34,12 @@ impl AuthContext {
         Ok(false)
     }
 
-    /// Returns whether a topic is visible to the caller. Any of the permissions in `TOPIC_USES` makes it visible.
+    /// Returns whether a topic is visible to the caller. Any of the permissions in `TOPIC_ACTIONS` makes it visible.
     ///
     /// # Errors
     /// Returns the errors of [`AuthContext::permits`].
-    pub fn sees(&self, topic: &str) -> Result<bool, Denied> {
-        self.permits(&Self::TOPIC_USES, topic)
+    pub fn may_see_topic(&self, topic: &str) -> Result<bool, Denied> {
+        self.permits(&Self::TOPIC_ACTIONS, topic)
     }
 
     /// Filters a list by the caller's permissions. An entry is kept if the caller may perform at least one of `actions`
@@ -47,19 +47,19 @@ impl AuthContext {
     ///
     /// # Errors
     /// Returns the errors of [`AuthContext::permits`].
-    pub fn permitted<E>(
+    pub fn filter_permitted<E>(
         &self,
         actions: &[Action],
         entries: impl IntoIterator<Item = E>,
         topic_of: impl Fn(&E) -> &str,
     ) -> Result<Vec<E>, Denied> {
-        let mut shown = Vec::new();
+        let mut visible = Vec::new();
         for entry in entries {
             if self.permits(actions, topic_of(&entry))? {
-                shown.push(entry);
+                visible.push(entry);
             }
         }
-        Ok(shown)
+        Ok(visible)
     }
 
     /// Checks that the node knows the access policy, and can therefore authorize the caller's requests.
@@ -75,7 +75,7 @@ impl AuthContext {
 
     /// Returns any one object, such as a topic, on which the caller may perform `action`, or `*` if there is none.
     /// Checking the permission on the result shows whether the caller may perform `action` at all.
-    pub fn some_object(&self, action: Action) -> String {
+    pub fn any_permitted_object(&self, action: Action) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.map_or_else(|| ANYONE.to_owned(), |gate| gate.some_object(&self.caller, action))
     }

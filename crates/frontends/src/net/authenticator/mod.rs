@@ -11,12 +11,12 @@ mod start;
 mod stream_pass;
 mod tokens;
 
-pub use passwords::{PasswordVerdict, is_basic};
+pub use passwords::{PasswordCheckResult, is_basic};
 pub use sign_in::{PendingScram, alter_user};
 pub use start::START_HOLD_MAX;
-pub use stream_pass::StreamPass;
+pub use stream_pass::CachedPermissions;
 
-use super::denials::Denials;
+use super::denials::AuthDenialCounters;
 use super::quota::QuotaClient;
 use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
@@ -45,15 +45,15 @@ static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
 
 /// The permission that a method requires of its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needed {
+pub enum RequiredAccess {
     /// No permission is required. This is for health checks.
     Nothing,
     /// The caller must be authenticated.
-    Known,
+    Authenticated,
     /// The caller must be another node of the cluster.
     Node,
     /// The caller needs this permission on the cluster as a whole.
-    Whole(Action),
+    Cluster(Action),
     /// The caller needs this permission on the topic that the request names. The method's handler checks it.
     Topic(Action),
 }
@@ -65,19 +65,19 @@ pub struct Credentials<'r> {
     /// The value of the `authorization` header, such as `Bearer TOKEN`.
     pub authorization: Option<&'r [u8]>,
     /// The result of [`Authenticator::check_basic`], if the header uses the Basic scheme (see [`is_basic`]).
-    pub password: Option<&'r PasswordVerdict>,
+    pub password: Option<&'r PasswordCheckResult>,
     /// The secret with which a caller proves that it is a node with the same `gossip.key`.
     pub node_proof: Option<&'r [u8]>,
 }
 
 /// The current keys that verify tokens.
-pub type TokenShelf = Arc<ArcSwapOption<TokenKeys>>;
+pub type SharedTokenKeys = Arc<ArcSwapOption<TokenKeys>>;
 
 /// Authenticates and authorizes the requests of all ports of a node.
 #[derive(Debug)]
 pub struct Authenticator {
     gate: Gate,
-    tokens: TokenShelf,
+    token_keys: SharedTokenKeys,
     passwords: PasswordVerifier,
     proof: PeerProof,
     /// Whether the ports use TLS. With TLS, another node can authenticate only by certificate, even if certificates are
@@ -85,12 +85,12 @@ pub struct Authenticator {
     has_tls: bool,
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
-    good: Mutex<TokenCache>,
+    verified_tokens: Mutex<TokenCache>,
     failures: Mutex<AuthFailureLimiter>,
-    denials: Denials,
+    denials: AuthDenialCounters,
     /// The semaphore on which clients wait while the node starts. It has no permits, and is closed when clients may
     /// proceed.
-    start: Semaphore,
+    startup_barrier: Semaphore,
     /// The authenticator with the last known policy, which serves `/metrics` while the node cannot confirm that its
     /// policy is current.
     last_known: ArcSwapOption<Self>,
@@ -102,7 +102,7 @@ impl Authenticator {
     /// that nodes send each other. Clients are held back until [`Authenticator::release_clients`].
     pub fn new(
         gate: Gate,
-        tokens: TokenShelf,
+        tokens: SharedTokenKeys,
         proof: PeerProof,
         has_tls: bool,
         clock: Arc<dyn Clock>,
@@ -111,20 +111,20 @@ impl Authenticator {
     ) -> Arc<Self> {
         let good = Mutex::default();
         let failures = Mutex::default();
-        let denials = Denials::default();
+        let denials = AuthDenialCounters::default();
         let passwords = PasswordVerifier::default();
         Arc::new(Self {
             gate,
-            tokens,
+            token_keys: tokens,
             passwords,
             proof,
             has_tls,
             clock,
             audit,
-            good,
+            verified_tokens: good,
             failures,
             denials,
-            start: Semaphore::new(0),
+            startup_barrier: Semaphore::new(0),
             last_known: ArcSwapOption::empty(),
             logger,
         })
@@ -133,7 +133,7 @@ impl Authenticator {
     /// Creates an authenticator that accepts every request.
     pub fn open(clock: Arc<dyn Clock>) -> Arc<Self> {
         let gate = Gate::default();
-        let tokens = TokenShelf::default();
+        let tokens = SharedTokenKeys::default();
         let proof = PeerProof::default();
         let open = Self::new(gate, tokens, proof, false, clock, None, Logger::root(Discard, o!()));
         open.release_clients();
@@ -146,7 +146,7 @@ impl Authenticator {
         self.last_known.store(known.map(|(policies, users)| {
             let last = Self::new(
                 Gate::new(policies),
-                Arc::clone(&self.tokens),
+                Arc::clone(&self.token_keys),
                 self.proof.clone(),
                 self.has_tls,
                 Arc::clone(&self.clock),
@@ -179,7 +179,7 @@ impl Authenticator {
     /// # Errors
     /// Fails if access control is on and the token or password is invalid, or too many attempts from that address have
     /// failed.
-    pub fn ask(
+    pub fn authenticate(
         self: &Arc<Self>,
         credentials: Credentials<'_>,
         connection: &Caller,
@@ -190,24 +190,24 @@ impl Authenticator {
             authenticator: Some(Arc::clone(self)),
             caller: connection.clone(),
             token: None,
-            user: None,
+            user_generation: None,
             is_node: match connection.proof {
                 // If the connection has a certificate, ignore the nodes' shared key, which is weaker evidence.
                 Proof::Certificate => connection.peer.is_some(),
                 _ => !self.has_tls && self.proof.accepts(credentials.node_proof),
             },
-            is_secured: connection.proof == Proof::Certificate,
+            has_certificate: connection.proof == Proof::Certificate,
             is_client: connection.peer.is_none() || connection.subject.is_some(),
             is_relayed: false,
-            from: Arc::new((peer, protocol, call.into())),
+            origin: Arc::new((peer, protocol, call.into())),
         };
         let proved = match (credentials.password, credentials.authorization) {
-            (Some(verdict), _) => verdict.clone().map(|user| {
-                auth.user = Some(user.generation);
+            (Some(password_result), _) => password_result.clone().map(|user| {
+                auth.user_generation = Some(user.generation);
                 user.name
             }),
-            (None, Some(shown)) => {
-                self.verify_token(shown, peer.ip()).map_err(FailedSignIn::from).map(|token| {
+            (None, Some(header)) => {
+                self.verify_token(header, peer.ip()).map_err(FailedSignIn::from).map(|token| {
                     auth.token = Some((token.until, token.key));
                     token.subject
                 })
@@ -220,7 +220,7 @@ impl Authenticator {
             }
             Err(failed) => {
                 if matches!(failed.denied, Denied::Unauthenticated(_)) {
-                    self.denials.failed_token(protocol);
+                    self.denials.record_failed_authentication(protocol);
                 }
                 // Invalid credentials only fail the request while access control is on.
                 if !self.gate.is_open() {
@@ -245,13 +245,13 @@ impl Authenticator {
     }
 
     /// Returns the counters of rejected requests.
-    pub fn denials(&self) -> &Denials {
+    pub fn denials(&self) -> &AuthDenialCounters {
         &self.denials
     }
 
     /// Adds the authenticator's metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
-        self.denials.read(snapshot, protocols);
+    pub fn collect_metrics(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+        self.denials.collect_metrics(snapshot, protocols);
         let (remembered, forgotten) = {
             let failures = self.failures();
             (failures.tracked_count(), failures.evicted_count())
@@ -281,18 +281,18 @@ pub struct AuthContext {
     token: Option<(Timestamp, KeyFingerprint)>,
     /// The generation of the user whose password was verified. It is compared with the current one to detect a password
     /// change.
-    user: Option<u64>,
+    user_generation: Option<u64>,
     /// Whether the caller is another node, which may forward its clients' requests.
     is_node: bool,
     /// Whether the connection has a client certificate. If so, only the certificate decides whether the caller is a
     /// node.
-    is_secured: bool,
+    has_certificate: bool,
     /// Whether the caller may act as a client. This is false for a node-only certificate, even with a token.
     is_client: bool,
     /// Whether another node makes the request on the caller's behalf.
     is_relayed: bool,
     /// The caller's address, the port's protocol, and the method.
-    from: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
+    origin: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
 }
 
 impl AuthContext {
@@ -302,12 +302,12 @@ impl AuthContext {
             authenticator: None,
             caller: Caller::nobody(),
             token: None,
-            user: None,
+            user_generation: None,
             is_node: false,
-            is_secured: false,
+            has_certificate: false,
             is_client: true,
             is_relayed: false,
-            from: Arc::new((SocketAddr::from(([0, 0, 0, 0], 0)), &INTERNAL, "".into())),
+            origin: Arc::new((SocketAddr::from(([0, 0, 0, 0], 0)), &INTERNAL, "".into())),
         })
     }
 
@@ -319,7 +319,7 @@ impl AuthContext {
     /// Authenticates this connection with an access token, and returns the context of the token's subject.
     ///
     /// # Errors
-    /// Returns the errors of [`Authenticator::ask`].
+    /// Returns the errors of [`Authenticator::authenticate`].
     pub fn with_token(&self, token: &str) -> Result<Self, Denied> {
         let authorization = format!("Bearer {token}");
         self.with_credentials(Credentials {
@@ -330,8 +330,8 @@ impl AuthContext {
 
     fn with_credentials(&self, credentials: Credentials<'_>) -> Result<Self, Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(self.clone()) };
-        let (peer, protocol, call) = &*self.from;
-        authenticator.ask(credentials, &self.caller, *peer, (protocol, call))
+        let (peer, protocol, call) = &*self.origin;
+        authenticator.authenticate(credentials, &self.caller, *peer, (protocol, call))
     }
 
     /// Returns the context of the client `named`, if the caller is another node that acts on its behalf. For other
@@ -346,7 +346,7 @@ impl AuthContext {
         Self {
             caller,
             token: None,
-            user: None,
+            user_generation: None,
             is_node: false,
             is_client: true,
             is_relayed: true,
@@ -371,13 +371,13 @@ impl AuthContext {
         if self.authenticator.is_none() || self.is_node {
             return None;
         }
-        let (peer, protocol, _) = &*self.from;
+        let (peer, protocol, _) = &*self.origin;
         let subject = self.caller.subject.clone().map(QuotaClient::Subject);
         Some((subject.unwrap_or_else(|| QuotaClient::at(peer.ip())), protocol))
     }
 
     /// Whether access control is on.
-    pub fn is_judged(&self) -> bool {
+    pub fn is_access_control_on(&self) -> bool {
         self.authenticator.as_ref().is_some_and(|authenticator| !authenticator.gate.is_open())
     }
 
@@ -385,7 +385,7 @@ impl AuthContext {
     ///
     /// # Errors
     /// Returns [`Denied::OnlyNode`] if the caller's certificate is only valid for a node.
-    pub fn is_client(&self) -> Result<(), Denied> {
+    pub fn check_is_client(&self) -> Result<(), Denied> {
         if self.is_client {
             Ok(())
         } else {
@@ -397,23 +397,23 @@ impl AuthContext {
     ///
     /// # Errors
     /// [`Denied`].
-    pub fn has(&self, needed: Needed) -> Result<(), Denied> {
+    pub fn check_required_access(&self, needed: RequiredAccess) -> Result<(), Denied> {
         match needed {
-            Needed::Nothing => Ok(()),
-            Needed::Known | Needed::Topic(_) if self.is_node => Ok(()),
-            Needed::Known | Needed::Topic(_) => self.check_authenticated(),
-            Needed::Whole(action) => self.check(action, duramen_metadata::access::ANYONE),
-            Needed::Node => {
+            RequiredAccess::Nothing => Ok(()),
+            RequiredAccess::Authenticated | RequiredAccess::Topic(_) if self.is_node => Ok(()),
+            RequiredAccess::Authenticated | RequiredAccess::Topic(_) => self.check_authenticated(),
+            RequiredAccess::Cluster(action) => self.check(action, duramen_metadata::access::ANYONE),
+            RequiredAccess::Node => {
                 if self.is_node {
                     return Ok(());
                 }
-                if self.is_secured {
+                if self.has_certificate {
                     let subject = self.caller.to_string();
                     return Err(self.record_denial(Denied::NotNode { subject }, "be a node"));
                 }
                 // A caller that used a password, or that has no certificate on a TLS port, is never treated as a node,
                 // whatever the ACLs grant it.
-                if self.user.is_some() || self.has_tls() {
+                if self.user_generation.is_some() || self.has_tls() {
                     let denied = Denied::Forbidden {
                         subject: self.caller.to_string(),
                         action: Action::Peer,
@@ -431,7 +431,7 @@ impl AuthContext {
                 }
                 // Without access control, every client has all client permissions, but those do not include calls
                 // between nodes.
-                if has_secret && !self.is_judged() {
+                if has_secret && !self.is_access_control_on() {
                     let reason = "only nodes may call this, and the caller does not show that it \
                                 has the gossip.key of this cluster: give it the same --gossip-key-file";
                     return Err(
@@ -457,8 +457,8 @@ impl AuthContext {
 
     /// Checks that the request's token or password, if it has one, is still valid.
     fn check_credentials_valid(&self) -> Result<(), Denied> {
-        if self.user.is_some() {
-            return if self.is_judged() { self.check_user() } else { Ok(()) };
+        if self.user_generation.is_some() {
+            return if self.is_access_control_on() { self.check_user() } else { Ok(()) };
         }
         let Some((authenticator, (until, key))) =
             self.authenticator.as_ref().zip(self.token.as_ref())
@@ -466,7 +466,8 @@ impl AuthContext {
             return Ok(());
         };
         let is_over = authenticator.clock.wall() >= *until;
-        let is_trusted = || authenticator.tokens.load().as_ref().is_some_and(|keys| keys.hold(key));
+        let is_trusted =
+            || authenticator.token_keys.load().as_ref().is_some_and(|keys| keys.hold(key));
         let reason = match () {
             () if is_over => TokenError::Expired.to_string(),
             () if !is_trusted() => {
@@ -483,10 +484,10 @@ impl AuthContext {
     /// [`Denied`].
     pub fn check(&self, action: Action, object: &str) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        let judged = self
+        let decision = self
             .check_credentials_valid()
             .and_then(|()| authenticator.gate.check(&self.caller, action, object));
-        judged.map_err(|denied| {
+        decision.map_err(|denied| {
             self.record_denial(denied, &format!("{action} {}", truncate_object(object)))
         })
     }
@@ -503,7 +504,7 @@ impl AuthContext {
     ///
     /// # Errors
     /// [`Denied`].
-    pub fn would(&self, subject: &str, action: Action, object: &str) -> Result<(), Denied> {
+    pub fn check_as(&self, subject: &str, action: Action, object: &str) -> Result<(), Denied> {
         let caller = Caller { subject: Some(subject.into()), ..Caller::nobody() };
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.map_or(Ok(()), |gate| gate.check(&caller, action, object))
@@ -511,21 +512,21 @@ impl AuthContext {
 
     /// Explains an authorization decision that does not follow from the cluster's ACLs alone, for example one based on
     /// `access.admins`. Returns an empty string for any other decision. See [`Gate::ground`].
-    pub fn ground(&self, subject: &str, action: Action, object: &str) -> String {
+    pub fn explain_decision(&self, subject: &str, action: Action, object: &str) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()
     }
 
     /// Returns a human-readable description of the access policy that this node applies; see [`Gate::basis`]. Returns
     /// an empty string for a request that this process made itself.
-    pub fn basis(&self, on: bool, generation: u64) -> String {
+    pub fn describe_policy_source(&self, on: bool, generation: u64) -> String {
         self.authenticator
             .as_ref()
             .map_or_else(String::new, |authenticator| authenticator.gate.basis(on, generation))
     }
 
     /// Waits until this generation of the cluster's policy is in force on this node, at most for `time`.
-    pub async fn until_in_force(&self, generation: u64, time: Duration) {
+    pub async fn wait_for_policy(&self, generation: u64, time: Duration) {
         if let Some(authenticator) = &self.authenticator {
             // A timeout is not an error, because the policy change has already been committed.
             let _ = tokio::time::timeout(time, authenticator.gate.until(generation)).await;

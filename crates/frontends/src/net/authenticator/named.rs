@@ -10,8 +10,8 @@ impl AuthContext {
     /// # Errors
     /// [`Denied`].
     pub fn check_named(&self, action: Action, named: Named, name: &str) -> Result<(), Denied> {
-        let judged = self.evaluate_named(action, named, name);
-        judged.map_err(|denied| {
+        let decision = self.evaluate_named(action, named, name);
+        decision.map_err(|denied| {
             self.record_denial(denied, &format!("{action} {}", named.object(name)))
         })
     }
@@ -24,7 +24,7 @@ impl AuthContext {
     pub fn permits_named(&self, action: Action, named: Named, name: &str) -> Result<bool, Denied> {
         match self.evaluate_named(action, named, name) {
             Err(Denied::Forbidden { reason: None, .. }) => Ok(false),
-            judged => judged.map(|()| true),
+            decision => decision.map(|()| true),
         }
     }
 
@@ -40,7 +40,7 @@ impl AuthContext {
     ///
     /// # Errors
     /// [`Denied`].
-    pub fn would_named(
+    pub fn check_named_as(
         &self,
         subject: &str,
         action: Action,

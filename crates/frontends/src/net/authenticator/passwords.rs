@@ -59,7 +59,7 @@ impl From<Denied> for FailedSignIn {
 }
 
 /// The result of verifying a name and a password.
-pub type PasswordVerdict = Result<VerifiedUser, FailedSignIn>;
+pub type PasswordCheckResult = Result<VerifiedUser, FailedSignIn>;
 
 type PasswordDigest = [u8; 32];
 
@@ -67,13 +67,13 @@ type PasswordDigest = [u8; 32];
 pub(super) struct PasswordVerifier {
     /// The current users, or `None` while this node does not know them.
     pub users: ArcSwapOption<Users>,
-    waiting: Semaphore,
-    turn: Arc<Semaphore>,
+    queue_slots: Semaphore,
+    hashing_permit: Arc<Semaphore>,
     /// The HMAC key for the cached password digests. The key never leaves this process.
     key: OnceLock<hmac::Key>,
-    right: Mutex<VerifiedPasswordCache>,
+    verified: Mutex<VerifiedPasswordCache>,
     /// Throttles the logging of failures, per user.
-    logged: Mutex<HashMap<Arc<str>, LogThrottle>>,
+    log_throttles: Mutex<HashMap<Arc<str>, LogThrottle>>,
 }
 
 #[derive(Default)]
@@ -86,11 +86,11 @@ impl Default for PasswordVerifier {
     fn default() -> Self {
         Self {
             users: ArcSwapOption::from_pointee(Users::default()),
-            waiting: Semaphore::new(WAITING_MAX),
-            turn: Arc::new(Semaphore::new(1)),
+            queue_slots: Semaphore::new(WAITING_MAX),
+            hashing_permit: Arc::new(Semaphore::new(1)),
             key: OnceLock::new(),
-            right: Mutex::default(),
-            logged: Mutex::default(),
+            verified: Mutex::default(),
+            log_throttles: Mutex::default(),
         }
     }
 }
@@ -128,7 +128,7 @@ impl PasswordVerifier {
     }
 
     fn is_log_due(&self, user: &Arc<str>, now: Duration) -> bool {
-        let mut logged = self.logged.lock();
+        let mut logged = self.log_throttles.lock();
         // Bound the table's size, because the entries of deleted users are never removed individually.
         if logged.len() >= 2 * USERS_MAX {
             logged.clear();
@@ -143,10 +143,10 @@ impl PasswordVerifier {
         work: Box<dyn FnOnce() -> T + Send>,
     ) -> Result<T, Denied> {
         let busy = || Denied::TooOften { retry_after: RETRY_AFTER };
-        let _waiting = self.waiting.try_acquire().map_err(|_| busy())?;
-        let turn = Arc::clone(&self.turn).acquire_owned().await.map_err(|_| busy())?;
+        let _waiting = self.queue_slots.try_acquire().map_err(|_| busy())?;
+        let permit = Arc::clone(&self.hashing_permit).acquire_owned().await.map_err(|_| busy())?;
         let done = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         });
         done.await.map_err(|_| busy())
@@ -222,7 +222,11 @@ impl Authenticator {
     /// # Errors
     /// Fails if the name or password is wrong, too many attempts from that address have failed, or this node does not
     /// know the users.
-    pub async fn check_basic(self: &Arc<Self>, header: &[u8], peer: SocketAddr) -> PasswordVerdict {
+    pub async fn check_basic(
+        self: &Arc<Self>,
+        header: &[u8],
+        peer: SocketAddr,
+    ) -> PasswordCheckResult {
         let decoded = STANDARD.decode(header.get(BASIC.len()..).unwrap_or_default().trim_ascii());
         let text = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
         // A malformed header counts as a wrong password, since no user has an empty name.
@@ -235,7 +239,7 @@ impl Authenticator {
         name: &str,
         password: &str,
         peer: SocketAddr,
-    ) -> PasswordVerdict {
+    ) -> PasswordCheckResult {
         let verified = self.user_of(name, password, peer).await;
         verified
             .map_err(|denied| FailedSignIn { denied, user: self.passwords.existing(Some(name)) })
@@ -249,7 +253,7 @@ impl Authenticator {
     ) -> Result<VerifiedUser, Denied> {
         let users = self.passwords.current_users()?;
         let digest = self.passwords.digest(name, password);
-        if let Some(user) = self.passwords.right.lock().user_if_repeated(peer, &digest, &users) {
+        if let Some(user) = self.passwords.verified.lock().user_if_repeated(peer, &digest, &users) {
             return Ok(user);
         }
         self.check_failure_limit(peer.ip(), Some(name))?;
@@ -275,7 +279,7 @@ impl Authenticator {
     ) -> Result<VerifiedUser, Denied> {
         self.check_failure_limit(peer.ip(), Some(&name))?;
         let users = self.passwords.current_users()?;
-        let remembered = self.passwords.right.lock().user(&digest, &users);
+        let remembered = self.passwords.verified.lock().user(&digest, &users);
         let user = remembered.or_else(|| {
             // Hash the password even for an unknown user name, so that the response time does not reveal whether the
             // user exists.
@@ -287,7 +291,7 @@ impl Authenticator {
             generation.map(|generation| VerifiedUser { name, generation })
         });
         let user = user.ok_or_else(|| self.record_failure(peer, Some(&name), ScramError::Wrong))?;
-        self.passwords.right.lock().insert(peer, digest, &user, &users);
+        self.passwords.verified.lock().insert(peer, digest, &user, &users);
         Ok(user)
     }
 
@@ -354,7 +358,7 @@ mod tests {
     async fn few_passwords_wait_and_unknown_users_are_no_wrong_password() {
         let (own, _) = with_ada();
         let check = |port| own.user_of("ada", "right", at(port));
-        let turn = own.passwords.turn.acquire().await.unwrap();
+        let turn = own.passwords.hashing_permit.acquire().await.unwrap();
         let mut waiting: Vec<_> =
             (0..WAITING_MAX as u16).map(|port| Box::pin(check(port))).collect();
         for one in &mut waiting {

@@ -34,11 +34,14 @@ impl AuthContext {
     /// Authenticates this connection with a name and a password.
     ///
     /// # Errors
-    /// Returns the errors of [`Authenticator::ask`].
+    /// Returns the errors of [`Authenticator::authenticate`].
     pub async fn with_password(&self, name: &str, password: &str) -> Result<Self, Denied> {
-        let verdict =
-            self.require_authenticator()?.check_password(name, password, self.from.0).await;
-        self.with_credentials(Credentials { password: Some(&verdict), ..Credentials::default() })
+        let password_result =
+            self.require_authenticator()?.check_password(name, password, self.origin.0).await;
+        self.with_credentials(Credentials {
+            password: Some(&password_result),
+            ..Credentials::default()
+        })
     }
 
     /// Responds to the client's first SCRAM message. The response does not reveal whether the user exists.
@@ -54,9 +57,9 @@ impl AuthContext {
         let first =
             ClientFirstMessage::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
-        let (exchange, answer) =
+        let (exchange, response) =
             first.challenge(keys, &URL_SAFE_NO_PAD.encode(random::<NONCE_BYTES>()));
-        Ok((PendingScram { exchange, name: first.name, generation }, answer))
+        Ok((PendingScram { exchange, name: first.name, generation }, response))
     }
 
     /// Verifies the final SCRAM message. Returns the user's context and the server's reply.
@@ -73,12 +76,12 @@ impl AuthContext {
         let authenticator = self.require_authenticator()?;
         let users = authenticator.passwords.current_users()?;
         let PendingScram { exchange, name, generation } = pending;
-        let source = self.from.0.ip();
+        let source = self.origin.0.ip();
         if let Err(denied) = authenticator.check_failure_limit(source, Some(name)) {
             let user = authenticator.passwords.existing(Some(name));
             return Err(self.record_failed_sign_in(FailedSignIn { denied, user }));
         }
-        let answer =
+        let response =
             exchange.finish(message).map_err(|error| self.failed_scram(Some(name), error))?;
         let generation = generation.filter(|generation| users.is_unchanged(name, *generation));
         let generation =
@@ -89,15 +92,15 @@ impl AuthContext {
                 password: Some(&Ok(user)),
                 ..Credentials::default()
             })?,
-            answer,
+            response,
         ))
     }
 
     fn failed_scram(&self, name: Option<&str>, error: ScramError) -> Denied {
         match self.require_authenticator() {
             Ok(authenticator) => {
-                authenticator.denials.failed_token(self.from.1);
-                let denied = authenticator.record_failure(self.from.0, name, error);
+                authenticator.denials.record_failed_authentication(self.origin.1);
+                let denied = authenticator.record_failure(self.origin.0, name, error);
                 self.record_failed_sign_in(FailedSignIn {
                     denied,
                     user: authenticator.passwords.existing(name),
@@ -109,7 +112,7 @@ impl AuthContext {
 
     /// Whether the caller has signed in with a password.
     pub fn is_user(&self) -> bool {
-        self.user.is_some()
+        self.user_generation.is_some()
     }
 
     /// Whether this node can verify passwords.
@@ -119,7 +122,9 @@ impl AuthContext {
 
     /// If the caller authenticated with a password, checks that the user still exists and still has that password.
     pub(super) fn check_user(&self) -> Result<(), Denied> {
-        let Some((authenticator, generation)) = self.authenticator.as_ref().zip(self.user) else {
+        let Some((authenticator, generation)) =
+            self.authenticator.as_ref().zip(self.user_generation)
+        else {
             return Ok(());
         };
         match &*authenticator.passwords.users.load() {
@@ -148,7 +153,7 @@ impl AuthContext {
     }
 
     /// Waits until this node has applied the given generation of the user list, or a newer one.
-    pub async fn until_users_in_force(&self, generation: u64) {
+    pub async fn wait_for_users(&self, generation: u64) {
         let Ok(authenticator) = self.require_authenticator() else { return };
         let users = &authenticator.passwords.users;
         let is_in_force =
@@ -160,7 +165,7 @@ impl AuthContext {
     ///
     /// # Errors
     /// Fails if too many passwords are already waiting to be hashed.
-    pub async fn keys_of_new(&self, password: String) -> Result<Vec<SaltedKeys>, Denied> {
+    pub async fn derive_password_keys(&self, password: String) -> Result<Vec<SaltedKeys>, Denied> {
         let hash = move || {
             let keys =
                 |mechanism| SaltedKeys::of_password(mechanism, &password, &random::<SALT_BYTES>());

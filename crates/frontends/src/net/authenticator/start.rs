@@ -12,18 +12,18 @@ pub const START_HOLD_MAX: Duration = Duration::from_secs(3);
 impl Authenticator {
     /// Whether requests of clients should wait for [`Authenticator::until_released`].
     pub fn holds_clients(&self) -> bool {
-        !self.start.is_closed()
+        !self.startup_barrier.is_closed()
     }
 
     /// Lets the clients that were held back during startup proceed. Clients are never held back again.
     pub fn release_clients(&self) {
-        self.start.close();
+        self.startup_barrier.close();
     }
 
     /// Waits until clients are released. The wait is bounded even if the task that releases them has failed.
     pub async fn until_released(&self) {
         if self.holds_clients() {
-            let _ = tokio::time::timeout(2 * START_HOLD_MAX, self.start.acquire()).await;
+            let _ = tokio::time::timeout(2 * START_HOLD_MAX, self.startup_barrier.acquire()).await;
         }
     }
 }

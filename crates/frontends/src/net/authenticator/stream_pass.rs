@@ -1,6 +1,6 @@
 //! Caches permission checks, so that each of the many requests on a stream can be authorized cheaply.
 
-use super::{AuthContext, Authenticator, Needed};
+use super::{AuthContext, Authenticator, RequiredAccess};
 use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, truncate_object};
 use duramen_model::Caller;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use tokio::sync::watch;
 
 /// An [`AuthContext`] that caches recently granted permissions.
 #[derive(Debug)]
-pub struct StreamPass {
+pub struct CachedPermissions {
     auth: AuthContext,
-    given: Option<(DecisionCache, watch::Receiver<u64>)>,
+    cache: Option<(DecisionCache, watch::Receiver<u64>)>,
     /// Whether the call claims that another node forwarded it. The claim is unverified, and any client can make it.
     is_forwarded: bool,
 }
@@ -19,38 +19,39 @@ pub struct StreamPass {
 impl AuthContext {
     /// Creates the permission cache for a stream. `is_forwarded` means that each request names the client on whose
     /// behalf it is made.
-    pub fn pass(&self, is_forwarded: bool) -> StreamPass {
-        let given = self.authenticator.as_ref().map(|authenticator| {
+    pub fn cached_permissions(&self, is_forwarded: bool) -> CachedPermissions {
+        let cache = self.authenticator.as_ref().map(|authenticator| {
             (DecisionCache::new(authenticator.gate.clone()), authenticator.gate.watch())
         });
-        StreamPass { auth: self.clone(), given, is_forwarded }
+        CachedPermissions { auth: self.clone(), cache, is_forwarded }
     }
 }
 
-impl Clone for StreamPass {
+impl Clone for CachedPermissions {
     fn clone(&self) -> Self {
-        self.auth.pass(self.is_forwarded)
+        self.auth.cached_permissions(self.is_forwarded)
     }
 }
 
-impl StreamPass {
+impl CachedPermissions {
     /// Like [`AuthContext::check`], but nearly free while the policy does not change.
     ///
     /// # Errors
     /// [`Denied`].
     pub fn check(&mut self, action: Action, object: &str) -> Result<(), Denied> {
-        let Some((pass, _)) = &mut self.given else { return Ok(()) };
+        let Some((decisions, _)) = &mut self.cache else { return Ok(()) };
         let auth = &self.auth;
-        let judged =
-            auth.check_credentials_valid().and_then(|()| pass.check(&auth.caller, action, object));
-        judged.map_err(|denied| {
+        let decision = auth
+            .check_credentials_valid()
+            .and_then(|()| decisions.check(&auth.caller, action, object));
+        decision.map_err(|denied| {
             auth.record_denial(denied, &format!("{action} {}", truncate_object(object)))
         })
     }
 
     /// Returns a value that changes whenever the policy does.
     pub fn generation(&self) -> u64 {
-        self.given.as_ref().map_or(0, |(pass, _)| pass.gate().generation())
+        self.cache.as_ref().map_or(0, |(decisions, _)| decisions.gate().generation())
     }
 
     /// Returns the context in which permissions are checked.
@@ -63,18 +64,18 @@ impl StreamPass {
     pub fn client(&self) -> Option<&AuthContext> {
         let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
         let is_client = !self.is_forwarded
-            || self.auth.is_secured
+            || self.auth.has_certificate
             || self.auth.has_tls()
             || self.auth.authenticator.as_ref().is_some_and(has_secret);
         is_client.then_some(&self.auth)
     }
 
-    /// Checks the permission that a method requires, as [`AuthContext::has`] does.
+    /// Checks the permission that a method requires, as [`AuthContext::check_required_access`] does.
     ///
     /// # Errors
     /// [`Denied`].
-    pub fn has(&self, needed: Needed) -> Result<(), Denied> {
-        self.auth.has(needed)
+    pub fn check_required_access(&self, needed: RequiredAccess) -> Result<(), Denied> {
+        self.auth.check_required_access(needed)
     }
 
     /// Checks the permission for a request that may have been forwarded. If the caller is another node, the check
@@ -90,11 +91,11 @@ impl StreamPass {
     ) -> Result<Arc<str>, Denied> {
         // A node forwards its own audit records without a client name, and needs no ACL for them. Without access
         // control, the caller does not have to prove that it is a node.
-        let is_note = self.is_forwarded
+        let is_audit_record = self.is_forwarded
             && named.is_empty()
             && action == Action::Produce
             && object == AUDIT_TOPIC;
-        if is_note && (self.auth.is_node || !self.auth.is_judged()) {
+        if is_audit_record && (self.auth.is_node || !self.auth.is_access_control_on()) {
             return Ok(named.into());
         }
         if !(self.is_forwarded && self.auth.is_node) {
@@ -103,10 +104,10 @@ impl StreamPass {
         }
         let subject: Option<Arc<str>> = (!named.is_empty()).then(|| named.into());
         let caller = Caller { subject: subject.clone(), ..Caller::nobody() };
-        let Some((pass, _)) = &mut self.given else { return Ok(subject.unwrap_or_default()) };
-        let judged = pass.check(&caller, action, object);
+        let Some((decisions, _)) = &mut self.cache else { return Ok(subject.unwrap_or_default()) };
+        let decision = decisions.check(&caller, action, object);
         let on_behalf = || AuthContext { caller: caller.clone(), ..self.auth.clone() };
-        judged.map_err(|denied| {
+        decision.map_err(|denied| {
             on_behalf().record_denial(denied, &format!("{action} {}", truncate_object(object)))
         })?;
         Ok(subject.unwrap_or_default())
@@ -117,8 +118,8 @@ impl StreamPass {
     ///
     /// Once the token has expired, every call resolves immediately, provided that access control is on. For a request
     /// that this process made itself, the future never resolves.
-    pub async fn news(&mut self) {
-        let Some((_, changes)) = &mut self.given else { return std::future::pending().await };
+    pub async fn wait_for_change(&mut self) {
+        let Some((_, changes)) = &mut self.cache else { return std::future::pending().await };
         let auth = &self.auth;
         let left = auth.token.as_ref().zip(auth.authenticator.as_ref()).map(
             |((until, _), authenticator)| {

@@ -15,37 +15,37 @@ pub(super) struct TokenCache {
     /// The keys that verified the cached tokens. A key change is detected by comparing pointers, which is safe because
     /// this reference prevents new keys from being allocated at the same address.
     keys: Option<Arc<TokenKeys>>,
-    proven: HashMap<Box<str>, VerifiedToken>,
+    verified: HashMap<Box<str>, VerifiedToken>,
 }
 
 impl Authenticator {
     pub(super) fn verify_token(
         &self,
-        shown: &[u8],
+        header: &[u8],
         source: IpAddr,
     ) -> Result<VerifiedToken, Denied> {
-        let odd = |what: &str| Denied::Unauthenticated(what.into());
-        let keys = self.tokens.load();
-        let keys = keys.as_ref().ok_or_else(|| odd("this node accepts no tokens"))?;
-        let token = std::str::from_utf8(shown).ok().and_then(|text| {
+        let unauthenticated = |what: &str| Denied::Unauthenticated(what.into());
+        let keys = self.token_keys.load();
+        let keys = keys.as_ref().ok_or_else(|| unauthenticated("this node accepts no tokens"))?;
+        let token = std::str::from_utf8(header).ok().and_then(|text| {
             let (scheme, token) = text.split_once(' ')?;
             scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
         });
         let Some(token) = token else {
             self.check_failure_limit(source, None)?;
             self.failures().record_failure(source, None, self.clock.monotonic());
-            return Err(odd("the authorization is neither \"Bearer TOKEN\" nor Basic"));
+            return Err(unauthenticated("the authorization is neither \"Bearer TOKEN\" nor Basic"));
         };
         let now = self.clock.wall();
         let are_these = |known: &Option<Arc<TokenKeys>>| {
             known.as_ref().is_some_and(|known| Arc::ptr_eq(known, keys))
         };
         {
-            let mut good = self.good.lock();
+            let mut good = self.verified_tokens.lock();
             if !are_these(&good.keys) {
-                *good = TokenCache { keys: Some(Arc::clone(keys)), proven: HashMap::new() };
+                *good = TokenCache { keys: Some(Arc::clone(keys)), verified: HashMap::new() };
             }
-            if let Some(proven) = good.proven.get(token).filter(|proven| now < proven.until) {
+            if let Some(proven) = good.verified.get(token).filter(|proven| now < proven.until) {
                 return Ok(proven.clone());
             }
         }
@@ -53,12 +53,12 @@ impl Authenticator {
         self.check_failure_limit(source, Some(token))?;
         match keys.verify(token, now) {
             Ok(proven) => {
-                let mut good = self.good.lock();
-                if good.proven.len() >= TOKENS_MAX {
-                    good.proven.clear();
+                let mut good = self.verified_tokens.lock();
+                if good.verified.len() >= TOKENS_MAX {
+                    good.verified.clear();
                 }
                 if are_these(&good.keys) {
-                    good.proven.insert(token.into(), proven.clone());
+                    good.verified.insert(token.into(), proven.clone());
                 }
                 Ok(proven)
             }

@@ -5,11 +5,11 @@
 mod slowed;
 mod usage;
 
-pub use slowed::SlowedClient;
-pub use usage::{OverQuota, Quota, QuotaClient, QuotaLimits, QuotaUsage, UserRate};
+pub use slowed::ThrottledClient;
+pub use usage::{OverQuota, QuotaClient, QuotaKind, QuotaLimits, QuotaUsage, UserRate};
 
 use super::authenticator::AuthContext;
-use super::floods::Floods;
+use super::floods::FloodedPartitions;
 use arc_swap::ArcSwap;
 use duramen_metadata::cluster::{Flow, UserQuotas};
 use duramen_model::{Clock, SystemClock};
@@ -39,10 +39,10 @@ struct QuotasState {
     /// Notifies waiting readers when the users' quotas change.
     changes: watch::Sender<()>,
     usage: Mutex<QuotaUsage>,
-    slowed: Mutex<ThrottledClients>,
+    throttled: Mutex<ThrottledClients>,
     clock: Arc<dyn Clock>,
     rejected: LabeledCounters,
-    floods: Floods,
+    floods: FloodedPartitions,
 }
 
 /// A client that is subject to a quota.
@@ -70,10 +70,10 @@ impl Quotas {
             users: ArcSwap::default(),
             changes: watch::Sender::new(()),
             usage: Mutex::new(QuotaUsage::new(limits)),
-            slowed: Mutex::default(),
+            throttled: Mutex::default(),
             clock,
             rejected: LabeledCounters::default(),
-            floods: Floods::default(),
+            floods: FloodedPartitions::default(),
         }))
     }
 
@@ -86,12 +86,12 @@ impl Quotas {
         shared.users.store(Arc::new(quotas.clone()));
         shared.is_on.store(shared.has_settings || !quotas.is_empty(), Ordering::Release);
         shared.usage.lock().apply_quota_change(quotas);
-        shared.slowed.lock().apply_quota_change(quotas, shared.clock.monotonic());
+        shared.throttled.lock().apply_quota_change(quotas, shared.clock.monotonic());
         shared.changes.send_replace(());
     }
 
     /// Returns the per-partition flood limits, which alerts add and remove.
-    pub fn floods(&self) -> &Floods {
+    pub fn floods(&self) -> &FloodedPartitions {
         &self.0.floods
     }
 
@@ -139,7 +139,7 @@ impl Quotas {
         let now = self.0.clock.monotonic();
         let over = self.0.usage.lock().throttle(client.clone(), rate, requests, bytes, now);
         over.map_or(Duration::ZERO, |over| {
-            self.0.slowed.lock().record(client, over, now);
+            self.0.throttled.lock().record(client, over, now);
             over.retry_after
         })
     }
@@ -157,26 +157,26 @@ impl Quotas {
         }
     }
 
-    /// Returns the maximum size of a response: the requested size `asked`, capped at the bytes that the client may read
+    /// Returns the maximum size of a response: the requested size `requested`, capped at the bytes that the client may read
     /// in one second. The lower of its user's quota and the quota in the node's settings applies.
-    pub fn answer_bytes_max(&self, client: &AuthContext, asked: usize) -> usize {
-        let Some(limited) = self.limits_for(Some(client), Flow::Read) else { return asked };
+    pub fn response_bytes_max(&self, client: &AuthContext, requested: usize) -> usize {
+        let Some(limited) = self.limits_for(Some(client), Flow::Read) else { return requested };
         let rates =
             [limited.rate.map(|rate| rate.per_second), self.0.bytes_per_second.map(u64::from)];
         let lowest = rates.into_iter().flatten().min().and_then(|rate| usize::try_from(rate).ok());
-        lowest.map_or(asked, |rate| asked.min(rate))
+        lowest.map_or(requested, |rate| requested.min(rate))
     }
 
     /// Returns the clients that are currently throttled.
-    pub fn slowed(&self) -> Vec<SlowedClient> {
-        self.0.slowed.lock().list(self.0.clock.monotonic())
+    pub fn throttled_clients(&self) -> Vec<ThrottledClient> {
+        self.0.throttled.lock().list(self.0.clock.monotonic())
     }
 
     /// Adds the quotas' metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
-        let quotas = Quota::ALL.map(Quota::name);
+    pub fn collect_metrics(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+        let quotas = QuotaKind::ALL.map(QuotaKind::name);
         self.0.rejected.read(snapshot, &metric::QUOTA_REJECTED, protocols, &quotas);
-        self.0.slowed.lock().collect_metrics(snapshot, self.0.clock.monotonic());
+        self.0.throttled.lock().collect_metrics(snapshot, self.0.clock.monotonic());
     }
 
     /// Returns the limits that apply to a client, if any. It takes no lock, so that clients without a quota never wait
@@ -201,7 +201,7 @@ impl Quotas {
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
         admitted.inspect_err(|over| {
             self.0.rejected.increment(&metric::QUOTA_REJECTED, protocol, over.quota.name());
-            self.0.slowed.lock().record(client, *over, now);
+            self.0.throttled.lock().record(client, *over, now);
         })
     }
 }

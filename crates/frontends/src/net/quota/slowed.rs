@@ -1,7 +1,7 @@
 //! Tracks the clients that quotas have throttled recently, for metrics and `explain`. This module is pure: all times
 //! are passed in, and come from one clock.
 
-use super::usage::{OverQuota, Quota, QuotaClient};
+use super::usage::{OverQuota, QuotaClient, QuotaKind};
 use duramen_metadata::cluster::UserQuotas;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as metric;
@@ -9,29 +9,29 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of client and quota pairs that are tracked individually.
-const NAMED_MAX: usize = 100;
+const TRACKED_MAX: usize = 100;
 /// The metric label for the sum of all throttled clients that are not tracked individually.
 const OTHERS: &str = "(other)";
 /// How long after its last pause a client still counts as throttled.
 const RECENT: Duration = Duration::from_secs(10);
 /// How long a client keeps its metric series after it has stopped counting as throttled.
-const KEPT: Duration = Duration::from_secs(600);
+const SERIES_RETENTION: Duration = Duration::from_secs(600);
 
 /// A client that is being throttled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SlowedClient {
+pub struct ThrottledClient {
     pub client: QuotaClient,
-    pub quota: Quota,
+    pub quota: QuotaKind,
     /// The quota's limit.
     pub per_second: u64,
     /// How long the client has been throttled.
-    pub lasts: Duration,
+    pub throttled_for: Duration,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ThrottledClients {
-    named: BTreeMap<(QuotaClient, Quota), ThrottleStats>,
-    others: BTreeMap<Quota, u64>,
+    by_client: BTreeMap<(QuotaClient, QuotaKind), ThrottleStats>,
+    others: BTreeMap<QuotaKind, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -47,16 +47,16 @@ impl ThrottledClients {
     /// Counts a request that was rejected or delayed.
     pub fn record(&mut self, client: QuotaClient, over: OverQuota, now: Duration) {
         let key = (client, over.quota);
-        if self.named.len() >= NAMED_MAX && !self.named.contains_key(&key) {
-            let idle = self.named.iter().filter(|(_, slowed)| slowed.until <= now);
+        if self.by_client.len() >= TRACKED_MAX && !self.by_client.contains_key(&key) {
+            let idle = self.by_client.iter().filter(|(_, slowed)| slowed.until <= now);
             let Some(oldest) = idle.min_by_key(|(_, slowed)| slowed.until) else {
                 *self.others.entry(over.quota).or_default() += 1;
                 return;
             };
             let oldest = oldest.0.clone();
-            self.named.remove(&oldest);
+            self.by_client.remove(&oldest);
         }
-        let slowed = self.named.entry(key).or_default();
+        let slowed = self.by_client.entry(key).or_default();
         if slowed.until <= now {
             slowed.since = now;
         }
@@ -67,7 +67,7 @@ impl ThrottledClients {
 
     /// Stops counting clients as throttled if the rate that throttled them has changed.
     pub fn apply_quota_change(&mut self, quotas: &UserQuotas, now: Duration) {
-        for ((client, quota), slowed) in &mut self.named {
+        for ((client, quota), slowed) in &mut self.by_client {
             let Some(flow) = quota.flow() else { continue };
             if client.rate(quotas, flow).is_none_or(|rate| rate.per_second != slowed.per_second) {
                 slowed.until = slowed.until.min(now);
@@ -76,29 +76,29 @@ impl ThrottledClients {
     }
 
     /// Returns the throttled clients, longest throttled first.
-    pub fn list(&self, now: Duration) -> Vec<SlowedClient> {
-        let recent = self.named.iter().filter(|(_, slowed)| slowed.until > now);
+    pub fn list(&self, now: Duration) -> Vec<ThrottledClient> {
+        let recent = self.by_client.iter().filter(|(_, slowed)| slowed.until > now);
         let mut all: Vec<_> = recent
-            .map(|((client, quota), slowed)| SlowedClient {
+            .map(|((client, quota), slowed)| ThrottledClient {
                 client: client.clone(),
                 quota: *quota,
                 per_second: slowed.per_second,
-                lasts: now.saturating_sub(slowed.since),
+                throttled_for: now.saturating_sub(slowed.since),
             })
             .collect();
-        all.sort_by_key(|one| std::cmp::Reverse(one.lasts));
+        all.sort_by_key(|entry| std::cmp::Reverse(entry.throttled_for));
         all
     }
 
     pub fn collect_metrics(&mut self, snapshot: &mut Snapshot, now: Duration) {
-        self.named.retain(|_, slowed| slowed.until + KEPT > now);
+        self.by_client.retain(|_, slowed| slowed.until + SERIES_RETENTION > now);
         // Sum the counts by label, because a user's name may equal another client's IP address, and a metric series
         // must not appear twice.
-        let mut series: BTreeMap<(String, Quota), u64> = BTreeMap::new();
-        for ((client, quota), slowed) in &self.named {
+        let mut series: BTreeMap<(String, QuotaKind), u64> = BTreeMap::new();
+        for ((client, quota), slowed) in &self.by_client {
             *series.entry((client.to_string(), *quota)).or_default() += slowed.requests;
         }
-        for quota in Quota::ALL {
+        for quota in QuotaKind::ALL {
             let requests = self.others.get(&quota).copied().unwrap_or_default();
             *series.entry((OTHERS.into(), quota)).or_default() += requests;
         }
@@ -114,7 +114,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
     const OVER: OverQuota =
-        OverQuota { quota: Quota::WriteBytes, per_second: 5, retry_after: SECOND };
+        OverQuota { quota: QuotaKind::WriteBytes, per_second: 5, retry_after: SECOND };
 
     fn client(name: &str) -> QuotaClient {
         QuotaClient::Subject(name.into())
@@ -131,7 +131,7 @@ mod tests {
         let mut slowed = ThrottledClients::default();
         slowed.record(client("ada"), OVER, SECOND);
         slowed.record(client("ada"), OVER, 3 * SECOND);
-        assert_eq!(slowed.list(4 * SECOND)[0].lasts, 3 * SECOND);
+        assert_eq!(slowed.list(4 * SECOND)[0].throttled_for, 3 * SECOND);
         assert_eq!(slowed.list(4 * SECOND + RECENT), []);
         let mut quotas = UserQuotas::default();
         quotas.default.write = Some(5);
@@ -141,13 +141,13 @@ mod tests {
         assert_eq!(slowed.list(4 * SECOND), []);
         let series = r#"duramen_quota_throttled_total{client="ada",quota="write_bytes"} 2"#;
         assert!(metrics(&mut slowed, 5 * SECOND).contains(series));
-        assert!(!metrics(&mut slowed, 4 * SECOND + KEPT).contains("ada"));
+        assert!(!metrics(&mut slowed, 4 * SECOND + SERIES_RETENTION).contains("ada"));
     }
 
     #[test]
     fn further_clients_are_summed_until_a_named_one_is_idle() {
         let mut slowed = ThrottledClients::default();
-        for number in 0..NAMED_MAX + 3 {
+        for number in 0..TRACKED_MAX + 3 {
             slowed.record(client(&number.to_string()), OVER, SECOND);
         }
         let series = r#"{client="(other)",quota="write_bytes"} 3"#;
@@ -155,6 +155,6 @@ mod tests {
         let later = 2 * SECOND + RECENT;
         slowed.record(client("late"), OVER, later);
         assert_eq!(slowed.list(later)[0].client, client("late"));
-        assert_eq!(slowed.named.len(), NAMED_MAX);
+        assert_eq!(slowed.by_client.len(), TRACKED_MAX);
     }
 }

@@ -17,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 ///
 /// A client that honours throttle times gains nothing from this, because the responses to the requests that caused the
 /// debt already reported the full throttle time.
-const DEBT_KEPT: Duration = Duration::from_secs(15);
+const DEBT_EXPIRY: Duration = Duration::from_secs(15);
 
 /// The per-second limits for each client, from the node's settings. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -38,7 +38,7 @@ pub struct UserRate {
 
 /// A kind of quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Quota {
+pub enum QuotaKind {
     /// The request rate from the setting `quota.requests_per_second`.
     Requests,
     /// The byte rate from the setting `quota.bytes_per_second`.
@@ -49,7 +49,7 @@ pub enum Quota {
     ReadBytes,
 }
 
-impl Quota {
+impl QuotaKind {
     pub const ALL: [Self; 4] = [Self::Requests, Self::Bytes, Self::WriteBytes, Self::ReadBytes];
 
     /// Returns the quota's metric label.
@@ -92,7 +92,7 @@ impl Quota {
 )]
 pub struct OverQuota {
     /// The quota that was exceeded.
-    pub quota: Quota,
+    pub quota: QuotaKind,
     /// The quota's limit.
     pub per_second: u64,
     /// The delay after which the same request can succeed, rounded up to whole milliseconds.
@@ -102,7 +102,7 @@ pub struct OverQuota {
 impl OverQuota {
     /// Creates the error for a client that must pause for `wait`, rounded up to whole milliseconds. Returns `None` if
     /// `wait` is zero.
-    fn of(quota: Quota, per_second: u64, wait: Duration) -> Option<Self> {
+    fn of(quota: QuotaKind, per_second: u64, wait: Duration) -> Option<Self> {
         let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         (millis > 0).then(|| Self { quota, per_second, retry_after: Duration::from_millis(millis) })
     }
@@ -164,7 +164,7 @@ struct ClientQuotaUsage {
 /// A token bucket that holds one second's worth of bytes.
 #[derive(Debug)]
 struct ByteBucket {
-    quota: Quota,
+    quota: QuotaKind,
     per_second: u64,
     /// The number of bytes per token. It exceeds 1 only for rates that are too large for a token bucket.
     token_bytes: u64,
@@ -177,7 +177,7 @@ struct ByteBucket {
 }
 
 impl ByteBucket {
-    fn new(quota: Quota, per_second: u64, now: Duration) -> Self {
+    fn new(quota: QuotaKind, per_second: u64, now: Duration) -> Self {
         let token_bytes = (per_second >> u32::BITS) + 1;
         let tokens = u32::try_from(per_second / token_bytes).unwrap_or(u32::MAX);
         let options = TokenBucketOptions { capacity: tokens, refill_per_second: tokens };
@@ -186,7 +186,7 @@ impl ByteBucket {
     }
 
     fn forget_old_debt(&mut self, now: Duration) {
-        if now >= self.quiet_since + DEBT_KEPT {
+        if now >= self.quiet_since + DEBT_EXPIRY {
             *self = Self::new(self.quota, self.per_second, now);
         }
     }
@@ -229,7 +229,7 @@ impl ClientQuotaUsage {
             requests: limits
                 .requests
                 .map(|max| (SlidingWindow::new(max as usize, SECOND), max.into())),
-            bytes: limits.bytes.map(|bytes| ByteBucket::new(Quota::Bytes, bytes.into(), now)),
+            bytes: limits.bytes.map(|bytes| ByteBucket::new(QuotaKind::Bytes, bytes.into(), now)),
             written: None,
             read: None,
             until: now,
@@ -246,7 +246,7 @@ impl ClientQuotaUsage {
     ) -> Option<OverQuota> {
         let of_requests = self.requests.as_mut().and_then(|(window, max)| {
             let wait = (0..requests).map(|_| window.reserve(now)).max()?;
-            OverQuota::of(Quota::Requests, *max, wait)
+            OverQuota::of(QuotaKind::Requests, *max, wait)
         });
         let of_bytes = self.bytes.as_mut().and_then(|bucket| bucket.take(bytes, now));
         let of_user = rate.and_then(|rate| self.bucket(rate, now).take(bytes, now));
@@ -260,8 +260,8 @@ impl ClientQuotaUsage {
     /// Returns the bucket for a user's rate. If the rate has changed, the client gets a new bucket.
     fn bucket(&mut self, rate: UserRate, now: Duration) -> &mut ByteBucket {
         let (bucket, quota) = match rate.flow {
-            Flow::Write => (&mut self.written, Quota::WriteBytes),
-            Flow::Read => (&mut self.read, Quota::ReadBytes),
+            Flow::Write => (&mut self.written, QuotaKind::WriteBytes),
+            Flow::Read => (&mut self.read, QuotaKind::ReadBytes),
         };
         bucket.take_if(|old| old.per_second != rate.per_second);
         bucket.get_or_insert_with(|| ByteBucket::new(quota, rate.per_second, now))
@@ -289,7 +289,7 @@ impl QuotaUsage {
         let used = self.usage_of(client, now);
         let requests = used.requests.as_mut();
         let over = requests
-            .and_then(|(window, max)| OverQuota::of(Quota::Requests, *max, window.wait(now)))
+            .and_then(|(window, max)| OverQuota::of(QuotaKind::Requests, *max, window.wait(now)))
             .or_else(|| used.bytes.as_mut()?.check(bytes, now))
             .or_else(|| used.bucket(rate?, now).check(bytes, now));
         if let Some(over) = over {
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(usage.admit(client(1), read, 0, ms(0)), Ok(()));
         assert_eq!(usage.admit(client(2), write, 1000, ms(0)), Ok(()));
         let over = usage.throttle(client(1), read, 0, 100, ms(0)).unwrap();
-        assert_eq!((over.quota, over.retry_after), (Quota::ReadBytes, ms(9000)));
+        assert_eq!((over.quota, over.retry_after), (QuotaKind::ReadBytes, ms(9000)));
         assert_eq!(usage.admit(client(1), write, 100, ms(2100)), Ok(()));
     }
 
@@ -389,10 +389,10 @@ mod tests {
         let write = rate(Flow::Write, 100);
         assert_eq!(usage.admit(client(1), write, 100, ms(0)), Ok(()));
         let over = usage.admit(client(1), write, 900, ms(0)).unwrap_err();
-        assert_eq!(over.quota, Quota::WriteBytes);
+        assert_eq!(over.quota, QuotaKind::WriteBytes);
         assert_eq!(usage.throttle(client(1), None, 0, 900, ms(0)), None);
         let over = usage.admit(client(1), rate(Flow::Write, 5000), 1, ms(0)).unwrap_err();
-        assert_eq!(over.quota, Quota::Bytes);
+        assert_eq!(over.quota, QuotaKind::Bytes);
     }
 
     #[test]
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(usage.admit(client(1), None, 10, ms(0)), Ok(()));
         assert_eq!(usage.admit(client(1), None, 10, ms(300)), Ok(()));
         let over = usage.admit(client(1), None, 10, ms(400)).unwrap_err();
-        assert_eq!((over.quota, over.retry_after), (Quota::Requests, ms(600)));
+        assert_eq!((over.quota, over.retry_after), (QuotaKind::Requests, ms(600)));
         let text = "this client is over its quota of 2 requests per second \
             (quota.requests_per_second); nothing was done: try again in 600ms";
         assert_eq!(over.to_string(), text);
@@ -428,7 +428,7 @@ mod tests {
         let mut usage = usage(0, 1000);
         assert_eq!(usage.admit(client(1), None, 3000, ms(0)), Ok(()));
         let over = usage.admit(client(1), None, 100, ms(0)).unwrap_err();
-        assert_eq!((over.quota, over.retry_after), (Quota::Bytes, ms(2100)));
+        assert_eq!((over.quota, over.retry_after), (QuotaKind::Bytes, ms(2100)));
         let over = usage.admit(client(1), None, 3000, ms(2100)).unwrap_err();
         assert_eq!(over.retry_after, ms(900), "it needs the whole quota");
         assert_eq!(usage.admit(client(1), None, 100, ms(2100)), Ok(()));

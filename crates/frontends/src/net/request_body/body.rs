@@ -16,7 +16,7 @@ use tokio::time::Sleep;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageSizeLimit {
     /// A limit that comes from a setting.
-    Set(usize),
+    Configured(usize),
     /// A fixed limit of the gRPC method.
     Fixed(usize),
     /// No limit is applied here, because the message's decoder enforces its own.
@@ -39,14 +39,14 @@ pub struct RequestBody<B> {
     budget: RequestBudget,
     protocol: &'static Protocol,
     body: B,
-    time: Duration,
+    timeout: Duration,
     /// The deadline for receiving the current message or body. It is set the first time that a read has to wait.
-    pub(super) until: Option<Pin<Box<Sleep>>>,
-    shape: BodyFramingKind,
+    pub(super) deadline: Option<Pin<Box<Sleep>>>,
+    framing_kind: BodyFramingKind,
     message_max: MessageSizeLimit,
     framing: GrpcFrameTracker,
     /// The id of this request's entry in the memory budget, or `None` while the request uses none of the budget.
-    number: Option<u64>,
+    budget_id: Option<u64>,
 }
 
 impl RequestBudget {
@@ -96,55 +96,55 @@ impl<B> RequestBody<B> {
             budget,
             protocol,
             body,
-            time,
-            until: None,
-            shape,
+            timeout: time,
+            deadline: None,
+            framing_kind: shape,
             message_max,
             framing,
-            number: None,
+            budget_id: None,
         }
     }
 
     /// Counts bytes that have arrived. Fails if the request exceeds the message size limit or the memory budget.
     fn count(&mut self, bytes: &[u8], reader: &Waker) -> Result<(), BodyError> {
-        if self.shape == BodyFramingKind::Unframed {
+        if self.framing_kind == BodyFramingKind::Unframed {
             self.framing.arrived += bytes.len();
         } else if self.framing.advance(bytes) {
-            self.until = None;
+            self.deadline = None;
         }
         let bytes = self.framing.longest;
         match self.message_max {
-            MessageSizeLimit::Set(bytes_max) | MessageSizeLimit::Fixed(bytes_max)
+            MessageSizeLimit::Configured(bytes_max) | MessageSizeLimit::Fixed(bytes_max)
                 if bytes > bytes_max =>
             {
-                let is_setting = self.message_max == MessageSizeLimit::Set(bytes_max);
+                let is_setting = self.message_max == MessageSizeLimit::Configured(bytes_max);
                 return Err(BodyError::TooLarge { bytes, bytes_max, is_setting });
             }
             _ => {}
         }
-        let is_accepted = self.budget.set(&mut self.number, self.framing.arrived, reader);
+        let is_accepted = self.budget.set(&mut self.budget_id, self.framing.arrived, reader);
         if is_accepted { Ok(()) } else { Err(self.budget.exceeded(self.protocol)) }
     }
 
     /// Checks the time limit and the budget while no data is arriving.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
-        if self.number.is_some_and(|number| !self.budget.register_waker(number, cx.waker())) {
+        if self.budget_id.is_some_and(|number| !self.budget.register_waker(number, cx.waker())) {
             return Poll::Ready(self.budget.exceeded(self.protocol));
         }
-        if self.shape == BodyFramingKind::Messages && self.framing.arrived == 0 {
+        if self.framing_kind == BodyFramingKind::Messages && self.framing.arrived == 0 {
             return Poll::Pending;
         }
-        let time = self.time;
-        let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
+        let time = self.timeout;
+        let until = self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
         self.budget.0.rejected.increment(&metric::INCOMING_REFUSED, self.protocol, LATE);
-        Poll::Ready(BodyError::Late(time))
+        Poll::Ready(BodyError::TimedOut(time))
     }
 }
 
 impl<B> Drop for RequestBody<B> {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
+        if let Some(number) = self.budget_id {
             self.budget.release(number);
         }
     }
@@ -170,11 +170,12 @@ where
                     return Poll::Ready(Some(Err(BodyError::Broken(error.into()))));
                 }
                 Poll::Ready(None)
-                    if this.shape != BodyFramingKind::Unframed && this.framing.arrived > 0 =>
+                    if this.framing_kind != BodyFramingKind::Unframed
+                        && this.framing.arrived > 0 =>
                 {
                     let missing = this.framing.missing();
                     this.framing = GrpcFrameTracker::default();
-                    return Poll::Ready(Some(Err(BodyError::CutOff { missing })));
+                    return Poll::Ready(Some(Err(BodyError::Truncated { missing })));
                 }
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => return this.wait(cx).map(|error| Some(Err(error))),
@@ -188,7 +189,7 @@ where
     }
 
     fn is_end_stream(&self) -> bool {
-        (self.shape == BodyFramingKind::Unframed || self.framing.arrived == 0)
+        (self.framing_kind == BodyFramingKind::Unframed || self.framing.arrived == 0)
             && self.body.is_end_stream()
     }
 

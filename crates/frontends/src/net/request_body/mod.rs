@@ -52,13 +52,13 @@ pub enum BodyError {
     },
     /// The request did not arrive completely within this time limit.
     #[error("the request did not arrive within {0:?}; nothing was changed")]
-    Late(Duration),
+    TimedOut(Duration),
     /// The request ended within a message.
     #[error(
         "the call ended {missing} bytes before the end of its message; that message was not \
          processed"
     )]
-    CutOff {
+    Truncated {
         /// The number of bytes missing from the message, or from its prefix if that is incomplete.
         missing: usize,
     },
@@ -164,7 +164,13 @@ impl RequestBudget {
         protocol: &'static Protocol,
         time: Duration,
     ) -> IncomingRequestLimiter {
-        IncomingRequestLimiter { budget: self.clone(), protocol, time, until: None, number: None }
+        IncomingRequestLimiter {
+            budget: self.clone(),
+            protocol,
+            timeout: time,
+            deadline: None,
+            budget_id: None,
+        }
     }
 
     fn exceeded(&self, protocol: &Protocol) -> BodyError {
@@ -178,32 +184,32 @@ impl RequestBudget {
 pub struct IncomingRequestLimiter {
     budget: RequestBudget,
     protocol: &'static Protocol,
-    time: Duration,
+    timeout: Duration,
     /// The deadline for receiving the current request. It is set the first time that a read has to wait.
-    until: Option<Pin<Box<Sleep>>>,
-    number: Option<u64>,
+    deadline: Option<Pin<Box<Sleep>>>,
+    budget_id: Option<u64>,
 }
 
 impl IncomingRequestLimiter {
     /// Polls the limits of the current request, of which `bytes` have arrived. Resolves with an error if the request
     /// must be abandoned.
     pub fn poll(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<BodyError> {
-        if !self.budget.set(&mut self.number, bytes, cx.waker())
-            || self.number.is_some_and(|number| !self.budget.register_waker(number, cx.waker()))
+        if !self.budget.set(&mut self.budget_id, bytes, cx.waker())
+            || self.budget_id.is_some_and(|number| !self.budget.register_waker(number, cx.waker()))
         {
             return Poll::Ready(self.budget.exceeded(self.protocol));
         }
-        let time = self.time;
-        let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
+        let time = self.timeout;
+        let until = self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
         self.budget.0.rejected.increment(&metric::INCOMING_REFUSED, self.protocol, LATE);
-        Poll::Ready(BodyError::Late(time))
+        Poll::Ready(BodyError::TimedOut(time))
     }
 
     /// Marks the current request as complete.
     pub fn complete(&mut self) {
-        self.until = None;
-        if let Some(number) = self.number.take() {
+        self.deadline = None;
+        if let Some(number) = self.budget_id.take() {
             self.budget.release(number);
         }
     }

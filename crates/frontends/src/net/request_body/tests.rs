@@ -101,7 +101,7 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
             }
         };
         assert!(come == all[..cut_off], "in pieces of {piece}");
-        assert!(matches!(broken, BodyError::CutOff { missing: 1 }), "{broken}");
+        assert!(matches!(broken, BodyError::Truncated { missing: 1 }), "{broken}");
         assert!(call.frame().await.is_none());
     }
 }
@@ -133,11 +133,11 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
         (sender, budget.of_call(&MAIL, body, soon, MessageSizeLimit::Other, is_stream))
     };
     let (_open, mut call) = silent(false);
-    assert!(matches!(call.frame().await, Some(Err(BodyError::Late(_)))));
+    assert!(matches!(call.frame().await, Some(Err(BodyError::TimedOut(_)))));
     let (open, mut call) = silent(true);
     send(&open, b"\0").await;
     assert_eq!(bytes_of(&mut call).await, 1);
-    assert!(matches!(call.frame().await, Some(Err(BodyError::Late(_)))));
+    assert!(matches!(call.frame().await, Some(Err(BodyError::TimedOut(_)))));
     assert_eq!(rejected(&budget, LATE), 2);
     drop(call);
     assert_eq!(held(&budget), 0);
@@ -145,7 +145,7 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
     send(&open, &message(3)).await;
     call.frame().await.unwrap().unwrap();
     let rests = std::future::poll_fn(|cx| {
-        Poll::Ready(Pin::new(&mut call).poll_frame(cx).is_pending() && call.until.is_none())
+        Poll::Ready(Pin::new(&mut call).poll_frame(cx).is_pending() && call.deadline.is_none())
     });
     assert!(rests.await, "it waits without a time");
 }
@@ -153,7 +153,7 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
 #[tokio::test]
 async fn a_message_is_refused_by_what_it_says_of_its_length() {
     for (bytes_max, word) in [
-        (MessageSizeLimit::Set(9), "rpc.message_bytes_max"),
+        (MessageSizeLimit::Configured(9), "rpc.message_bytes_max"),
         (MessageSizeLimit::Fixed(9), "this method"),
     ] {
         let (sender, body) = pipe();

@@ -91,15 +91,16 @@ impl<'m> ClientFirstMessage<'m> {
     /// printable, and must not contain a comma.
     pub fn challenge(&self, keys: SaltedKeys, server_nonce: &str) -> (ScramServerExchange, String) {
         let nonce = format!("{}{server_nonce}", self.nonce);
-        let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&keys.salt.0), keys.iterations);
+        let response =
+            format!("r={nonce},s={},i={}", STANDARD.encode(&keys.salt.0), keys.iterations);
         let exchange = ScramServerExchange {
             keys,
             binding: STANDARD.encode(self.header),
             client_nonce: self.nonce.into(),
             nonce,
-            transcript: format!("{},{answer}", self.bare),
+            transcript: format!("{},{response}", self.bare),
         };
-        (exchange, answer)
+        (exchange, response)
     }
 }
 

@@ -19,9 +19,9 @@ fn exchange(keys: &SaltedKeys, first: &str, last: &str) -> Result<String, ScramE
 #[test]
 fn the_example_of_the_rfc_is_reproduced() {
     let keys = keys(Scram::Sha256);
-    let (begun, answer) =
+    let (begun, response) =
         ClientFirstMessage::read(FIRST).unwrap().challenge(keys.clone(), SERVER_NONCE);
-    assert_eq!(answer, format!("r=rOprNGfwEbeRWgbNEkqO{SERVER_NONCE},s={SALT},i=4096"));
+    assert_eq!(response, format!("r=rOprNGfwEbeRWgbNEkqO{SERVER_NONCE},s={SALT},i=4096"));
     assert_eq!(begun.finish(LAST).unwrap(), "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
     assert!(keys.accept("pencil") && !keys.accept("pencil "));
     let (later, _) = ClientFirstMessage::read(FIRST).unwrap().challenge(keys, "another");
@@ -59,13 +59,13 @@ fn first_messages_are_read_by_the_grammar() {
 fn no_changed_message_is_accepted() {
     let keys = keys(Scram::Sha256);
     let seed = 5802;
-    let mut chance = Chance::new(seed);
+    let mut rng = Chance::new(seed);
     for round in 0..3000 {
         let mut messages = [FIRST, LAST].map(|text| text.chars().collect::<Vec<_>>());
         let changed = &mut messages[round % 2];
-        let at = chance.below(changed.len() as u64) as usize;
-        let sign = [',', '=', 'n', 'y', 'p', 'A', '\0', 'é'][chance.below(8) as usize];
-        match chance.below(4) {
+        let at = rng.below(changed.len() as u64) as usize;
+        let sign = [',', '=', 'n', 'y', 'p', 'A', '\0', 'é'][rng.below(8) as usize];
+        match rng.below(4) {
             0 => changed.truncate(at),
             1 => changed.insert(at, sign),
             2 => drop(changed.remove(at)),

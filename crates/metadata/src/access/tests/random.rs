@@ -67,10 +67,10 @@ fn casbin_of(policy: &Policy) -> Enforcer {
         vec![subject, role]
     });
     let mut enforcer = enforcer(OWN_MODEL, rules.collect(), roles.collect()).unwrap();
-    let function = OperatorFunction::Arg2(|rule, asked| {
+    let function = OperatorFunction::Arg2(|rule, requested| {
         let rule: ImmutableString = rule.cast();
-        let asked: ImmutableString = asked.cast();
-        covers(&rule, &asked).into()
+        let requested: ImmutableString = requested.cast();
+        covers(&rule, &requested).into()
     });
     enforcer.add_function("covers", function);
     enforcer

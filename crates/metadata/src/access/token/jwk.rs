@@ -68,7 +68,7 @@ impl Jwk {
 
     /// Returns the algorithm and the key bytes with which signatures are verified.
     pub fn verification_key(&self) -> Result<(Algorithm, Vec<u8>), TokenKeysError> {
-        let odd = |what: &str| keys_error(format!("key {} {what}", self.name()));
+        let invalid_key = |what: &str| keys_error(format!("key {} {what}", self.name()));
         match self.algorithm() {
             Some(Algorithm::EdDSA) => {
                 let public = bytes(self, self.x.as_ref())?;
@@ -76,14 +76,14 @@ impl Jwk {
                 if is_whole {
                     Ok((Algorithm::EdDSA, public))
                 } else {
-                    Err(odd("does not have 32 bytes"))
+                    Err(invalid_key("does not have 32 bytes"))
                 }
             }
             Some(Algorithm::ES256) => {
                 let x = bytes(self, self.x.as_ref())?;
                 let y = bytes(self, self.y.as_ref())?;
                 if x.len() != 32 || y.len() != 32 {
-                    return Err(odd("does not have two coordinates of 32 bytes"));
+                    return Err(invalid_key("does not have two coordinates of 32 bytes"));
                 }
                 // Encode the public key as an uncompressed point: the byte 4, then x and y (SEC 1, section 2.3.3).
                 Ok((Algorithm::ES256, [vec![4], x, y].concat()))
@@ -95,7 +95,7 @@ impl Jwk {
                 let e = without_leading_zeros(&e);
                 if !MODULUS_BYTES.contains(&n.len()) || !(1..=EXPONENT_BYTES_MAX).contains(&e.len())
                 {
-                    return Err(odd("is not an RSA key of 2048 to 8192 bits"));
+                    return Err(invalid_key("is not an RSA key of 2048 to 8192 bits"));
                 }
                 Ok((
                     Algorithm::RS256,
@@ -105,11 +105,11 @@ impl Jwk {
             Some(algorithm) => {
                 let secret = bytes(self, self.k.as_ref())?;
                 if secret.len() < SECRET_BYTES {
-                    return Err(odd(&format!("has less than {SECRET_BYTES} bytes")));
+                    return Err(invalid_key(&format!("has less than {SECRET_BYTES} bytes")));
                 }
                 Ok((algorithm, secret))
             }
-            None => Err(odd("is not for Ed25519, RS256, ES256 or HS256")),
+            None => Err(invalid_key("is not for Ed25519, RS256, ES256 or HS256")),
         }
     }
 }
@@ -156,14 +156,14 @@ pub(super) fn bytes(jwk: &Jwk, text: Option<&String>) -> Result<Vec<u8>, TokenKe
 /// Parses all keys of a set, including keys that cannot be used.
 pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
     #[derive(Deserialize)]
-    struct Set {
+    struct RawJwkSet {
         keys: Vec<Value>,
     }
     if text.len() > KEYS_BYTES_MAX {
         return Err(keys_error(format!("over {KEYS_BYTES_MAX} bytes")));
     }
     // Report only the position, because serde's own message could quote a secret.
-    let Set { keys } = serde_json::from_str(text).map_err(|error| {
+    let RawJwkSet { keys } = serde_json::from_str(text).map_err(|error| {
         keys_error(format!(
             "not a set of JSON Web Keys (line {}, column {})",
             error.line(),

@@ -29,7 +29,7 @@ const TOKEN_BYTES_MAX: usize = 4 << 10;
 
 /// The issuer and the audience that tokens must name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TokenTerms {
+pub struct RequiredTokenClaims {
     /// The issuer (`iss`).
     pub issuer: String,
     /// The audience (`aud`).
@@ -38,7 +38,7 @@ pub struct TokenTerms {
     pub leeway: Duration,
 }
 
-impl Default for TokenTerms {
+impl Default for RequiredTokenClaims {
     fn default() -> Self {
         let issuer = "duramen".into();
         let audience = "duramen".into();
@@ -134,16 +134,16 @@ struct VerificationKey {
     kid: Option<String>,
     algorithm: Algorithm,
     key: DecodingKey,
-    mark: KeyFingerprint,
+    fingerprint: KeyFingerprint,
 }
 
 /// The keys by which tokens are verified.
 pub struct TokenKeys {
     keys: Vec<VerificationKey>,
-    terms: TokenTerms,
+    terms: RequiredTokenClaims,
     /// Whether the set also holds private keys.
     with_private: bool,
-    left_out: Vec<String>,
+    ignored_keys: Vec<String>,
 }
 
 /// Hides the secrets.
@@ -213,14 +213,15 @@ impl TokenKeys {
     ///
     /// # Errors
     /// [`TokenKeysError`]: the text is not such a set, or none of its keys can be used.
-    pub fn read(text: &str, terms: TokenTerms) -> Result<Self, TokenKeysError> {
+    pub fn read(text: &str, terms: RequiredTokenClaims) -> Result<Self, TokenKeysError> {
         provider::install();
-        let mut own = Self { keys: Vec::new(), terms, with_private: false, left_out: Vec::new() };
+        let mut own =
+            Self { keys: Vec::new(), terms, with_private: false, ignored_keys: Vec::new() };
         for jwk in read_set(text)? {
             let (algorithm, bytes) = match jwk.verification_key() {
                 Ok(found) => found,
                 Err(TokenKeysError(reason)) => {
-                    own.left_out.push(reason);
+                    own.ignored_keys.push(reason);
                     continue;
                 }
             };
@@ -233,10 +234,10 @@ impl TokenKeys {
                 Algorithm::ES256 => DecodingKey::from_ec_der(&bytes),
                 _ => DecodingKey::from_secret(&bytes),
             };
-            own.keys.push(VerificationKey { kid: jwk.kid, algorithm, key, mark });
+            own.keys.push(VerificationKey { kid: jwk.kid, algorithm, key, fingerprint: mark });
         }
         if own.keys.is_empty() {
-            let why = own.left_out.first().map_or("no key has a type (kty)", String::as_str);
+            let why = own.ignored_keys.first().map_or("no key has a type (kty)", String::as_str);
             return Err(keys_error(format!("none of them can be used to verify tokens: {why}")));
         }
         Ok(own)
@@ -244,7 +245,7 @@ impl TokenKeys {
 
     /// Returns a message for each key of the set that is not used, with the reason.
     pub fn left_out(&self) -> &[String] {
-        &self.left_out
+        &self.ignored_keys
     }
 
     /// Whether the set also holds private keys, which only the issuer of tokens needs.
@@ -259,7 +260,7 @@ impl TokenKeys {
 
     /// Whether the set holds this key.
     pub fn hold(&self, key: &KeyFingerprint) -> bool {
-        self.keys.iter().any(|known| known.mark == *key)
+        self.keys.iter().any(|known| known.fingerprint == *key)
     }
 
     /// Verifies a token and returns its subject.
@@ -327,7 +328,7 @@ impl TokenKeys {
             let verified = crypto::verify(signature, content.as_bytes(), &key.key, key.algorithm);
             verified.is_ok_and(|is_its| is_its)
         };
-        keys.iter().find(has_signed).map(|key| key.mark).ok_or(TokenError::Signature)
+        keys.iter().find(has_signed).map(|key| key.fingerprint).ok_or(TokenError::Signature)
     }
 }
 
@@ -430,7 +431,7 @@ impl SigningKeys {
 pub fn new_token(
     secret: &SigningKeys,
     subject: &str,
-    terms: &TokenTerms,
+    terms: &RequiredTokenClaims,
     now: Timestamp,
     lifetime: Duration,
 ) -> Result<String, TokenKeysError> {

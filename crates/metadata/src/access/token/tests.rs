@@ -2,7 +2,7 @@ use super::*;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-fn token_of(secret: &SigningKeys, terms: &TokenTerms) -> String {
+fn token_of(secret: &SigningKeys, terms: &RequiredTokenClaims) -> String {
     new_token(secret, "alice", terms, NOW, Duration::from_secs(60)).unwrap()
 }
 
@@ -12,7 +12,7 @@ fn later(seconds: i64) -> Timestamp {
 
 #[test]
 fn a_token_proves_its_subject_until_it_expires() {
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     for kind in [KeyKind::EdDsa, KeyKind::Hs256] {
         let secret = SigningKeys::generate(kind, "k1").unwrap();
         let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
@@ -30,7 +30,7 @@ fn a_token_proves_its_subject_until_it_expires() {
 
 #[test]
 fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let secret = |kid: &str| SigningKeys::generate(KeyKind::EdDsa, kid).unwrap();
     let old = secret("old");
     let new = secret("new");
@@ -55,7 +55,7 @@ fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
 
 #[test]
 fn a_key_set_says_whether_it_can_sign_tokens() {
-    let read = |text: &str| TokenKeys::read(text, TokenTerms::default()).unwrap();
+    let read = |text: &str| TokenKeys::read(text, RequiredTokenClaims::default()).unwrap();
     let pair = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let shared = SigningKeys::generate(KeyKind::Hs256, "k2").unwrap();
     let can = |keys: TokenKeys| (keys.come_with_private_halves(), keys.hold_a_secret());
@@ -69,22 +69,23 @@ fn the_public_half_cannot_make_tokens() {
     let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let public = SigningKeys::read(&secret.for_nodes()).unwrap();
     assert!(
-        new_token(&public, "alice", &TokenTerms::default(), NOW, Duration::from_secs(60)).is_err()
+        new_token(&public, "alice", &RequiredTokenClaims::default(), NOW, Duration::from_secs(60))
+            .is_err()
     );
 }
 
 #[test]
 fn tokens_of_others_for_others_or_changed_prove_nothing() {
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
     let other = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     assert_eq!(keys.verify(&token_of(&other, &terms), NOW), Err(TokenError::Signature));
     let renamed = SigningKeys::generate(KeyKind::EdDsa, "k2").unwrap();
     assert_eq!(keys.verify(&token_of(&renamed, &terms), NOW), Err(TokenError::UnknownKey));
-    let theirs = TokenTerms { issuer: "mallory".into(), ..terms.clone() };
+    let theirs = RequiredTokenClaims { issuer: "mallory".into(), ..terms.clone() };
     assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Foreign));
-    let theirs = TokenTerms { audience: "another".into(), ..terms.clone() };
+    let theirs = RequiredTokenClaims { audience: "another".into(), ..terms.clone() };
     assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Foreign));
     let token = token_of(&secret, &terms);
     for at in 0..token.len() {
@@ -105,7 +106,7 @@ fn tokens_of_others_for_others_or_changed_prove_nothing() {
 fn the_algorithm_is_the_keys_and_never_the_tokens() {
     use base64::Engine;
     let b64 = |text: &str| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(text);
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
     let claims = token_of(&secret, &terms).split('.').nth(1).unwrap().to_owned();
@@ -123,7 +124,7 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
 
 #[test]
 fn keys_are_changed_by_adding_the_new_one_first() {
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let old = SigningKeys::generate(KeyKind::EdDsa, "old").unwrap();
     let new = SigningKeys::generate(KeyKind::Hs256, "new").unwrap();
     let key = |secret: &SigningKeys| {
@@ -167,7 +168,7 @@ fn foreign(members: &str, head: &str, claims: &str) -> (String, String) {
 }
 
 fn proven(keys: &str, token: &str) -> Result<VerifiedToken, TokenError> {
-    TokenKeys::read(keys, TokenTerms::default()).unwrap().verify(token, NOW)
+    TokenKeys::read(keys, RequiredTokenClaims::default()).unwrap().verify(token, NOW)
 }
 
 const HEAD: &str = r#"{"alg":"HS256","kid":"k1"}"#;
@@ -215,7 +216,7 @@ fn a_key_without_a_name_or_an_algorithm_checks_tokens_and_foreign_keys_beside_it
         let others = r#"{"keys":[{"kty":"RSA","kid":"k1","alg":"RS256","n":"AQAB","e":"AQAB"},
             {"kty":"EC","crv":"P-256","x":"AA","y":"AA"},{"kty":"oct","kid":"short","k":"AAAA"},{"kty":7},"#;
         let keys = keys.replace(r#"{"keys":["#, others);
-        let read = TokenKeys::read(&keys, TokenTerms::default()).unwrap();
+        let read = TokenKeys::read(&keys, RequiredTokenClaims::default()).unwrap();
         assert_eq!(&*read.verify(&token, NOW).unwrap().subject, "alice", "{members} {head}");
         assert_eq!(read.left_out().len(), 3, "{:?}", read.left_out());
     }
@@ -227,14 +228,14 @@ fn a_key_without_a_name_or_an_algorithm_checks_tokens_and_foreign_keys_beside_it
     );
     for useless in [r#","alg":"HS512""#, r#","use":"enc""#] {
         let (keys, _) = foreign(useless, HEAD, CLAIMS);
-        let error = TokenKeys::read(&keys, TokenTerms::default()).unwrap_err().to_string();
+        let error = TokenKeys::read(&keys, RequiredTokenClaims::default()).unwrap_err().to_string();
         assert!(error.contains("is not for Ed25519"), "{error}");
     }
 }
 
 #[test]
 fn an_ed25519_key_goes_by_both_names_of_its_algorithm() {
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = secret.for_nodes().replace("EdDSA", "Ed25519");
     let keys = TokenKeys::read(&keys, terms.clone()).unwrap();
@@ -272,7 +273,7 @@ fn tokens_of_identity_providers_are_verified() {
         r#"{{"keys":[{{"kty":"RSA","kid":"r","use":"sig","n":"{MODULUS}","e":"AQAB"}},
             {{"kty":"EC","kid":"e","alg":"ES256","crv":"P-256","x":"{x}","y":"{y}"}}]}}"#
     );
-    let terms = TokenTerms::default();
+    let terms = RequiredTokenClaims::default();
     let set = SigningKeys::read(&text).unwrap();
     assert!(new_token(&set, "alice", &terms, NOW, Duration::ZERO).is_err());
     let keys = TokenKeys::read(&set.for_nodes(), terms).unwrap();
@@ -294,7 +295,7 @@ fn tokens_of_identity_providers_are_verified() {
 #[test]
 fn a_token_beyond_the_limit_is_called_too_long() {
     let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
-    let keys = TokenKeys::read(&secret.for_nodes(), TokenTerms::default()).unwrap();
+    let keys = TokenKeys::read(&secret.for_nodes(), RequiredTokenClaims::default()).unwrap();
     let error = keys.verify(&"a".repeat(5000), NOW).unwrap_err();
     assert!(error.to_string().contains("too long: at most 4096 bytes"), "{error}");
 }

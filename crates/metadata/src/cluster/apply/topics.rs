@@ -12,7 +12,7 @@ use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first protocol version in which all replicas of a new partition are voters from the start.
-const TOGETHER_SINCE: u32 = 2;
+const ALL_INITIAL_VOTERS_SINCE: u32 = 2;
 
 impl Catalogue {
     pub(super) fn create_topic(
@@ -165,7 +165,7 @@ impl Catalogue {
         if nodes.is_empty() {
             return Err(not_now("no node accepts replicas: all of them are leaving"));
         }
-        let begin_together = self.protocol >= TOGETHER_SINCE;
+        let begin_together = self.protocol >= ALL_INITIAL_VOTERS_SINCE;
         let mut placed = Vec::new();
         for _ in 0..partitions {
             let mut placement = Placement::default();

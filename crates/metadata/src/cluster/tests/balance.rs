@@ -4,14 +4,14 @@ use super::*;
 use std::time::Duration;
 
 /// A simulated leader of the controller, with its own clock.
-struct Controller {
+struct SimulatedController {
     world: CatalogueHarness,
     balancer: Balancer,
     usage: BTreeMap<GroupId, Usage>,
     now: Duration,
 }
 
-impl Controller {
+impl SimulatedController {
     fn of(nodes: u32, topics: &[Command]) -> Self {
         let (balancer, usage, now) = Default::default();
         let mut controller = Self { world: CatalogueHarness::of(nodes), balancer, usage, now };
@@ -83,7 +83,7 @@ fn coordinators(partitions: u32) -> Command {
 
 #[test]
 fn topics_that_come_and_go_move_no_other_partition() {
-    let mut controller = Controller::of(4, &[coordinators(8), create("old", 4, 3)]);
+    let mut controller = SimulatedController::of(4, &[coordinators(8), create("old", 4, 3)]);
     for number in 0..16 {
         assert_eq!(controller.apply(&create(&format!("t{number}"), 1, 3)), []);
     }
@@ -99,7 +99,7 @@ fn topics_that_come_and_go_move_no_other_partition() {
 
 #[test]
 fn a_difference_is_evened_out_only_beyond_the_margin_and_after_the_wait() {
-    let mut controller = Controller::of(3, &[create("few", 2, 3)]);
+    let mut controller = SimulatedController::of(3, &[create("few", 2, 3)]);
     controller.transfer_all("few", 2);
     controller.now += 10 * BALANCE_AFTER;
     assert_eq!(controller.settle(), [], "within the margin");
@@ -120,7 +120,7 @@ fn a_difference_is_evened_out_only_beyond_the_margin_and_after_the_wait() {
 fn a_new_node_gets_its_share_at_once_from_small_and_idle_partitions() {
     let topics =
         [coordinators(8), create("busy", 6, 3), create("large", 9, 3), create("small", 12, 3)];
-    let mut controller = Controller::of(3, &topics);
+    let mut controller = SimulatedController::of(3, &topics);
     controller.uses("__groups", 0, true);
     controller.uses("busy", 1, false);
     controller.uses("large", 1 << 30, true);
@@ -136,7 +136,7 @@ fn a_new_node_gets_its_share_at_once_from_small_and_idle_partitions() {
 
 #[test]
 fn a_node_that_returns_leads_its_share_of_busy_partitions_and_nothing_is_copied() {
-    let mut controller = Controller::of(3, &[coordinators(12), create("busy", 5, 3)]);
+    let mut controller = SimulatedController::of(3, &[coordinators(12), create("busy", 5, 3)]);
     controller.world.liveness.alive.remove(&NodeId(3));
     controller.settle();
     controller.world.liveness.alive.insert(NodeId(3));
@@ -152,7 +152,7 @@ fn a_node_that_returns_leads_its_share_of_busy_partitions_and_nothing_is_copied(
 
 #[test]
 fn a_new_leader_of_the_controller_fills_a_node_that_is_still_empty() {
-    let mut controller = Controller::of(3, &[create("orders", 7, 3)]);
+    let mut controller = SimulatedController::of(3, &[create("orders", 7, 3)]);
     controller.world.join(4, None);
     controller.balancer = Balancer::default();
     controller.settle();

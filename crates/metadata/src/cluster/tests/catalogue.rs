@@ -307,7 +307,7 @@ proptest! {
             if place == written_at {
                 let catalogue = first.catalogue().unwrap().clone();
                 let snapshot = CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: first.next() }.encode();
-                prop_assert_eq!(first.apply_record(first.next(), &snapshot), Ok(ReplayOutcome::Passed));
+                prop_assert_eq!(first.apply_record(first.next(), &snapshot), Ok(ReplayOutcome::Skipped));
                 records.push(snapshot);
             }
             let before = (first.catalogue().unwrap().clone(), given(first.catalogue().unwrap()));
@@ -359,7 +359,7 @@ fn a_snapshot_that_came_late_is_passed_over_and_a_wrong_one_stops_the_reader() {
         users: Default::default(),
         at: Offset(0),
     };
-    assert_eq!(replay.apply_record(Offset(1), &late.encode()), Ok(ReplayOutcome::Passed));
+    assert_eq!(replay.apply_record(Offset(1), &late.encode()), Ok(ReplayOutcome::Skipped));
     assert!(replay.catalogue().unwrap().is_founded());
     let wrong = CatalogueRecord::Snapshot {
         catalogue: Catalogue::default(),
@@ -376,8 +376,8 @@ fn a_snapshot_that_came_late_is_passed_over_and_a_wrong_one_stops_the_reader() {
 fn nodes_are_found_by_what_people_call_them() {
     let mut catalogue = founded();
     catalogue.apply(&Command::Register(node_self(2, None))).unwrap();
-    for asked in ["2", "n2", "name-2", "uuid-2"] {
-        assert_eq!(catalogue.find_node(asked).map(|(id, _)| id), Ok(NodeId(2)), "{asked}");
+    for query in ["2", "n2", "name-2", "uuid-2"] {
+        assert_eq!(catalogue.find_node(query).map(|(id, _)| id), Ok(NodeId(2)), "{query}");
     }
     assert_eq!(catalogue.find_node("n3"), Err(NodeNotFound::Unknown));
 }

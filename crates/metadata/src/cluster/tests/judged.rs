@@ -6,12 +6,12 @@ use crate::access::{Action, Policy};
 use duramen_model::Offset;
 
 /// An in-memory stand-in for the controller's log, with the catalogue that its records build.
-struct Log {
+struct CatalogueLogFixture {
     replay: CatalogueReplay,
     records: Vec<bytes::Bytes>,
 }
 
-impl Log {
+impl CatalogueLogFixture {
     fn new() -> Self {
         let mut log = Self { replay: CatalogueReplay::from(Offset(0)), records: Vec::new() };
         let found = Command::Found { cluster_id: "c1".into(), node: node_self(1, None) };
@@ -27,7 +27,7 @@ impl Log {
         self.records.push(bytes.clone());
         match self.replay.apply_record(self.replay.next(), &bytes).unwrap() {
             ReplayOutcome::Applied(outcome) => outcome,
-            ReplayOutcome::Passed => panic!("a command is applied"),
+            ReplayOutcome::Skipped => panic!("a command is applied"),
         }
     }
 
@@ -51,7 +51,7 @@ fn kind(outcome: Result<Outcome, Rejection>) -> Option<RejectionKind> {
 
 #[test]
 fn a_right_counts_until_the_record_that_takes_it() {
-    let mut log = Log::new();
+    let mut log = CatalogueLogFixture::new();
     log.policy("p, root, *, *\np, alice, a-*, create");
     log.switch(true);
     log.fold(create("a-1", 1, 1), by("alice")).unwrap();
@@ -75,7 +75,7 @@ fn a_right_counts_until_the_record_that_takes_it() {
 
 #[test]
 fn it_counts_from_the_record_that_turns_access_control_on() {
-    let mut log = Log::new();
+    let mut log = CatalogueLogFixture::new();
     let nobody = || Some(OnBehalf { subject: None, always: false });
     log.policy("p, root, *, *");
     log.fold(create("early", 1, 1), nobody()).unwrap();
@@ -120,7 +120,7 @@ fn each_command_of_a_client_needs_its_right_and_what_nodes_do_needs_none() {
         assert_eq!(command.needs(), Some((action, object)), "{command:?}");
         // The command is denied even if the client has every permission except the required one.
         let others = Action::ALL.into_iter().filter(|other| *other != action);
-        let mut log = Log::new();
+        let mut log = CatalogueLogFixture::new();
         let rules: String = others.map(|other| format!("p, mallory, *, {other}\n")).collect();
         log.policy(&format!("p, root, *, *\n{rules}"));
         log.switch(true);
@@ -130,7 +130,7 @@ fn each_command_of_a_client_needs_its_right_and_what_nodes_do_needs_none() {
         log.policy(&format!("p, root, *, *\np, mallory, *, {action}"));
         assert_ne!(kind(log.fold(command, by("mallory"))), Some(RejectionKind::Denied));
     }
-    let mut log = Log::new();
+    let mut log = CatalogueLogFixture::new();
     log.policy("p, root, *, *");
     log.switch(true);
     log.fold(Command::Register(node_self(2, None)), by("n2")).unwrap();
@@ -154,7 +154,7 @@ fn old_records_are_read_and_a_cluster_with_an_old_protocol_gets_no_new_fields() 
 
 #[test]
 fn rules_in_kafkas_terms_wait_for_the_upgrade() {
-    let mut catalogue = Log::new().replay.catalogue().unwrap().clone();
+    let mut catalogue = CatalogueLogFixture::new().replay.catalogue().unwrap().clone();
     let add = Command::Access(AccessChange::Add("p, ada, group:shop, Read".parse().unwrap()));
     catalogue.protocol = duramen_model::USERS_SINCE - 1;
     assert!(catalogue.apply(&add).unwrap_err().message.contains("finish-upgrade"));

@@ -239,7 +239,7 @@ fn what_is_planned_ahead_is_taken_step_by_step() {
 }
 
 #[derive(Debug, Clone)]
-enum Event {
+enum PlacementTestEvent {
     Join(Option<&'static str>),
     Die(u32),
     Return(u32),
@@ -249,40 +249,42 @@ enum Event {
     Steps(usize),
 }
 
-fn events() -> impl Strategy<Value = Vec<Event>> {
+fn events() -> impl Strategy<Value = Vec<PlacementTestEvent>> {
     let event = prop_oneof![
-        3 => prop::sample::select(vec![None, Some("a"), Some("b"), Some("c")]).prop_map(Event::Join),
-        2 => (1..9u32).prop_map(Event::Die),
-        3 => (1..9u32).prop_map(Event::Return),
-        1 => (1..9u32).prop_map(Event::Leave),
-        1 => (1..9u32).prop_map(Event::GiveUp),
-        2 => (1..6u32, 1..5u32).prop_map(|(partitions, factor)| Event::Create(partitions, factor)),
-        3 => (0..20usize).prop_map(Event::Steps),
+        3 => prop::sample::select(vec![None, Some("a"), Some("b"), Some("c")]).prop_map(PlacementTestEvent::Join),
+        2 => (1..9u32).prop_map(PlacementTestEvent::Die),
+        3 => (1..9u32).prop_map(PlacementTestEvent::Return),
+        1 => (1..9u32).prop_map(PlacementTestEvent::Leave),
+        1 => (1..9u32).prop_map(PlacementTestEvent::GiveUp),
+        2 => (1..6u32, 1..5u32).prop_map(|(partitions, factor)| PlacementTestEvent::Create(partitions, factor)),
+        3 => (0..20usize).prop_map(PlacementTestEvent::Steps),
     ];
     prop::collection::vec(event, 1..30)
 }
 
-fn happen(world: &mut CatalogueHarness, number: u32, event: Event) {
+fn happen(world: &mut CatalogueHarness, number: u32, event: PlacementTestEvent) {
     match event {
-        Event::Join(rack) => world.join(100 + number, rack),
-        Event::Die(node) => drop(world.liveness.alive.remove(&NodeId(node))),
-        Event::Return(node) => {
+        PlacementTestEvent::Join(rack) => world.join(100 + number, rack),
+        PlacementTestEvent::Die(node) => drop(world.liveness.alive.remove(&NodeId(node))),
+        PlacementTestEvent::Return(node) => {
             let state = world.catalogue.nodes.get(&NodeId(node)).map(|node| node.state);
             if state.is_some_and(|state| state != NodeState::Removed) {
                 world.liveness.alive.insert(NodeId(node));
             }
         }
         // Ignore the result, because the catalogue rightly rejects `Leave` for the last active node.
-        Event::Leave(node) => drop(world.catalogue.apply(&Command::Leave { node: NodeId(node) })),
-        Event::GiveUp(node) => drop(world.liveness.given_up.insert(NodeId(node))),
-        Event::Create(partitions, factor) => {
+        PlacementTestEvent::Leave(node) => {
+            drop(world.catalogue.apply(&Command::Leave { node: NodeId(node) }))
+        }
+        PlacementTestEvent::GiveUp(node) => drop(world.liveness.given_up.insert(NodeId(node))),
+        PlacementTestEvent::Create(partitions, factor) => {
             let absent: Vec<_> = world.catalogue.nodes.keys().copied().collect();
             let absent: Vec<_> =
                 absent.into_iter().filter(|id| !world.liveness.alive.contains(id)).collect();
             let command = create(&format!("t{number}"), partitions, factor);
             world.catalogue.apply_avoiding(&command, &absent).unwrap();
         }
-        Event::Steps(steps) => {
+        PlacementTestEvent::Steps(steps) => {
             for step in plan(&world.catalogue, &world.liveness, steps) {
                 world.catalogue.apply(&step).unwrap();
             }

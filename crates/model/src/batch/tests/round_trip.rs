@@ -161,7 +161,7 @@ proptest! {
         skipped in 0usize..20,
     ) {
         let whole = build(&records, compression).stamped(Offset(100), 1).into_bytes();
-        let unpacked = Unpacked::new(&verify_crc(&whole).unwrap(), &whole).unwrap();
+        let unpacked = DecompressedBatch::new(&verify_crc(&whole).unwrap(), &whole).unwrap();
         let rest = unpacked.starting_at(Offset(100 + skipped as u64)).unwrap();
         prop_assert_eq!(rest.is_some(), skipped < records.len());
         if let Some(rest) = rest {

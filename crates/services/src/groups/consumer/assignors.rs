@@ -209,12 +209,12 @@ mod tests {
     #[test]
     fn with_any_subscriptions_each_partition_has_one_reader_and_a_second_run_changes_nothing() {
         for seed in 0..300 {
-            let mut chance = Chance::new(seed);
-            let counts: Vec<_> = (0..5).map(|_| chance.below(12) as u32).collect();
+            let mut rng = Chance::new(seed);
+            let counts: Vec<_> = (0..5).map(|_| rng.below(12) as u32).collect();
             let mut targets = Vec::new();
             for by in [Assignor::Range, Assignor::Uniform, Assignor::Uniform] {
-                let members = 0..=chance.below(6);
-                let mut some = || (0..5).map(TopicId).filter(|_| chance.below(2) == 0).collect();
+                let members = 0..=rng.below(6);
+                let mut some = || (0..5).map(TopicId).filter(|_| rng.below(2) == 0).collect();
                 let topics: Vec<Vec<_>> = members.map(|_| some()).collect();
                 targets = assign(by, &topics, &targets, &counts);
                 assert_eq!(assign(by, &topics, &targets, &counts), targets, "seed {seed}");

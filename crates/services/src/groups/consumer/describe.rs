@@ -24,7 +24,7 @@ impl ConsumerGroupState {
 
     /// Returns the topics that members subscribe to.
     pub fn subscribed_topics(&self) -> BTreeSet<TopicName> {
-        let list = &*self.list;
+        let list = &*self.topic_list;
         let mut all: Vec<_> = self.members.values().map(|member| &member.subscription).collect();
         all.dedup();
         let names = all
@@ -36,10 +36,10 @@ impl ConsumerGroupState {
     /// Describes the group at `now` (monotonic) in the form of a classic group, so that lag and diagnoses are computed
     /// the same way for both.
     pub fn to_description(&self, now: Duration) -> DescribedGroup {
-        let list = &*self.list;
+        let list = &*self.topic_list;
         let members = self.members.iter().map(|(id, member)| {
             // Show an unowned partition under the member that will receive it with its next heartbeat.
-            let coming = member.target.iter().filter(|at| !self.held.contains(at));
+            let coming = member.target.iter().filter(|at| !self.owned_partitions.contains(at));
             let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
             let reads = by_topic(&reads.copied().collect(), list);
             let reads: Vec<_> = reads.into_iter().map(|(_, name, all)| (name, all)).collect();
@@ -52,7 +52,7 @@ impl ConsumerGroupState {
                 host: member.host.clone(),
                 metadata: consumer::subscription(&topics),
                 assignment: consumer::assignment(&reads),
-                silent_for: now.saturating_sub(member.heard_at),
+                silent_for: now.saturating_sub(member.last_heartbeat_at),
                 is_awaited: !member.revoking.is_empty()
                     || !member.assigned.is_subset(&member.target),
             }
@@ -72,7 +72,7 @@ impl ConsumerGroupState {
 
     /// Returns the details that [`ConsumerGroupState::to_description`] cannot express.
     pub(super) fn details(&self) -> ConsumerGroup {
-        let list = &*self.list;
+        let list = &*self.topic_list;
         let member = |member: &ConsumerMemberState| ConsumerMember {
             epoch: if member.is_paused { PAUSES } else { member.epoch },
             rack: member.rack.clone(),

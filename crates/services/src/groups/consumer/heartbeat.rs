@@ -23,24 +23,29 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 const UNSETTLED_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// Validates the parts of a heartbeat that do not depend on the group's state.
-pub(super) fn check(beat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
-    let optional = [&beat.instance, &beat.rack].into_iter().flatten();
-    let mut texts = [&beat.member, &beat.client, &beat.host].into_iter().chain(optional);
+pub(super) fn check(heartbeat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
+    let optional = [&heartbeat.instance, &heartbeat.rack].into_iter().flatten();
+    let mut texts =
+        [&heartbeat.member, &heartbeat.client, &heartbeat.host].into_iter().chain(optional);
     if texts.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
         return Err(GroupError::InvalidMember.into());
     }
-    if beat.assignor.as_ref().is_some_and(|name| Assignor::named(name).is_none()) {
+    if heartbeat.assignor.as_ref().is_some_and(|name| Assignor::named(name).is_none()) {
         return Err(ConsumerError::UnknownAssignor);
     }
-    let broken = match beat.epoch {
+    let broken = match heartbeat.epoch {
         ..PAUSES => "an epoch must be at least -2",
-        _ if beat.instance.as_deref() == Some("") => "an instance id must not be empty",
-        PAUSES if beat.instance.is_none() => "only a member with an instance id may use epoch -2",
-        JOINS if beat.rebalance_timeout.is_none() => "a member must join with a rebalance timeout",
-        JOINS if beat.names.is_none() && beat.pattern.is_none() => {
+        _ if heartbeat.instance.as_deref() == Some("") => "an instance id must not be empty",
+        PAUSES if heartbeat.instance.is_none() => {
+            "only a member with an instance id may use epoch -2"
+        }
+        JOINS if heartbeat.rebalance_timeout.is_none() => {
+            "a member must join with a rebalance timeout"
+        }
+        JOINS if heartbeat.names.is_none() && heartbeat.pattern.is_none() => {
             "a member must join with topic names or with a pattern"
         }
-        JOINS if beat.owned.as_ref().is_some_and(|owned| !owned.is_empty()) => {
+        JOINS if heartbeat.owned.as_ref().is_some_and(|owned| !owned.is_empty()) => {
             "a member must join without partitions"
         }
         _ => return Ok(()),
@@ -52,74 +57,74 @@ impl ConsumerGroupState {
     /// Handles a heartbeat that has passed [`check`]. If it returns an error, the group's stored state is unchanged.
     pub(super) fn heartbeat(
         &mut self,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<HeartbeatAssignment, ConsumerError> {
         if let Some(client) = client {
-            self.authorize_heartbeat(beat, client)?;
+            self.authorize_heartbeat(heartbeat, client)?;
         }
-        let known = self.sender(beat)?;
+        let known = self.sender(heartbeat)?;
         if let Some(member) = known.as_ref().and_then(|id| self.members.get_mut(id)) {
-            member.heard_at = turn.now.monotonic;
+            member.last_heartbeat_at = step.now.monotonic;
         }
-        if beat.epoch < JOINS {
-            self.leave(beat, turn);
-            let member = beat.member.clone();
+        if heartbeat.epoch < JOINS {
+            self.leave(heartbeat, step);
+            let member = heartbeat.member.clone();
             let interval = Duration::ZERO;
             return Ok(HeartbeatAssignment {
                 member,
-                epoch: beat.epoch,
+                epoch: heartbeat.epoch,
                 interval,
                 partitions: None,
             });
         }
-        if beat.newest_topic < self.newest_topic {
+        if heartbeat.newest_topic < self.newest_topic {
             return Err(GroupError::Loading.into());
         }
-        let subscription = self.resolve(known.as_deref(), beat, client, turn)?;
-        let id = match beat.member.as_str() {
-            "" => {
-                uuid::Builder::from_random_bytes(turn.fresh.to_be_bytes()).into_uuid().to_string()
-            }
+        let subscription = self.resolve(known.as_deref(), heartbeat, client, step)?;
+        let id = match heartbeat.member.as_str() {
+            "" => uuid::Builder::from_random_bytes(step.member_id_entropy.to_be_bytes())
+                .into_uuid()
+                .to_string(),
             id => id.to_owned(),
         };
         let mut changed = HeartbeatEffect::Nothing;
-        if beat.epoch == JOINS {
-            self.join(&id, known.as_deref(), beat, turn);
+        if heartbeat.epoch == JOINS {
+            self.join(&id, known.as_deref(), heartbeat, step);
             changed = HeartbeatEffect::Released;
         }
-        changed = changed.max(self.update(&id, beat, subscription, turn));
-        self.assign_if_due(turn);
+        changed = changed.max(self.update(&id, heartbeat, subscription, step));
+        self.assign_if_due(step);
         let mut member = self.members.remove(&id).ok_or(GroupError::UnknownMember)?;
         if member.owner.is_none() {
             member.owner = client.map(|client| client.name().to_owned());
         }
         // Leave the assignment unchanged if the heartbeat carries the member's previous epoch. Such a heartbeat was
         // delayed, or its sender missed the last response, so that response must be repeated.
-        if beat.epoch == JOINS || beat.epoch == member.epoch {
-            changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
+        if heartbeat.epoch == JOINS || heartbeat.epoch == member.epoch {
+            changed = changed.max(self.reconcile(&mut member, heartbeat.owned.as_ref(), step));
         }
         if changed >= HeartbeatEffect::Assignment {
-            member.stores_epochs = turn.topics.version().stores_epochs;
+            member.stores_epochs = step.topics.version().stores_epochs;
             member.advance(self.generation, changed == HeartbeatEffect::Released);
         }
-        let answer = self.heartbeat_response(id.clone(), &member, beat, turn);
+        let response = self.heartbeat_response(id.clone(), &member, heartbeat, step);
         self.members.insert(id, member);
         if changed > HeartbeatEffect::Nothing {
-            self.store(&answer.member, turn);
+            self.store(&response.member, step);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
-    fn sender(&self, beat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerError> {
-        let member = self.members.get(&beat.member);
+    fn sender(&self, heartbeat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerError> {
+        let member = self.members.get(&heartbeat.member);
         let is_same = |member: &ConsumerMemberState| {
-            beat.instance.is_none() || member.instance == beat.instance
+            heartbeat.instance.is_none() || member.instance == heartbeat.instance
         };
         let Some(member) = member.filter(|member| is_same(member)) else {
-            return match (self.member_of(beat.instance.as_deref()), beat.epoch) {
+            return match (self.member_of(heartbeat.instance.as_deref()), heartbeat.epoch) {
                 (_, JOINS) if member.is_some() => {
                     Err(ConsumerError::Invalid("a member cannot change its instance id"))
                 }
@@ -131,11 +136,11 @@ impl ConsumerGroupState {
                 (None, _) => Err(GroupError::UnknownMember.into()),
             };
         };
-        let is_current = [member.epoch, member.previous_epoch].contains(&beat.epoch);
-        if beat.epoch > JOINS && (member.is_paused || !is_current) {
+        let is_current = [member.epoch, member.previous_epoch].contains(&heartbeat.epoch);
+        if heartbeat.epoch > JOINS && (member.is_paused || !is_current) {
             return Err(ConsumerError::FencedEpoch);
         }
-        Ok(Some(beat.member.clone()))
+        Ok(Some(heartbeat.member.clone()))
     }
 
     /// Returns the member with the given instance id, and its member id.
@@ -150,33 +155,33 @@ impl ConsumerGroupState {
         &mut self,
         id: &str,
         before: Option<&str>,
-        beat: &ConsumerHeartbeat,
-        turn: &mut GroupStep,
+        heartbeat: &ConsumerHeartbeat,
+        step: &mut GroupStep,
     ) {
-        let now = turn.now.monotonic;
+        let now = step.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
             self.invalidate_targets(format!("member {id} joined"), now);
             ConsumerMemberState {
-                instance: beat.instance.clone(),
+                instance: heartbeat.instance.clone(),
                 epoch: self.retired_epoch,
                 ..ConsumerMemberState::default()
             }
         });
         if let Some(before) = before.filter(|before| *before != id) {
-            self.store(before, turn);
+            self.store(before, step);
             self.retired_epoch = self.retired_epoch.max(member.epoch);
             member.epoch = self.retired_epoch;
             self.is_record_due = true;
         }
         self.release(&mut member);
         member.assigned_in.clear();
-        member.client = beat.client.clone();
-        member.host = beat.host.clone();
+        member.client = heartbeat.client.clone();
+        member.host = heartbeat.host.clone();
         member.is_paused = false;
         member.owner = None;
-        member.heard_at = now;
+        member.last_heartbeat_at = now;
         member.unconfirmed_until = now + CONFIRMATION_WAIT;
-        self.schedule_timeout_check(member.removed_at(turn.options.session_timeout));
+        self.schedule_timeout_check(member.removed_at(step.options.session_timeout));
         self.members.insert(id.to_owned(), member);
     }
 
@@ -184,13 +189,13 @@ impl ConsumerGroupState {
     fn update(
         &mut self,
         id: &str,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         subscription: Option<Subscription>,
-        turn: &GroupStep,
+        step: &GroupStep,
     ) -> HeartbeatEffect {
         let Some(member) = self.members.get(id) else { return HeartbeatEffect::Nothing };
-        let kept = if beat.epoch == JOINS { None } else { member.assignor };
-        let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
+        let kept = if heartbeat.epoch == JOINS { None } else { member.assignor };
+        let assignor = heartbeat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
         // Also compare the member's target assignment with its subscription. The target may already include a new topic
         // that the member turns out not to be authorized for.
@@ -201,14 +206,14 @@ impl ConsumerGroupState {
         let subscription = subscription.filter(|new| *new != member.subscription);
         let mut is_changed = assignor != member.assignor || subscription.is_some();
         if has_other_topics || assignor != member.assignor {
-            let what = if beat.epoch == JOINS { "joined" } else { "changed its subscription" };
-            self.invalidate_targets(format!("member {id} {what}"), turn.now.monotonic);
+            let what = if heartbeat.epoch == JOINS { "joined" } else { "changed its subscription" };
+            self.invalidate_targets(format!("member {id} {what}"), step.now.monotonic);
         }
         let Some(member) = self.members.get_mut(id) else { return HeartbeatEffect::Nothing };
         member.assignor = assignor;
         if is_resolved {
-            member.resolved = Some((self.list.stamp, turn.now.monotonic));
-            member.newest_topic = self.list.newest();
+            member.resolved = Some((self.topic_list.fingerprint, step.now.monotonic));
+            member.newest_topic = self.topic_list.newest();
         }
         if let Some(new) = subscription {
             self.newest_topic = self.newest_topic.max(new.topics.last().map_or(0, |id| id.0));
@@ -218,11 +223,11 @@ impl ConsumerGroupState {
             // Remove unsubscribed topics from the target assignment now, because its recomputation may be delayed.
             member.target.retain(|at| member.subscription.has(at.0));
         }
-        if let Some(timeout) = beat.rebalance_timeout.map(rebalance_timeout) {
+        if let Some(timeout) = heartbeat.rebalance_timeout.map(rebalance_timeout) {
             is_changed |= std::mem::replace(&mut member.rebalance_timeout, timeout) != timeout;
         }
-        if beat.rack.is_some() && beat.rack != member.rack {
-            member.rack.clone_from(&beat.rack);
+        if heartbeat.rack.is_some() && heartbeat.rack != member.rack {
+            member.rack.clone_from(&heartbeat.rack);
             is_changed = true;
         }
         if is_changed { HeartbeatEffect::Record } else { HeartbeatEffect::Nothing }
@@ -232,32 +237,32 @@ impl ConsumerGroupState {
         &self,
         id: String,
         member: &ConsumerMemberState,
-        beat: &ConsumerHeartbeat,
-        turn: &GroupStep,
+        heartbeat: &ConsumerHeartbeat,
+        step: &GroupStep,
     ) -> HeartbeatAssignment {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
         // After an error, clients send their full state, and expect the full assignment in return.
-        let is_full = beat.names.is_some() || beat.pattern.is_some();
-        let is_told = beat.epoch != member.epoch
-            || beat.owned.as_ref().is_some_and(|owned| is_full || *owned != member.assigned);
+        let is_full = heartbeat.names.is_some() || heartbeat.pattern.is_some();
+        let sends_assignment = heartbeat.epoch != member.epoch
+            || heartbeat.owned.as_ref().is_some_and(|owned| is_full || *owned != member.assigned);
         HeartbeatAssignment {
             member: id,
             epoch: member.epoch,
-            interval: (turn.options.session_timeout / HEARTBEATS_PER_SESSION).min(longest),
-            partitions: is_told.then(|| member.assigned.clone()),
+            interval: (step.options.session_timeout / HEARTBEATS_PER_SESSION).min(longest),
+            partitions: sends_assignment.then(|| member.assigned.clone()),
         }
     }
 
-    fn leave(&mut self, beat: &ConsumerHeartbeat, turn: &mut GroupStep) {
-        if beat.epoch == LEAVES {
-            return self.remove(&beat.member, "left", turn);
+    fn leave(&mut self, heartbeat: &ConsumerHeartbeat, step: &mut GroupStep) {
+        if heartbeat.epoch == LEAVES {
+            return self.remove(&heartbeat.member, "left", step);
         }
-        if let Some((id, mut member)) = self.members.remove_entry(&beat.member) {
+        if let Some((id, mut member)) = self.members.remove_entry(&heartbeat.member) {
             member.is_paused = true;
             self.release(&mut member);
             self.members.insert(id, member);
-            self.store(&beat.member, turn);
+            self.store(&heartbeat.member, step);
         }
     }
 
@@ -265,7 +270,7 @@ impl ConsumerGroupState {
     pub(super) fn remove_by_operator(
         &mut self,
         members: Vec<LeavingMember>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> GroupResponse {
         let left = members.into_iter().map(|LeavingMember { member, instance, .. }| {
             let found = match &instance {
@@ -276,7 +281,7 @@ impl ConsumerGroupState {
             if !member.is_empty() && member != id {
                 return Err(GroupError::FencedInstance);
             }
-            self.remove(&id, "was removed", turn);
+            self.remove(&id, "was removed", step);
             Ok(())
         });
         GroupResponse::Left(left.collect())

@@ -46,9 +46,9 @@ pub(super) struct ConsumerMemberState {
     /// sent a heartbeat since the coordinator changed.
     pub owner: Option<String>,
     /// The monotonic time of the last heartbeat.
-    pub heard_at: Duration,
+    pub last_heartbeat_at: Duration,
     /// The monotonic deadline by which the member must release the partitions in `revoking`, or else be removed.
-    pub release_due: Duration,
+    pub revocation_deadline: Duration,
     /// The monotonic time before which no partition is revoked from the member; see [`CONFIRMATION_WAIT`].
     pub unconfirmed_until: Duration,
     /// The fingerprint of the topic list against which the subscription was last resolved, and the monotonic time of
@@ -66,8 +66,12 @@ impl ConsumerMemberState {
     /// Returns the time at which the member is removed, unless it sends a heartbeat and releases its revoked
     /// partitions.
     pub fn removed_at(&self, session_timeout: Duration) -> Duration {
-        let session_ends = self.heard_at + session_timeout;
-        if self.revoking.is_empty() { session_ends } else { session_ends.min(self.release_due) }
+        let session_ends = self.last_heartbeat_at + session_timeout;
+        if self.revoking.is_empty() {
+            session_ends
+        } else {
+            session_ends.min(self.revocation_deadline)
+        }
     }
 
     /// Advances the member to its next epoch. Set `has_released` if the member has given up partitions. Offset commits

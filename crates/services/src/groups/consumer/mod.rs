@@ -53,7 +53,7 @@ const ASSIGN_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct ConsumerGroupState {
     group: Arc<str>,
     /// The cluster's topics, as of the request or timer being handled.
-    list: Arc<TopicList>,
+    topic_list: Arc<TopicList>,
     /// Kafka's group epoch, which increases whenever the target assignments change.
     generation: i32,
     /// The highest epoch of any removed member. New members start above it, so that a delayed request from a member's
@@ -63,12 +63,12 @@ pub(super) struct ConsumerGroupState {
     is_record_due: bool,
     members: BTreeMap<String, ConsumerMemberState>,
     /// The partitions that are assigned to a member, or being revoked from one.
-    held: TopicIdPartitionSet,
+    owned_partitions: TopicIdPartitionSet,
     assignor: Assignor,
     /// Whether the target assignments must be recomputed.
     is_outdated: bool,
     /// The earliest monotonic time at which the target assignments may be recomputed.
-    assigns_at: Duration,
+    next_assignment_at: Duration,
     /// The partition counts that the target assignments were computed for, and the fingerprint of the topic list that
     /// they were last checked against.
     counts: (BTreeMap<TopicId, u32>, topic_list::TopicListFingerprint),
@@ -80,7 +80,7 @@ pub(super) struct ConsumerGroupState {
     cause: (String, Duration),
     last_exit: Option<MemberExit>,
     /// The monotonic time of the next check for timed-out members. No member can time out earlier.
-    checks_at: Option<Duration>,
+    next_timeout_check_at: Option<Duration>,
 }
 
 impl ConsumerGroupState {
@@ -101,14 +101,14 @@ impl ConsumerGroupState {
     pub fn check_commit(
         &self,
         by: &GroupMemberIdentity,
-        positions: &[(TopicPartition, CommittedOffset)],
+        offsets: &[(TopicPartition, CommittedOffset)],
     ) -> Result<(), ConsumerError> {
         let is_kept = |(at, _): &(TopicPartition, CommittedOffset)| {
-            let known = self.members.get(&by.member).zip(self.list.id_of(&at.topic));
+            let known = self.members.get(&by.member).zip(self.topic_list.id_of(&at.topic));
             known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
         };
         match self.check_epoch(by) {
-            Err(ConsumerError::StaleEpoch) if positions.iter().all(is_kept) => Ok(()),
+            Err(ConsumerError::StaleEpoch) if offsets.iter().all(is_kept) => Ok(()),
             checked => checked,
         }
     }
@@ -124,16 +124,19 @@ impl ConsumerGroupState {
 
     /// Returns the time at which [`ConsumerGroupState::tick`] is next needed.
     pub fn next_due(&self) -> Option<Duration> {
-        self.checks_at.into_iter().chain(self.is_outdated.then_some(self.assigns_at)).min()
+        self.next_timeout_check_at
+            .into_iter()
+            .chain(self.is_outdated.then_some(self.next_assignment_at))
+            .min()
     }
 
     /// Removes members that have timed out, and recomputes the target assignments if that is due.
-    fn tick(&mut self, turn: &mut GroupStep) {
-        let now = turn.now.monotonic;
-        let session = turn.options.session_timeout;
-        if self.checks_at.is_some_and(|at| at <= now) {
+    fn tick(&mut self, step: &mut GroupStep) {
+        let now = step.now.monotonic;
+        let session = step.options.session_timeout;
+        if self.next_timeout_check_at.is_some_and(|at| at <= now) {
             let gone = self.members.iter().filter(|(_, one)| one.removed_at(session) <= now);
-            let gone: Vec<_> = gone.map(|(id, one)| (id.clone(), one.heard_at)).collect();
+            let gone: Vec<_> = gone.map(|(id, one)| (id.clone(), one.last_heartbeat_at)).collect();
             for (id, heard_at) in gone {
                 let what = if heard_at + session <= now {
                     "sent no heartbeat in time"
@@ -143,19 +146,21 @@ impl ConsumerGroupState {
                 // Do not report a paused member as timed out. It is a static member whose client closed cleanly and
                 // was never replaced.
                 let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
-                self.remove(&id, what, turn);
+                self.remove(&id, what, step);
                 if !was_closed {
                     self.last_exit = Some(MemberExit::TimedOut);
                 }
             }
-            self.checks_at = self.members.values().map(|one| one.removed_at(session)).min();
+            self.next_timeout_check_at =
+                self.members.values().map(|one| one.removed_at(session)).min();
         }
-        self.assign_if_due(turn);
+        self.assign_if_due(step);
     }
 
     /// Schedules a check for timed-out members no later than `at`.
     fn schedule_timeout_check(&mut self, at: Duration) {
-        self.checks_at = Some(self.checks_at.map_or(at, |known| known.min(at)));
+        self.next_timeout_check_at =
+            Some(self.next_timeout_check_at.map_or(at, |known| known.min(at)));
     }
 
     /// Marks the target assignments for recomputation, and records `cause` as the reason for the rebalance. Call this
@@ -168,14 +173,14 @@ impl ConsumerGroupState {
     }
 
     /// Removes a member, which frees its partitions.
-    fn remove(&mut self, id: &str, what: &str, turn: &mut GroupStep) {
-        self.invalidate_targets(format!("member {id} {what}"), turn.now.monotonic);
+    fn remove(&mut self, id: &str, what: &str, step: &mut GroupStep) {
+        self.invalidate_targets(format!("member {id} {what}"), step.now.monotonic);
         let Some(member) = self.members.remove(id) else { return };
         self.last_exit = Some(MemberExit::Left { poll_interval: member.rebalance_timeout });
         for at in member.assigned.iter().chain(&member.revoking) {
-            self.held.remove(at);
+            self.owned_partitions.remove(at);
         }
-        turn.change(member_key(&self.group, id), None);
+        step.change(member_key(&self.group, id), None);
         self.retired_epoch = self.retired_epoch.max(member.epoch);
         self.is_record_due = true;
         if self.members.is_empty() {
@@ -185,7 +190,7 @@ impl ConsumerGroupState {
         }
     }
 
-    fn store(&self, id: &str, turn: &mut GroupStep) {
-        turn.change(member_key(&self.group, id), self.members.get(id).map(stored::encode_member));
+    fn store(&self, id: &str, step: &mut GroupStep) {
+        step.change(member_key(&self.group, id), self.members.get(id).map(stored::encode_member));
     }
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The maximum size of a compiled pattern in bytes, which also bounds the time of a match.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
 /// The byte that represents every non-ASCII character in a translated pattern.
-const OTHER: &str = r"\xff";
+const NON_ASCII: &str = r"\xff";
 
 /// Compiles a subscription pattern into a regular expression that must match a whole topic name.
 ///
@@ -20,8 +20,8 @@ const OTHER: &str = r"\xff";
 /// Returns [`ConsumerError::InvalidPattern`] if the pattern is malformed or too large.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        let why = format!("it has more than {PATTERN_BYTES_MAX} bytes");
-        return Err(ConsumerError::InvalidPattern(why));
+        let reason = format!("it has more than {PATTERN_BYTES_MAX} bytes");
+        return Err(ConsumerError::InvalidPattern(reason));
     }
     let build = |pattern: &str| {
         let mut builder = RegexBuilder::new(pattern);
@@ -29,11 +29,11 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
         built.map_err(|error| {
             // Keep only the error's last line, because the earlier lines repeat the pattern.
             let text = error.to_string();
-            let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            ConsumerError::InvalidPattern(why.to_owned())
+            let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            ConsumerError::InvalidPattern(reason.to_owned())
         })
     };
-    let translated = Translator { rest: pattern, unicode: BTreeMap::new() }.translate();
+    let translated = Re2Translator { rest: pattern, unicode: BTreeMap::new() }.translate();
     if let Some(Ok(regex)) = translated.map(|it| build(&format!("^(?:{it})$"))) {
         return Ok(regex);
     }
@@ -44,13 +44,13 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
 }
 
 /// Translates an RE2 pattern to the syntax of `regex`. Its methods return `None` if the pattern is not valid RE2.
-struct Translator<'p> {
+struct Re2Translator<'p> {
     rest: &'p str,
     /// The cached characters of each Unicode class that the pattern names.
     unicode: BTreeMap<&'p str, String>,
 }
 
-impl<'p> Translator<'p> {
+impl<'p> Re2Translator<'p> {
     fn translate(mut self) -> Option<String> {
         // `folds` is whether case is currently ignored, and `outer` saves that flag for each open group.
         let mut folds = false;
@@ -177,7 +177,7 @@ impl<'p> Translator<'p> {
         if !self.unicode.contains_key(name) {
             self.unicode.insert(name, unicode_class(name)?);
         }
-        Some([start, self.unicode.get(name)?, OTHER, "]"].concat())
+        Some([start, self.unicode.get(name)?, NON_ASCII, "]"].concat())
     }
 
     /// Parses a possibly escaped character, and returns its code point.
@@ -241,7 +241,7 @@ const POSIX_CLASSES: [&str; 14] = [
 ];
 
 fn literal(number: u32) -> String {
-    if number < 0x80 { format!(r"\x{number:02x}") } else { OTHER.to_owned() }
+    if number < 0x80 { format!(r"\x{number:02x}") } else { NON_ASCII.to_owned() }
 }
 
 fn is_name(text: &str) -> bool {
@@ -302,8 +302,8 @@ mod tests {
         let pieces: Vec<_> =
             r"a B 1 - ( ) (? (?i) : [ [^ ] { } , * + ? | ^ $ \ \b \pN \x é".split(' ').collect();
         for seed in 0..500 {
-            let mut chance = Chance::new(seed);
-            let pick = |_| pieces[chance.below(pieces.len() as u64) as usize];
+            let mut rng = Chance::new(seed);
+            let pick = |_| pieces[rng.below(pieces.len() as u64) as usize];
             let text: String = (0..=seed % 6).map(pick).collect();
             assert_eq!(is_match(&format!(r"\Q{text}"), &text), text.is_ascii(), "seed {seed}");
             if let Ok(regex) = compile_pattern(&text) {

@@ -3,7 +3,7 @@
 use super::ConsumerGroupState;
 use super::member::ConsumerMemberState;
 use super::topic_list::TopicList;
-use crate::groups::permission::{check_all, check_one, check_own};
+use crate::groups::permission::{check_consume_all, check_consume_any, check_own_subscription};
 use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
 use duramen_api::groups::{GroupError, GroupRequest, Permissions};
 
@@ -12,24 +12,24 @@ impl ConsumerGroupState {
     /// those the client needs permission to affect every member of the group.
     pub(super) fn authorize_heartbeat(
         &self,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         client: &dyn Permissions,
     ) -> Result<(), GroupError> {
-        let list = &*self.list;
-        let member = self.members.get(&beat.member);
+        let list = &*self.topic_list;
+        let member = self.members.get(&heartbeat.member);
         let is_changed = member.is_none_or(|member| {
             let known = &member.subscription;
-            let names = beat.names.as_deref().unwrap_or_default();
+            let names = heartbeat.names.as_deref().unwrap_or_default();
             names.iter().any(|name| known.names.binary_search(name).is_err())
-                || beat.pattern.as_ref().is_some_and(|pattern| *pattern != known.pattern)
+                || heartbeat.pattern.as_ref().is_some_and(|pattern| *pattern != known.pattern)
         });
-        if beat.epoch > JOINS && !is_changed {
+        if heartbeat.epoch > JOINS && !is_changed {
             return check_members(member, client, list);
         }
         // A pattern needs no per-topic check here, because it is resolved only to topics that the client may consume.
-        let has_pattern = beat.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty());
-        match beat.names.as_deref() {
-            Some(names) if !has_pattern => check_own(names, client)?,
+        let has_pattern = heartbeat.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty());
+        match heartbeat.names.as_deref() {
+            Some(names) if !has_pattern => check_own_subscription(names, client)?,
             _ => client.check_consume(None)?,
         }
         check_members(self.members.values(), client, list)
@@ -41,7 +41,7 @@ impl ConsumerGroupState {
         request: &GroupRequest,
         client: &dyn Permissions,
     ) -> Result<(), GroupError> {
-        let list = &*self.list;
+        let list = &*self.topic_list;
         match request {
             GroupRequest::Leave(_) => check_members(self.members.values(), client, list),
             GroupRequest::Commit(commit) => {
@@ -66,9 +66,11 @@ fn check_members<'m>(
         let reads = member.subscription.existing_topic_names(list);
         let names = || reads.iter().copied().cloned().collect::<Vec<_>>();
         match &member.owner {
-            Some(owner) if owner != client.name() => check_all(reads.iter().copied(), client),
-            Some(_) => check_own(&names(), client),
-            None => check_one(&names(), client),
+            Some(owner) if owner != client.name() => {
+                check_consume_all(reads.iter().copied(), client)
+            }
+            Some(_) => check_own_subscription(&names(), client),
+            None => check_consume_any(&names(), client),
         }
     })
 }

@@ -27,26 +27,26 @@ pub(super) enum HeartbeatEffect {
 
 impl ConsumerGroupState {
     /// Recomputes the target assignments if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
-    pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
-        let list = Arc::clone(&self.list);
-        let now = turn.now.monotonic;
+    pub(super) fn assign_if_due(&mut self, step: &mut GroupStep) {
+        let list = Arc::clone(&self.topic_list);
+        let now = step.now.monotonic;
         if list.newest() < self.newest_topic {
             // Wait for the catalogue to catch up. An earlier coordinator knew newer topics, which this node would
             // mistake for deleted ones.
-            self.assigns_at = now + ASSIGN_INTERVAL;
+            self.next_assignment_at = now + ASSIGN_INTERVAL;
             return;
         }
-        if std::mem::replace(&mut self.counts.1, list.stamp) != list.stamp
+        if std::mem::replace(&mut self.counts.1, list.fingerprint) != list.fingerprint
             && self.has_members()
             && self.counts.0.iter().any(|(id, count)| list.partitions(*id) != *count)
         {
             self.invalidate_targets("a topic was deleted, or has more partitions".into(), now);
         }
-        if !self.is_outdated || now < self.assigns_at {
+        if !self.is_outdated || now < self.next_assignment_at {
             return;
         }
         self.is_outdated = false;
-        self.assigns_at = now + ASSIGN_INTERVAL;
+        self.next_assignment_at = now + ASSIGN_INTERVAL;
         let mut subscribed: Vec<_> =
             self.members.values().map(|m| &m.subscription.topics).collect();
         subscribed.dedup();
@@ -56,7 +56,7 @@ impl ConsumerGroupState {
         if self.assign() {
             self.generation = self.generation.saturating_add(1);
             self.is_record_due = true;
-            turn.generations += 1;
+            step.generations += 1;
         }
     }
 
@@ -66,7 +66,7 @@ impl ConsumerGroupState {
         let is_range = votes(Assignor::Range) > votes(Assignor::Uniform);
         self.assignor = if is_range { Assignor::Range } else { Assignor::Uniform };
         let mut counts: BTreeMap<TopicId, u32> = self.counts.0.clone();
-        for (topic, partition) in &self.held {
+        for (topic, partition) in &self.owned_partitions {
             // An earlier coordinator may have known partitions that this node has not learned of yet.
             if let Some(count) = counts.get_mut(topic).filter(|count| **count > 0) {
                 *count = (*count).max(partition.saturating_add(1));
@@ -95,10 +95,10 @@ impl ConsumerGroupState {
         &mut self,
         member: &mut ConsumerMemberState,
         owned: Option<&TopicIdPartitionSet>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> HeartbeatEffect {
-        let list = Arc::clone(&self.list);
-        let now = turn.now.monotonic;
+        let list = Arc::clone(&self.topic_list);
+        let now = step.now.monotonic;
         let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
         let is_owned = |at: &(TopicId, u32)| owned.map(|owned| owned.contains(at));
         if member.assigned.iter().all(|at| is_owned(at) == Some(true) || is_deleted(at)) {
@@ -117,12 +117,12 @@ impl ConsumerGroupState {
         let before = member.assigned.len();
         for at in &deleted {
             member.assigned.remove(at);
-            self.held.remove(at);
+            self.owned_partitions.remove(at);
         }
         if surplus.is_empty() {
-            self.take_from_paused(member, turn);
+            self.take_from_paused(member, step);
             for at in member.target.iter().filter(|at| !is_deleted(at)) {
-                if self.held.insert(*at) {
+                if self.owned_partitions.insert(*at) {
                     member.assigned.insert(*at);
                     member.unconfirmed_until = now + CONFIRMATION_WAIT;
                 }
@@ -130,8 +130,8 @@ impl ConsumerGroupState {
         } else if member.unconfirmed_until <= now {
             member.revoking.extend(surplus);
             member.assigned.retain(|at| !member.revoking.contains(at));
-            member.release_due = now + member.rebalance_timeout;
-            self.schedule_timeout_check(member.release_due);
+            member.revocation_deadline = now + member.rebalance_timeout;
+            self.schedule_timeout_check(member.revocation_deadline);
         }
         if !deleted.is_empty() || member.assigned.len() != before {
             changed = changed.max(HeartbeatEffect::Assignment);
@@ -143,21 +143,23 @@ impl ConsumerGroupState {
     pub(super) fn release(&mut self, member: &mut ConsumerMemberState) -> bool {
         let released = std::mem::take(&mut member.revoking);
         for at in &released {
-            self.held.remove(at);
+            self.owned_partitions.remove(at);
         }
         !released.is_empty()
     }
 
     /// Frees the partitions in `taker`'s target assignment that are held by paused members (static members whose client
     /// has stopped). A paused member is not reading, so there is no need to wait for it to release them.
-    fn take_from_paused(&mut self, taker: &ConsumerMemberState, turn: &mut GroupStep) {
+    fn take_from_paused(&mut self, taker: &ConsumerMemberState, step: &mut GroupStep) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
         let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));
         let mut changed = Vec::new();
         for (id, giver) in givers.take(PAUSED_CHANGED_MAX) {
-            giver.assigned.retain(|at| giver.target.contains(at) || !self.held.remove(at));
+            giver
+                .assigned
+                .retain(|at| giver.target.contains(at) || !self.owned_partitions.remove(at));
             changed.push(id.clone());
         }
-        changed.iter().for_each(|id| self.store(id, turn));
+        changed.iter().for_each(|id| self.store(id, step));
     }
 }

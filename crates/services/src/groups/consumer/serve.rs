@@ -23,7 +23,7 @@ impl GroupCoordinatorState {
         id: &str,
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<ConsumerResponse, ConsumerError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
@@ -40,14 +40,14 @@ impl GroupCoordinatorState {
         let is_too_many = self.groups.len() > GROUPS_MAX;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownGroup)?;
         let is_new = group.has_no_state();
-        let answer = group.handle_consumer_request(request, client, turn);
+        let response = group.handle_consumer_request(request, client, step);
         if is_new && is_too_many && !group.has_no_state() {
             self.groups.remove(id);
-            turn.step = ServiceStep::default();
+            step.output = ServiceStep::default();
             return Err(GroupError::TooManyGroups.into());
         }
         self.reschedule_group(id);
-        answer
+        response
     }
 }
 
@@ -56,15 +56,15 @@ impl Group {
         &mut self,
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<ConsumerResponse, ConsumerError> {
         if self.is_unreadable {
             return Err(GroupError::Newer.into());
         }
-        self.reconcile(turn);
+        self.reconcile(step);
         match request {
-            ConsumerRequest::Heartbeat(beat) => {
-                self.consumer_heartbeat(&beat, client, turn).map(ConsumerResponse::Assigned)
+            ConsumerRequest::Heartbeat(heartbeat) => {
+                self.consumer_heartbeat(&heartbeat, client, step).map(ConsumerResponse::Assigned)
             }
             ConsumerRequest::CheckEpoch(by) => {
                 self.consumers.iter().try_for_each(|all| all.check_epoch(&by))?;
@@ -76,7 +76,7 @@ impl Group {
             ConsumerRequest::Describe => {
                 let details = self.consumers.as_ref().map(|all| all.details());
                 Ok(ConsumerResponse::Described(Box::new((
-                    self.to_description(turn.now.monotonic),
+                    self.to_description(step.now.monotonic),
                     details,
                 ))))
             }
@@ -85,38 +85,38 @@ impl Group {
 
     fn consumer_heartbeat(
         &mut self,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<HeartbeatAssignment, ConsumerError> {
-        heartbeat::check(beat)?;
-        let answer = match &mut self.consumers {
-            Some(consumers) => consumers.heartbeat(beat, client, turn)?,
+        heartbeat::check(heartbeat)?;
+        let response = match &mut self.consumers {
+            Some(consumers) => consumers.heartbeat(heartbeat, client, step)?,
             None => {
                 let group = Arc::clone(&self.id);
                 let generation = self.generation;
-                let list = Arc::clone(&turn.topic_list);
+                let list = Arc::clone(&step.topic_list);
                 let mut new = Box::new(ConsumerGroupState {
                     group,
-                    list,
+                    topic_list: list,
                     generation,
                     ..ConsumerGroupState::default()
                 });
-                if beat.epoch == JOINS && !self.members.is_empty() {
-                    client.map_or(Ok(()), |client| new.authorize_heartbeat(beat, client))?;
+                if heartbeat.epoch == JOINS && !self.members.is_empty() {
+                    client.map_or(Ok(()), |client| new.authorize_heartbeat(heartbeat, client))?;
                     return Err(ConsumerError::Classic);
                 }
-                let answer = new.heartbeat(beat, client, turn)?;
+                let response = new.heartbeat(heartbeat, client, step)?;
                 new.is_record_due = true;
-                self.promised.clear();
+                self.pending_member_ids.clear();
                 self.phase = RebalancePhase::Empty;
                 self.sync_due = None;
                 self.consumers = Some(new);
-                answer
+                response
             }
         };
-        self.store_consumers(turn);
-        Ok(answer)
+        self.store_consumers(step);
+        Ok(response)
     }
 
     /// Converts the group to the classic protocol, or fails if it still has KIP-848 members. The conversion is not
@@ -133,35 +133,35 @@ impl Group {
     pub fn remove_members(
         &mut self,
         members: Vec<LeavingMember>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> GroupResponse {
-        let Some(consumers) = &mut self.consumers else { return self.leave(members, turn) };
-        let answer = consumers.remove_by_operator(members, turn);
-        self.store_consumers(turn);
-        answer
+        let Some(consumers) = &mut self.consumers else { return self.leave(members, step) };
+        let response = consumers.remove_by_operator(members, step);
+        self.store_consumers(step);
+        response
     }
 
     /// Gives the group the current topic list.
-    pub fn update_topic_list(&mut self, turn: &GroupStep) {
-        self.consumers.iter_mut().for_each(|all| all.list = Arc::clone(&turn.topic_list));
+    pub fn update_topic_list(&mut self, step: &GroupStep) {
+        self.consumers.iter_mut().for_each(|all| all.topic_list = Arc::clone(&step.topic_list));
     }
 
-    pub fn tick_consumers(&mut self, turn: &mut GroupStep) {
-        self.update_topic_list(turn);
-        self.consumers.iter_mut().for_each(|consumers| consumers.tick(turn));
-        self.store_consumers(turn);
+    pub fn tick_consumers(&mut self, step: &mut GroupStep) {
+        self.update_topic_list(step);
+        self.consumers.iter_mut().for_each(|consumers| consumers.tick(step));
+        self.store_consumers(step);
     }
 
     /// Stores the group-level record of a KIP-848 group, if its epochs have changed.
-    fn store_consumers(&mut self, turn: &mut GroupStep) {
+    fn store_consumers(&mut self, step: &mut GroupStep) {
         let Some(consumers) = self.consumers.as_mut().filter(|all| all.is_record_due) else {
             return;
         };
         consumers.is_record_due = false;
         self.generation = consumers.generation;
-        self.stored_at = turn.now.wall;
+        self.stored_at = step.now.wall;
         self.record = Some(stored::encode_group(consumers, self.stored_at));
-        turn.change(group_key(&self.id), self.record.clone());
+        step.change(group_key(&self.id), self.record.clone());
     }
 
     /// Applies a committed member record.
@@ -193,20 +193,21 @@ impl Group {
         for (id, record) in &self.member_records {
             let mut member = stored::read_member(record.clone())?;
             member.target.clone_from(&member.assigned);
-            member.heard_at = now;
+            member.last_heartbeat_at = now;
             member.unconfirmed_until = now + CONFIRMATION_WAIT;
-            member.release_due = now + member.rebalance_timeout;
-            all.held.extend(member.assigned.iter().chain(&member.revoking));
+            member.revocation_deadline = now + member.rebalance_timeout;
+            all.owned_partitions.extend(member.assigned.iter().chain(&member.revoking));
             let newest = member.subscription.topics.last().map_or(0, |topic| topic.0);
             all.newest_topic = all.newest_topic.max(newest);
             all.members.insert(id.clone(), member);
         }
-        all.newest_topic = all.newest_topic.max(all.held.last().map_or(0, |(topic, _)| topic.0));
+        all.newest_topic =
+            all.newest_topic.max(all.owned_partitions.last().map_or(0, |(topic, _)| topic.0));
         all.members.values_mut().for_each(|member| member.newest_topic = all.newest_topic);
         all.group = Arc::clone(&self.id);
         all.cause.1 = now;
         all.is_outdated = all.has_members();
-        all.checks_at = all.has_members().then_some(now);
+        all.next_timeout_check_at = all.has_members().then_some(now);
         self.generation = all.generation;
         self.stored_at = stored_at;
         self.consumers = Some(Box::new(all));

@@ -55,31 +55,35 @@ impl Subscription {
 }
 
 impl ConsumerGroupState {
-    /// Resolves the member's subscription to a list of topics, taking any changes in `beat` into account. Returns
+    /// Resolves the member's subscription to a list of topics, taking any changes in `heartbeat` into account. Returns
     /// `None` if the previous resolution is still valid.
     pub(super) fn resolve(
         &mut self,
         id: Option<&str>,
-        beat: &ConsumerHeartbeat,
+        heartbeat: &ConsumerHeartbeat,
         client: Option<&dyn Permissions>,
-        turn: &GroupStep,
+        step: &GroupStep,
     ) -> Result<Option<Subscription>, ConsumerError> {
-        let list = &*Arc::clone(&self.list);
+        let list = &*Arc::clone(&self.topic_list);
         let member = id.and_then(|id| self.members.get(id));
         let is_current = |member: &ConsumerMemberState| {
             member.resolved.is_some_and(|(stamp, at)| {
-                let is_recent = turn.now.monotonic < at + PERMISSIONS_INTERVAL;
-                stamp == list.stamp && (client.is_none() || is_recent)
+                let is_recent = step.now.monotonic < at + PERMISSIONS_INTERVAL;
+                stamp == list.fingerprint && (client.is_none() || is_recent)
             })
         };
-        if beat.names.is_none() && beat.pattern.is_none() && member.is_some_and(is_current) {
+        if heartbeat.names.is_none()
+            && heartbeat.pattern.is_none()
+            && member.is_some_and(is_current)
+        {
             return Ok(None);
         }
-        let known = if beat.epoch > 0 { member.map(|member| &member.subscription) } else { None };
+        let known =
+            if heartbeat.epoch > 0 { member.map(|member| &member.subscription) } else { None };
         let mut names =
-            beat.names.as_ref().or(known.map(|it| &it.names)).cloned().unwrap_or_default();
+            heartbeat.names.as_ref().or(known.map(|it| &it.names)).cloned().unwrap_or_default();
         let pattern =
-            beat.pattern.as_ref().or(known.map(|it| &it.pattern)).cloned().unwrap_or_default();
+            heartbeat.pattern.as_ref().or(known.map(|it| &it.pattern)).cloned().unwrap_or_default();
         let bytes_before = member.map_or(0, |member| member.subscription.bytes);
         names.sort_unstable();
         names.dedup();
@@ -111,7 +115,7 @@ impl ConsumerGroupState {
     /// next heartbeat. Without them, the first member to see a new topic would get all of its partitions, only to give
     /// most of them up again.
     pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
-        let list = &*Arc::clone(&self.list);
+        let list = &*Arc::clone(&self.topic_list);
         let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);
         let is_behind =
             |member: &ConsumerMemberState| !member.is_paused && member.newest_topic < newest;

@@ -25,8 +25,8 @@ pub struct ListedTopic {
 #[derive(Debug, Default)]
 pub struct TopicList {
     source: Weak<Catalogue>,
-    pub(super) stamp: TopicListFingerprint,
-    by_number: BTreeMap<TopicId, ListedTopic>,
+    pub(super) fingerprint: TopicListFingerprint,
+    by_id: BTreeMap<TopicId, ListedTopic>,
     by_name: BTreeMap<TopicName, TopicId>,
 }
 
@@ -52,21 +52,21 @@ impl TopicList {
     /// Creates a list. `newest` is the id of the newest topic, even if it has been deleted.
     #[must_use]
     pub fn new(newest: u32, topics: Vec<ListedTopic>) -> Self {
-        let mut list = Self { stamp: (newest, topics.len(), 0), ..Self::default() };
+        let mut list = Self { fingerprint: (newest, topics.len(), 0), ..Self::default() };
         for topic in topics {
-            list.stamp.2 += u64::from(topic.partitions);
+            list.fingerprint.2 += u64::from(topic.partitions);
             list.by_name.insert(topic.name.clone(), topic.id);
-            list.by_number.insert(topic.id, topic);
+            list.by_id.insert(topic.id, topic);
         }
         list
     }
 
     pub(super) fn newest(&self) -> u32 {
-        self.stamp.0
+        self.fingerprint.0
     }
 
     pub(crate) fn get(&self, id: TopicId) -> Option<&ListedTopic> {
-        self.by_number.get(&id)
+        self.by_id.get(&id)
     }
 
     pub(crate) fn id_of(&self, name: &TopicName) -> Option<TopicId> {
@@ -80,7 +80,7 @@ impl TopicList {
 
     /// Returns the topics that were created after the topic with the id `number`.
     pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &ListedTopic> {
-        let later = self.by_number.range((Bound::Excluded(TopicId(number)), Bound::Unbounded));
+        let later = self.by_id.range((Bound::Excluded(TopicId(number)), Bound::Unbounded));
         later.map(|(_, topic)| topic)
     }
 }

@@ -4,7 +4,7 @@ use super::ShareGroupState;
 use super::deliveries::{InFlightRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
 use super::stored::{self, ShareRecordKind};
-use crate::groups::permission::check_all;
+use crate::groups::permission::check_consume_all;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::RestoredGroupOffsets;
 use duramen_api::groups::share::{
@@ -39,9 +39,9 @@ impl ShareGroupState {
         }
     }
 
-    pub(super) fn to_description(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
-        let now = turn.now.monotonic;
-        let list = &turn.topic_list;
+    pub(super) fn to_description(&self, step: &GroupStep) -> Result<ShareGroup, GroupError> {
+        let now = step.now.monotonic;
+        let list = &step.topic_list;
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
             instance: None,
@@ -49,7 +49,7 @@ impl ShareGroupState {
             host: member.host.clone(),
             metadata: Payload::default(),
             assignment: Payload::default(),
-            silent_for: now.saturating_sub(member.heard_at),
+            silent_for: now.saturating_sub(member.last_heartbeat_at),
             is_awaited: false,
         });
         let group = DescribedGroup {
@@ -77,26 +77,25 @@ impl ShareGroupState {
         Ok(ShareGroup {
             group,
             members,
-            partitions: self.describe_partitions(turn),
-            terms: self.terms,
+            partitions: self.describe_partitions(step),
+            terms: self.config,
         })
     }
 
-    fn describe_partitions(&self, turn: &GroupStep) -> Vec<SharePartition> {
+    fn describe_partitions(&self, step: &GroupStep) -> Vec<SharePartition> {
         let subscribed: BTreeSet<_> = self.members.values().flat_map(|it| &it.names).collect();
         let mut all = BTreeMap::new();
         let mut add = |(topic, partition): (TopicId, u32),
                        known: &PartitionDeliveryState,
                        next: Option<u64>| {
-            let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
-            let unsettled =
-                known.runs.iter().map(|InFlightRange { offsets, count, lock, .. }| {
-                    UnsettledRecordRange {
-                        offsets: offsets.clone(),
-                        deliveries: *count,
-                        lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
-                    }
-                });
+            let ago = |at: Duration| step.now.monotonic.saturating_sub(at);
+            let unsettled = known.in_flight.iter().map(
+                |InFlightRange { offsets, delivery_count: count, lock, .. }| UnsettledRecordRange {
+                    offsets: offsets.clone(),
+                    deliveries: *count,
+                    lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
+                },
+            );
             let at = TopicPartition { topic: known.topic.clone(), partition };
             all.entry(at.clone()).or_insert_with(|| SharePartition {
                 is_subscribed: subscribed.contains(&at.topic),
@@ -112,9 +111,9 @@ impl ShareGroupState {
             });
         };
         self.partitions.iter().for_each(|(key, known)| add(*key, known, Some(known.next)));
-        let list = &turn.topic_list;
+        let list = &step.topic_list;
         for topic in subscribed.iter().filter_map(|name| list.get(list.id_of(name)?)) {
-            let unread = PartitionDeliveryState::new(topic.name.clone(), 0, self.read_since);
+            let unread = PartitionDeliveryState::new(topic.name.clone(), 0, self.has_members_since);
             (0..topic.partitions).for_each(|partition| add((topic.id, partition), &unread, None));
         }
         all.into_values().collect()
@@ -150,7 +149,7 @@ impl ShareGroupState {
         topics: impl IntoIterator<Item = &'t TopicName>,
         client: Option<&dyn Permissions>,
     ) -> Result<(), GroupError> {
-        client.map_or(Ok(()), |client| check_all(topics, client))?;
+        client.map_or(Ok(()), |client| check_consume_all(topics, client))?;
         if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
     }
 
@@ -158,13 +157,13 @@ impl ShareGroupState {
         &mut self,
         starts: Vec<(TopicPartition, u64)>,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<(), ShareError> {
         self.check_idle(starts.iter().map(|(at, _)| &at.topic), client)?;
         self.check_new_topics(starts.iter().map(|(at, _)| &at.topic), client)?;
         // The topic may have been deleted after the front end looked it up.
         let numbered = starts.into_iter().filter_map(|(at, start)| {
-            Some(((turn.topics.number(&at.topic)?, at.partition), (at.topic, start)))
+            Some(((step.topics.id_of(&at.topic)?, at.partition), (at.topic, start)))
         });
         let starts: BTreeMap<_, _> = numbered.collect();
         let new = starts.keys().filter(|key| !self.partitions.contains_key(key));
@@ -172,12 +171,12 @@ impl ShareGroupState {
             return Err(ShareError::TooLarge);
         }
         if !starts.is_empty() {
-            self.next_epoch(turn);
+            self.next_epoch(step);
         }
         for (key, (topic, start)) in starts {
             self.partitions
-                .insert(key, PartitionDeliveryState::new(topic, start, turn.now.monotonic));
-            self.store_deliveries(key, turn);
+                .insert(key, PartitionDeliveryState::new(topic, start, step.now.monotonic));
+            self.store_deliveries(key, step);
         }
         Ok(())
     }
@@ -187,32 +186,32 @@ impl ShareGroupState {
     /// settings would make it skip the records of partitions that it had not started to read.
     pub(super) fn restore_start_offsets(
         &mut self,
-        RestoredGroupOffsets { topic: (name, number), mut positions, settings, .. }: RestoredGroupOffsets,
-        turn: &mut GroupStep,
+        RestoredGroupOffsets { topic: (name, number), mut offsets, settings, .. }: RestoredGroupOffsets,
+        step: &mut GroupStep,
     ) -> Result<(), GroupError> {
-        positions.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
-        if self.partitions.len() + positions.len() > PARTITIONS_MAX {
+        offsets.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
+        if self.partitions.len() + offsets.len() > PARTITIONS_MAX {
             return Err(GroupError::TooManyPositions);
         }
-        if self.epoch.is_none() && !positions.is_empty() {
+        if self.epoch.is_none() && !offsets.is_empty() {
             if self.settings.0.is_empty()
                 && !settings.0.is_empty()
-                && let Ok(terms) = settings.to_config()
+                && let Ok(config) = settings.to_config()
             {
-                turn.change(
+                step.change(
                     stored::key(&self.id, ShareRecordKind::Settings),
                     Some(stored::encode_settings(&settings)),
                 );
                 self.settings = settings;
-                self.terms = terms;
+                self.config = config;
             }
-            self.next_epoch(turn);
+            self.next_epoch(step);
         }
-        for (partition, position) in positions {
+        for (partition, position) in offsets {
             let start = u64::try_from(position.offset).unwrap_or(0);
-            let known = PartitionDeliveryState::new(name.clone(), start, turn.now.monotonic);
+            let known = PartitionDeliveryState::new(name.clone(), start, step.now.monotonic);
             self.partitions.insert((number, partition), known);
-            self.store_deliveries((number, partition), turn);
+            self.store_deliveries((number, partition), step);
         }
         Ok(())
     }
@@ -221,24 +220,24 @@ impl ShareGroupState {
         &mut self,
         topics: &[TopicName],
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<Vec<TopicName>, GroupError> {
         self.epoch.ok_or(GroupError::UnknownGroup)?;
         self.check_idle(topics, client)?;
         let topics: BTreeSet<_> = topics.iter().collect();
-        Ok(self.remove_partitions(|_, name, _| topics.contains(name), turn))
+        Ok(self.remove_partitions(|_, name, _| topics.contains(name), step))
     }
 
     /// Deletes the group. As in Kafka, its settings are kept.
     pub(super) fn delete(
         &mut self,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<(), GroupError> {
         self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
-        self.remove_partitions(|_, _, _| true, turn);
+        self.remove_partitions(|_, _, _| true, step);
         self.epoch = None;
-        turn.change(stored::key(&self.id, ShareRecordKind::Group), None);
+        step.change(stored::key(&self.id, ShareRecordKind::Group), None);
         Ok(())
     }
 
@@ -246,12 +245,12 @@ impl ShareGroupState {
     pub(super) fn remove_partitions(
         &mut self,
         is_removed: impl Fn(TopicId, &TopicName, &GroupStep) -> bool,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Vec<TopicName> {
-        let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, turn));
+        let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, step));
         let (keys, mut topics): (Vec<_>, Vec<_>) = removed.map(|(key, it)| (key, it.topic)).unzip();
         for (topic, partition) in keys {
-            turn.change(stored::key(&self.id, ShareRecordKind::Deliveries(topic, partition)), None);
+            step.change(stored::key(&self.id, ShareRecordKind::Deliveries(topic, partition)), None);
         }
         topics.dedup();
         topics
@@ -260,23 +259,23 @@ impl ShareGroupState {
     pub(super) fn configure(
         &mut self,
         edits: Vec<(String, Option<String>)>,
-        is_whole: bool,
-        is_trial: bool,
-        turn: &mut GroupStep,
+        resets_others: bool,
+        is_dry_run: bool,
+        step: &mut GroupStep,
     ) -> Result<(), RelayError> {
-        let mut settings = if is_whole { Default::default() } else { self.settings.clone() };
+        let mut settings = if resets_others { Default::default() } else { self.settings.clone() };
         for (name, value) in edits {
             match value {
                 Some(value) => settings.0.insert(name, value),
                 None => settings.0.remove(&name),
             };
         }
-        let terms = settings.to_config().map_err(RelayError::InvalidSetting)?;
-        if !is_trial {
+        let config = settings.to_config().map_err(RelayError::InvalidSetting)?;
+        if !is_dry_run {
             let value = (!settings.0.is_empty()).then(|| stored::encode_settings(&settings));
-            turn.change(stored::key(&self.id, ShareRecordKind::Settings), value);
+            step.change(stored::key(&self.id, ShareRecordKind::Settings), value);
             self.settings = settings;
-            self.terms = terms;
+            self.config = config;
         }
         Ok(())
     }

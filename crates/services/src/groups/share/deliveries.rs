@@ -29,7 +29,7 @@ pub(super) struct PartitionDeliveryState {
     /// The highest Raft term in which a leader of the partition has reported its available offsets.
     pub term: u64,
     /// The unsettled records before `next`, in offset order.
-    pub runs: Vec<InFlightRange>,
+    pub in_flight: Vec<InFlightRange>,
     pub redelivered: u64,
     pub dropped: u64,
     pub last_dropped: Vec<ShareOffsetRange>,
@@ -45,7 +45,7 @@ pub(super) struct PartitionDeliveryState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct InFlightRange {
     pub offsets: ShareOffsetRange,
-    pub count: u16,
+    pub delivery_count: u16,
     pub lock: Option<AcquisitionLock>,
     /// The number of records in the range's first delivery. It is not stored, so a new coordinator does not know it.
     pub first_delivery_len: Option<u64>,
@@ -63,7 +63,7 @@ pub(super) struct AcquisitionLock {
 /// The group's settings and the current time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DeliveryContext<'t> {
-    pub terms: &'t ShareGroupConfig,
+    pub config: &'t ShareGroupConfig,
     pub now: Duration,
 }
 
@@ -72,14 +72,14 @@ impl DeliveryContext<'_> {
         Some(AcquisitionLock {
             by: Arc::clone(by),
             since: self.now,
-            until: self.now + self.terms.lock,
+            until: self.now + self.config.lock,
         })
     }
 }
 
 impl InFlightRange {
     pub fn new(offsets: ShareOffsetRange, count: u16, lock: Option<AcquisitionLock>) -> Self {
-        Self { offsets, count, lock, first_delivery_len: None }
+        Self { offsets, delivery_count: count, lock, first_delivery_len: None }
     }
 
     fn len(&self) -> u64 {
@@ -95,9 +95,9 @@ impl InFlightRange {
     ///
     /// As in Kafka, the limit starts at half the size of the first delivery and halves with each further attempt. The
     /// last attempt delivers a single record.
-    fn suspect_max(&self, terms: &ShareGroupConfig) -> Option<u64> {
-        let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
-        let is_last = self.count + 1 >= terms.deliveries_max;
+    fn suspect_max(&self, config: &ShareGroupConfig) -> Option<u64> {
+        let attempts = self.delivery_count.checked_sub(config.deliveries_max.div_ceil(2).max(2))?;
+        let is_last = self.delivery_count + 1 >= config.deliveries_max;
         let first_len = self.first_delivery_len.unwrap_or_else(|| self.len());
         Some(if is_last { 1 } else { (first_len >> (attempts + 1)).max(1) })
     }
@@ -109,7 +109,7 @@ impl PartitionDeliveryState {
             topic,
             next,
             term: 0,
-            runs: Vec::new(),
+            in_flight: Vec::new(),
             redelivered: 0,
             dropped: 0,
             last_dropped: Vec::new(),
@@ -120,20 +120,21 @@ impl PartitionDeliveryState {
     }
 
     /// Returns the number of further records that may be in flight before the group's lock limit is reached.
-    pub fn remaining_capacity(&self, terms: &ShareGroupConfig) -> u64 {
-        u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(InFlightRange::len).sum())
+    pub fn remaining_capacity(&self, config: &ShareGroupConfig) -> u64 {
+        u64::from(config.locks_max)
+            .saturating_sub(self.in_flight.iter().map(InFlightRange::len).sum())
     }
 
     /// Returns whether a fetch would get a record from a partition that ends at `end`.
-    pub fn has_records(&self, end: u64, terms: &ShareGroupConfig) -> bool {
-        self.next_delivery(end, terms).is_some()
+    pub fn has_records(&self, end: u64, config: &ShareGroupConfig) -> bool {
+        self.next_delivery(end, config).is_some()
     }
 
     /// Returns the first offset that a fetch would get from a partition that ends at `end`.
-    pub fn next_delivery(&self, end: u64, terms: &ShareGroupConfig) -> Option<u64> {
-        let first = match self.runs.iter().find(|run| run.lock.is_none()) {
+    pub fn next_delivery(&self, end: u64, config: &ShareGroupConfig) -> Option<u64> {
+        let first = match self.in_flight.iter().find(|run| run.lock.is_none()) {
             Some(waiting) => waiting.offsets.start,
-            None if self.remaining_capacity(terms) > 0 => self.next,
+            None if self.remaining_capacity(config) > 0 => self.next,
             None => return None,
         };
         (first < end).then_some(first)
@@ -141,19 +142,20 @@ impl PartitionDeliveryState {
 
     /// Returns the time at which the first lock expires.
     pub fn next_due(&self) -> Option<Duration> {
-        self.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.until)).min()
+        self.in_flight.iter().filter_map(|run| Some(run.lock.as_ref()?.until)).min()
     }
 
     /// Splits the in-flight range that contains `offset`, if any, so that a range begins there. Returns the index of
     /// the first range at or after `offset`.
     fn split(&mut self, offset: u64) -> usize {
-        let index = self.runs.partition_point(|run| run.offsets.end <= offset);
-        let Some(run) = self.runs.get_mut(index).filter(|run| run.offsets.start < offset) else {
+        let index = self.in_flight.partition_point(|run| run.offsets.end <= offset);
+        let Some(run) = self.in_flight.get_mut(index).filter(|run| run.offsets.start < offset)
+        else {
             return index;
         };
         let rest = InFlightRange { offsets: offset..run.offsets.end, ..run.clone() };
         run.offsets.end = offset;
-        self.runs.insert(index + 1, rest);
+        self.in_flight.insert(index + 1, rest);
         index + 1
     }
 
@@ -164,14 +166,15 @@ impl PartitionDeliveryState {
 
     fn remove(&mut self, offsets: &ShareOffsetRange) {
         let indexes = self.isolate(offsets);
-        self.is_changed |= self.runs.drain(indexes).len() > 0;
+        self.is_changed |= self.in_flight.drain(indexes).len() > 0;
     }
 
     /// Drops waiting records that have reached the delivery limit, and merges adjacent ranges with equal state.
     pub fn drop_exhausted_and_merge(&mut self, at: DeliveryContext<'_>) {
-        let is_spent =
-            |run: &mut InFlightRange| run.lock.is_none() && run.count >= at.terms.deliveries_max;
-        for run in self.runs.extract_if(.., is_spent) {
+        let is_spent = |run: &mut InFlightRange| {
+            run.lock.is_none() && run.delivery_count >= at.config.deliveries_max
+        };
+        for run in self.in_flight.extract_if(.., is_spent) {
             self.dropped += run.len();
             self.dropped_at = Some(at.now);
             self.is_changed = true;
@@ -181,9 +184,9 @@ impl PartitionDeliveryState {
             }
         }
         self.last_dropped.drain(..self.last_dropped.len().saturating_sub(LAST_DROPPED_MAX));
-        self.runs.dedup_by(|run, before| {
+        self.in_flight.dedup_by(|run, before| {
             let joins = before.offsets.end == run.offsets.start
-                && (before.count, &before.lock) == (run.count, &run.lock);
+                && (before.delivery_count, &before.lock) == (run.delivery_count, &run.lock);
             if joins {
                 before.offsets.end = run.offsets.end;
                 before.first_delivery_len = before.first_delivery_len.max(run.first_delivery_len);
@@ -198,7 +201,7 @@ impl PartitionDeliveryState {
         is_ended: impl Fn(&AcquisitionLock) -> bool,
         at: DeliveryContext<'_>,
     ) {
-        for run in &mut self.runs {
+        for run in &mut self.in_flight {
             self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
         }
         self.drop_exhausted_and_merge(at);
@@ -227,17 +230,17 @@ impl PartitionDeliveryState {
         by: &ShareFetchId,
         at: DeliveryContext<'_>,
     ) -> Result<(), AckError> {
-        acks.iter().try_for_each(|ack| self.check(ack, by, at.terms))?;
+        acks.iter().try_for_each(|ack| self.check(ack, by, at.config))?;
         for ShareAcknowledgement(offsets, kind) in acks {
             let indexes = self.isolate(offsets);
-            let locks = self.runs[indexes].iter_mut().map(|run| &mut run.lock);
+            let locks = self.in_flight[indexes].iter_mut().map(|run| &mut run.lock);
             match kind {
                 ShareAckKind::Release => {
                     locks.for_each(|lock| self.is_changed |= lock.take().is_some());
                     continue;
                 }
                 ShareAckKind::Renew => {
-                    locks.flatten().for_each(|lock| lock.until = at.now + at.terms.lock)
+                    locks.flatten().for_each(|lock| lock.until = at.now + at.config.lock)
                 }
                 ShareAckKind::Gap | ShareAckKind::Accept | ShareAckKind::Reject => {
                     self.remove(offsets)
@@ -253,20 +256,21 @@ impl PartitionDeliveryState {
         &self,
         ShareAcknowledgement(offsets, kind): &ShareAcknowledgement,
         by: &ShareFetchId,
-        terms: &ShareGroupConfig,
+        config: &ShareGroupConfig,
     ) -> Result<(), AckError> {
-        if *kind == ShareAckKind::Renew && !terms.may_renew {
+        if *kind == ShareAckKind::Renew && !config.may_renew {
             return Err(AckError::MayNotRenew);
         }
         if offsets.end > self.next {
             return Err(AckError::NotDelivered);
         }
-        let start = self.runs.first().map_or(self.next, |first| first.offsets.start);
+        let start = self.in_flight.first().map_or(self.next, |first| first.offsets.start);
         // A client may report a gap that the node has already detected and settled.
         let mut covered = offsets.start.max(start);
         let may_be_settled = *kind == ShareAckKind::Gap;
-        let first = self.runs.partition_point(|run| run.offsets.end <= offsets.start);
-        for run in self.runs[first..].iter().take_while(|run| run.offsets.start < offsets.end) {
+        let first = self.in_flight.partition_point(|run| run.offsets.end <= offsets.start);
+        for run in self.in_flight[first..].iter().take_while(|run| run.offsets.start < offsets.end)
+        {
             let holder = run.lock.as_ref().map(|lock| &*lock.by);
             let is_own = holder.is_some_and(|it| it.member == by.member && it.stamp < by.stamp);
             if !is_own || run.offsets.start > covered && !may_be_settled {
@@ -290,11 +294,11 @@ impl PartitionDeliveryState {
     /// no longer counts towards their delivery limit.
     pub fn undo_deliveries(&mut self, from: u64, by: &ShareFetchId) {
         let first = self.split(from);
-        for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
-            run.count = run.count.saturating_sub(1);
+        for run in self.in_flight[first..].iter_mut().filter(|run| run.is_of_request(by)) {
+            run.delivery_count = run.delivery_count.saturating_sub(1);
             run.lock = None;
             self.is_changed = true;
-            if run.count > 0 {
+            if run.delivery_count > 0 {
                 self.redelivered = self.redelivered.saturating_sub(run.len());
             }
         }
@@ -303,15 +307,17 @@ impl PartitionDeliveryState {
     /// Remembers the length of each range that the fetch `by` delivers for the first time. `suspect_max` needs that
     /// length to limit redeliveries.
     pub fn note_first_deliveries(&mut self, by: &ShareFetchId) {
-        for run in self.runs.iter_mut().filter(|run| run.count == 1 && run.is_of_request(by)) {
+        for run in
+            self.in_flight.iter_mut().filter(|run| run.delivery_count == 1 && run.is_of_request(by))
+        {
             run.first_delivery_len = Some(run.len());
         }
     }
 
     /// Returns the ranges of records that the fetch `by` has locked.
     pub fn locked_by(&self, by: &ShareFetchId) -> Vec<AcquiredRecordRange> {
-        let own = self.runs.iter().filter(|run| run.is_of_request(by));
-        own.map(|run| AcquiredRecordRange(run.offsets.clone(), run.count)).collect()
+        let own = self.in_flight.iter().filter(|run| run.is_of_request(by));
+        own.map(|run| AcquiredRecordRange(run.offsets.clone(), run.delivery_count)).collect()
     }
 
     /// Locks at most `left` records within `readable`, oldest first, and subtracts their number from `left`.
@@ -327,21 +333,21 @@ impl PartitionDeliveryState {
         at: DeliveryContext<'_>,
     ) {
         let end = readable.end;
-        if self.runs.is_empty() && self.next >= end {
+        if self.in_flight.is_empty() && self.next >= end {
             self.active_at = at.now;
         }
-        let mut index = self.runs.partition_point(|run| run.offsets.start < readable.start);
+        let mut index = self.in_flight.partition_point(|run| run.offsets.start < readable.start);
         while *left > 0
-            && let Some(run) = self.runs.get(index).filter(|run| run.offsets.start < end)
+            && let Some(run) = self.in_flight.get(index).filter(|run| run.offsets.start < end)
         {
             let start = run.offsets.start;
-            let suspect_max = run.suspect_max(at.terms);
+            let suspect_max = run.suspect_max(at.config);
             if run.lock.is_none() && (is_first || suspect_max.is_none()) {
                 let taken = run.len().min(end - start).min(*left).min(suspect_max.unwrap_or(*left));
                 self.split(start + taken);
-                let run = &mut self.runs[index];
-                self.redelivered += if run.count > 0 { taken } else { 0 };
-                run.count += 1;
+                let run = &mut self.in_flight[index];
+                self.redelivered += if run.delivery_count > 0 { taken } else { 0 };
+                run.delivery_count += 1;
                 run.lock = at.lock(by);
                 self.is_changed = true;
                 *left = suspect_max.map_or(*left - taken, |_| 0);
@@ -356,14 +362,14 @@ impl PartitionDeliveryState {
 
     /// Locks records that were never delivered, up to `end` and the lock limit. Returns their number.
     pub fn lock_new(&mut self, end: u64, by: &Arc<ShareFetchId>, at: DeliveryContext<'_>) -> u64 {
-        let taken = end.saturating_sub(self.next).min(self.remaining_capacity(at.terms));
+        let taken = end.saturating_sub(self.next).min(self.remaining_capacity(at.config));
         if taken > 0 {
             let offsets = self.next..self.next + taken;
             self.next = offsets.end;
             self.is_changed = true;
-            let own = self.runs.last().filter(|last| last.is_of_request(by));
+            let own = self.in_flight.last().filter(|last| last.is_of_request(by));
             let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
-            self.runs.push(InFlightRange::new(offsets, 1, lock));
+            self.in_flight.push(InFlightRange::new(offsets, 1, lock));
         }
         taken
     }
@@ -374,9 +380,10 @@ impl PartitionDeliveryState {
         self.last_dropped.retain(|offsets| offsets.end <= end);
         self.next = self.next.min(end);
         self.term = 0;
-        for run in &mut self.runs {
+        for run in &mut self.in_flight {
             // The restore interrupted this delivery, so it must not count as the last attempt.
-            run.count = run.count.saturating_sub(run.lock.take().is_some().into());
+            run.delivery_count =
+                run.delivery_count.saturating_sub(run.lock.take().is_some().into());
         }
     }
 }

@@ -30,8 +30,8 @@ pub(super) struct PendingShareFetch {
 }
 
 impl PendingShareFetch {
-    fn wake(self, turn: &mut GroupStep) {
-        turn.step.answers.push((
+    fn wake(self, step: &mut GroupStep) {
+        step.output.responses.push((
             self.ticket,
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)),
         ));
@@ -41,34 +41,41 @@ impl PendingShareFetch {
 impl ShareGroupState {
     pub(super) fn acknowledge_and_acquire(
         &mut self,
-        asked: AckAndAcquireRequest,
-        turn: &mut GroupStep,
+        request: AckAndAcquireRequest,
+        step: &mut GroupStep,
     ) -> AckAndAcquireResponse {
-        let terms = self.terms;
-        let by = Arc::new(asked.by);
-        let at = DeliveryContext { terms: &terms, now: turn.now.monotonic };
+        let config = self.config;
+        let by = Arc::new(request.by);
+        let at = DeliveryContext { config: &config, now: step.now.monotonic };
         // A retried request gets the records that it has already locked, and no more.
-        let known =
-            asked.partitions.iter().filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
+        let known = request
+            .partitions
+            .iter()
+            .filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
         let is_repeated = { known }.any(|known| !known.locked_by(&by).is_empty());
-        let wanted = if is_repeated { 0 } else { u64::from(asked.records_max) };
+        let wanted = if is_repeated { 0 } else { u64::from(request.records_max) };
         let mut left = wanted;
-        let mut partitions = Vec::with_capacity(asked.partitions.len());
-        for one in asked.partitions {
+        let mut partitions = Vec::with_capacity(request.partitions.len());
+        for partition_request in request.partitions {
             // Skip the partition if this step's changes have reached their size limit. The exception is a request to
             // release records that were locked but never sent. Such a release cannot be too large, because all of its
             // locks fitted into one earlier step.
-            if turn.is_full() && one.unsent_from.is_none() {
-                let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
+            if step.is_full() && partition_request.unsent_from.is_none() {
+                let acked = (!partition_request.acks.is_empty()).then_some(Err(AckError::TooMany));
                 partitions.push(PartitionAcquireOutcome { acked, ..Default::default() });
                 continue;
             }
-            let key = (one.topic, one.partition);
-            let reads = self.members.get(&by.member).is_some_and(|it| it.names.contains(&one.name));
-            let offer = if reads { one.offer } else { None };
-            let needs_begin = offer.is_some_and(|offer| !self.begin(&one, offer, turn));
+            let key = (partition_request.topic, partition_request.partition);
+            let reads = self
+                .members
+                .get(&by.member)
+                .is_some_and(|it| it.names.contains(&partition_request.name));
+            let offer = if reads { partition_request.offer } else { None };
+            let needs_begin =
+                offer.is_some_and(|offer| !self.begin(&partition_request, offer, step));
             let Some(known) = self.partitions.get_mut(&key) else {
-                let acked = (!one.acks.is_empty()).then_some(Err(AckError::NotDelivered));
+                let acked =
+                    (!partition_request.acks.is_empty()).then_some(Err(AckError::NotDelivered));
                 partitions.push(PartitionAcquireOutcome {
                     acked,
                     needs_begin,
@@ -77,29 +84,32 @@ impl ShareGroupState {
                 continue;
             };
             known.release(|lock| lock.until <= at.now, at);
-            let acked = (!one.acks.is_empty()).then(|| known.acknowledge(&one.acks, &by, at));
+            let acked = (!partition_request.acks.is_empty())
+                .then(|| known.acknowledge(&partition_request.acks, &by, at));
             if acked.is_some() && is_injected(InjectedBug::AckBeforeCommit) {
                 known.is_changed = false;
             }
-            one.holes.iter().for_each(|hole| known.skip_gap(hole));
-            one.unsent_from.iter().for_each(|from| known.undo_deliveries(*from, &by));
-            if let Some(rest) = one.rest_of_batch.filter(|rest| reads && rest.start == known.next) {
+            partition_request.holes.iter().for_each(|hole| known.skip_gap(hole));
+            partition_request.unsent_from.iter().for_each(|from| known.undo_deliveries(*from, &by));
+            if let Some(rest) =
+                partition_request.rest_of_batch.filter(|rest| reads && rest.start == known.next)
+            {
                 known.lock_new(rest.end, &by, at);
             }
             if let Some(offer) = offer {
                 known.release_earlier_session(offer.term, &by, at);
                 known.skip_gap(&(0..offer.start));
                 let is_first = left == wanted;
-                let readable = offer.readable_from.unwrap_or(0)..offer.end_for(&terms);
+                let readable = offer.readable_from.unwrap_or(0)..offer.end_for(&config);
                 known.acquire(readable, &mut left, is_first, &by, at);
             }
             known.drop_exhausted_and_merge(at);
             known.note_first_deliveries(&by);
             let next_delivery = offer
                 .filter(|offer| offer.readable_from.is_some())
-                .and_then(|offer| known.next_delivery(offer.end_for(&terms), &terms));
+                .and_then(|offer| known.next_delivery(offer.end_for(&config), &config));
             let acquired = known.locked_by(&by);
-            let is_full = known.remaining_capacity(&terms) == 0;
+            let is_full = known.remaining_capacity(&config) == 0;
             partitions.push(PartitionAcquireOutcome {
                 acked,
                 acquired,
@@ -107,49 +117,51 @@ impl ShareGroupState {
                 is_full,
                 next_delivery,
             });
-            self.store_deliveries(key, turn);
+            self.store_deliveries(key, step);
         }
-        AckAndAcquireResponse { terms, partitions }
+        AckAndAcquireResponse { terms: config, partitions }
     }
 
     /// Creates the group's delivery state for a partition, unless it exists already. Returns false if choosing the
     /// start offset requires [`AvailableOffsets::begin`] and the request does not include it.
     fn begin(
         &mut self,
-        one: &PartitionAckAndAcquire,
+        partition_request: &PartitionAckAndAcquire,
         offer: AvailableOffsets,
-        turn: &GroupStep,
+        step: &GroupStep,
     ) -> bool {
-        let key = (one.topic, one.partition);
+        let key = (partition_request.topic, partition_request.partition);
         if self.partitions.contains_key(&key)
             || self.partitions.len() >= PARTITIONS_MAX
-            || super::is_deleted(one.topic, &one.name, turn)
+            || super::is_deleted(partition_request.topic, &partition_request.name, step)
         {
             return true;
         }
-        let next = match (self.terms.begin, offer.begin) {
+        let next = match (self.config.begin, offer.begin) {
             (ShareOffsetReset::Latest, _) => offer.end,
             (ShareOffsetReset::Earliest, _) => offer.start,
             (ShareOffsetReset::Ago(_), Some(found)) => found,
             (ShareOffsetReset::Ago(_), None) => return false,
         };
-        self.partitions
-            .insert(key, PartitionDeliveryState::new(one.name.clone(), next, turn.now.monotonic));
+        self.partitions.insert(
+            key,
+            PartitionDeliveryState::new(partition_request.name.clone(), next, step.now.monotonic),
+        );
         true
     }
 
     /// Stores a partition's deliveries if they have changed, and wakes the fetches that can get records now.
-    pub(super) fn store_deliveries(&mut self, key: (TopicId, u32), turn: &mut GroupStep) {
+    pub(super) fn store_deliveries(&mut self, key: (TopicId, u32), step: &mut GroupStep) {
         let Some(known) = self.partitions.get_mut(&key).filter(|known| known.is_changed) else {
             return;
         };
         known.is_changed = false;
         let part = ShareRecordKind::Deliveries(key.0, key.1);
-        turn.change(stored::key(&self.id, part), Some(stored::encode_deliveries(known)));
+        step.change(stored::key(&self.id, part), Some(stored::encode_deliveries(known)));
         let is_due = |_: &_, waiter: &mut PendingShareFetch| {
-            waiter.ends.get(&key).is_some_and(|end| known.has_records(*end, &self.terms))
+            waiter.ends.get(&key).is_some_and(|end| known.has_records(*end, &self.config))
         };
-        self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(turn));
+        self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(step));
     }
 
     /// Responds as soon as records are available, or when the wait times out. A new wait replaces the session's earlier
@@ -158,7 +170,7 @@ impl ShareGroupState {
         &mut self,
         ticket: RequestTicket,
         wait: ShareWaitRequest,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) {
         let ShareWaitRequest { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
@@ -167,43 +179,43 @@ impl ShareGroupState {
             names.is_some_and(|names| names.contains(&known.topic))
         };
         let ends = ends.filter(|(key, _)| self.partitions.get(key).filter(reads).is_some());
-        let until = turn.now.monotonic + at_most.min(WAIT_MAX);
+        let until = step.now.monotonic + at_most.min(WAIT_MAX);
         let waiter = PendingShareFetch { ticket, until, ends: ends.collect() };
-        if waiter.ends.iter().any(|(key, end)| self.partitions[key].has_records(*end, &self.terms))
+        if waiter.ends.iter().any(|(key, end)| self.partitions[key].has_records(*end, &self.config))
         {
-            waiter.wake(turn);
+            waiter.wake(step);
         } else if let Some(earlier) = self.waiters.insert(by.session, waiter) {
-            earlier.wake(turn);
+            earlier.wake(step);
         }
     }
 
     /// Releases the record locks that a share session holds when the session closes.
-    pub(super) fn close(&mut self, by: &ShareFetchId, turn: &mut GroupStep) {
-        let runs = self.partitions.values_mut().flat_map(|known| &mut known.runs);
+    pub(super) fn close(&mut self, by: &ShareFetchId, step: &mut GroupStep) {
+        let runs = self.partitions.values_mut().flat_map(|known| &mut known.in_flight);
         runs.filter_map(|run| run.lock.as_mut())
             .filter(|lock| lock.by.session == by.session && lock.by.member == by.member)
-            .for_each(|lock| lock.until = turn.now.monotonic);
-        self.expire(turn);
+            .for_each(|lock| lock.until = step.now.monotonic);
+        self.expire(step);
     }
 
     /// Releases expired locks, and responds to waiting fetches that have timed out. If this step reaches its size
     /// limit, a later tick does the remaining work.
-    pub(super) fn expire(&mut self, turn: &mut GroupStep) {
-        let terms = self.terms;
-        let now = turn.now.monotonic;
+    pub(super) fn expire(&mut self, step: &mut GroupStep) {
+        let config = self.config;
+        let now = step.now.monotonic;
         let due =
             self.partitions.iter().filter(|(_, it)| it.next_due().is_some_and(|at| at <= now));
         for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
-            if turn.is_full() {
+            if step.is_full() {
                 break;
             }
             let Some(known) = self.partitions.get_mut(&key) else {
                 break;
             };
-            known.release(|lock| lock.until <= now, DeliveryContext { terms: &terms, now });
-            self.store_deliveries(key, turn);
+            known.release(|lock| lock.until <= now, DeliveryContext { config: &config, now });
+            self.store_deliveries(key, step);
         }
         let over = self.waiters.extract_if(.., |_, waiter| waiter.until <= now);
-        over.for_each(|(_, waiter)| waiter.wake(turn));
+        over.for_each(|(_, waiter)| waiter.wake(step));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::ShareGroupState;
 use super::stored::{self, ShareRecordKind};
-use crate::groups::permission::check_all;
+use crate::groups::permission::check_consume_all;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::assigned::{HeartbeatAssignment, JOINS, LEAVES};
 use duramen_api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
@@ -32,20 +32,20 @@ pub(super) struct ShareMemberState {
     /// The assigned topics, with their partition counts.
     pub assigned: Vec<(TopicId, u32)>,
     /// The monotonic time of the last heartbeat. Not stored.
-    pub heard_at: Duration,
+    pub last_heartbeat_at: Duration,
 }
 
-fn check(beat: &ShareHeartbeat) -> Result<(), ShareError> {
-    let texts = [&beat.client, &beat.host].into_iter().chain(&beat.rack);
-    if beat.member.is_empty() || beat.member.len() > MEMBER_ID_BYTES_MAX {
+fn check(heartbeat: &ShareHeartbeat) -> Result<(), ShareError> {
+    let texts = [&heartbeat.client, &heartbeat.host].into_iter().chain(&heartbeat.rack);
+    if heartbeat.member.is_empty() || heartbeat.member.len() > MEMBER_ID_BYTES_MAX {
         Err(ShareError::Invalid("a member's id must have 1 to 64 bytes"))
     } else if { texts }.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
         Err(GroupError::InvalidMember.into())
-    } else if beat.epoch < LEAVES {
+    } else if heartbeat.epoch < LEAVES {
         Err(ShareError::Invalid("a member's epoch must be at least -1"))
-    } else if beat.epoch == JOINS && beat.names.as_ref().is_none_or(Vec::is_empty) {
+    } else if heartbeat.epoch == JOINS && heartbeat.names.as_ref().is_none_or(Vec::is_empty) {
         Err(ShareError::Invalid("a member must join with the topics that it subscribes to"))
-    } else if beat.names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
+    } else if heartbeat.names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
         Err(ShareError::TooLarge)
     } else {
         Ok(())
@@ -55,47 +55,48 @@ fn check(beat: &ShareHeartbeat) -> Result<(), ShareError> {
 impl ShareGroupState {
     pub(super) fn heartbeat(
         &mut self,
-        beat: ShareHeartbeat,
+        heartbeat: ShareHeartbeat,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<HeartbeatAssignment, ShareError> {
-        check(&beat)?;
-        let known = self.members.get(&beat.member);
+        check(&heartbeat)?;
+        let known = self.members.get(&heartbeat.member);
         if let Some(client) = client {
             // Check the client's permissions for the member's current topics too. Otherwise a
             // client that knows the member id could act as the member in topics that the client may not read.
-            let names = beat.names.iter().flatten().chain(known.iter().flat_map(|it| &it.names));
-            check_all(names, client).map_err(GroupError::for_subscription)?;
+            let names =
+                heartbeat.names.iter().flatten().chain(known.iter().flat_map(|it| &it.names));
+            check_consume_all(names, client).map_err(GroupError::for_subscription)?;
         }
-        if let Some(names) = &beat.names {
+        if let Some(names) = &heartbeat.names {
             self.check_new_topics(names, client)?;
         }
         let mut member = match known {
-            _ if self.epoch.is_none() && beat.epoch != JOINS => {
+            _ if self.epoch.is_none() && heartbeat.epoch != JOINS => {
                 return Err(GroupError::UnknownGroup.into());
             }
-            None if beat.epoch != JOINS => return Err(GroupError::UnknownMember.into()),
+            None if heartbeat.epoch != JOINS => return Err(GroupError::UnknownMember.into()),
             None if self.members.len() >= MEMBERS_MAX => return Err(GroupError::GroupFull.into()),
-            Some(known) if beat.epoch > known.epoch => return Err(ShareError::FencedEpoch),
+            Some(known) if heartbeat.epoch > known.epoch => return Err(ShareError::FencedEpoch),
             known => known.cloned().unwrap_or_default(),
         };
-        if beat.epoch == LEAVES {
+        if heartbeat.epoch == LEAVES {
             let exit = MemberExit::Left { poll_interval: POLL_INTERVAL_USUAL };
-            self.remove_member(&beat.member, exit, turn);
+            self.remove_member(&heartbeat.member, exit, step);
             let interval = Duration::ZERO;
             return Ok(HeartbeatAssignment {
-                member: beat.member,
+                member: heartbeat.member,
                 epoch: LEAVES,
                 interval,
                 partitions: None,
             });
         }
-        let is_subscribing = beat.names.is_some();
-        member.client = beat.client;
-        member.host = beat.host;
-        member.rack = beat.rack.unwrap_or(member.rack);
-        member.names = beat.names.map_or(member.names, BTreeSet::from_iter);
-        let list = &turn.topic_list;
+        let is_subscribing = heartbeat.names.is_some();
+        member.client = heartbeat.client;
+        member.host = heartbeat.host;
+        member.rack = heartbeat.rack.unwrap_or(member.rack);
+        member.names = heartbeat.names.map_or(member.names, BTreeSet::from_iter);
+        let list = &step.topic_list;
         let topics = member.names.iter().filter_map(|name| list.id_of(name));
         let assigned: Vec<_> = topics.map(|topic| (topic, list.partitions(topic))).collect();
         let all = assigned.iter().flat_map(|&(topic, count)| (0..count).map(move |at| (topic, at)));
@@ -103,34 +104,34 @@ impl ShareGroupState {
         if assigned != member.assigned && self.partitions.len() + new.count() > PARTITIONS_MAX {
             return Err(ShareError::TooLarge);
         }
-        if beat.epoch == JOINS || assigned != member.assigned {
-            member.epoch = self.next_epoch(turn);
+        if heartbeat.epoch == JOINS || assigned != member.assigned {
+            member.epoch = self.next_epoch(step);
         }
         // If the heartbeat has an older epoch, the member missed a response, so send the assignment again.
-        let partitions = (is_subscribing || beat.epoch != member.epoch).then(|| all.collect());
+        let partitions = (is_subscribing || heartbeat.epoch != member.epoch).then(|| all.collect());
         member.assigned = assigned;
-        if self.members.get(&beat.member) != Some(&member) {
-            let key = stored::key(&self.id, ShareRecordKind::Member(&beat.member));
-            turn.change(key, Some(stored::encode_member(&member)));
+        if self.members.get(&heartbeat.member) != Some(&member) {
+            let key = stored::key(&self.id, ShareRecordKind::Member(&heartbeat.member));
+            step.change(key, Some(stored::encode_member(&member)));
         }
         if self.members.is_empty() {
-            self.partitions.values_mut().for_each(|one| one.active_at = turn.now.monotonic);
-            self.read_since = turn.now.monotonic;
+            self.partitions.values_mut().for_each(|one| one.active_at = step.now.monotonic);
+            self.has_members_since = step.now.monotonic;
         }
         let epoch = member.epoch;
-        let interval = self.terms.heartbeat;
+        let interval = self.config.heartbeat;
         self.members.insert(
-            beat.member.clone(),
-            ShareMemberState { heard_at: turn.now.monotonic, ..member },
+            heartbeat.member.clone(),
+            ShareMemberState { last_heartbeat_at: step.now.monotonic, ..member },
         );
-        Ok(HeartbeatAssignment { member: beat.member, epoch, interval, partitions })
+        Ok(HeartbeatAssignment { member: heartbeat.member, epoch, interval, partitions })
     }
 
     /// Increments and stores the group's epoch, and returns the new value. Storing the first epoch creates the group.
-    pub(super) fn next_epoch(&mut self, turn: &mut GroupStep) -> i32 {
+    pub(super) fn next_epoch(&mut self, step: &mut GroupStep) -> i32 {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);
-        turn.change(
+        step.change(
             stored::key(&self.id, ShareRecordKind::Group),
             Some(stored::encode_group(epoch)),
         );
@@ -139,10 +140,10 @@ impl ShareGroupState {
 
     /// Removes a member but keeps its locks, because a client leaves while its last acknowledgements are still in
     /// flight.
-    pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, turn: &mut GroupStep) {
+    pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, step: &mut GroupStep) {
         self.last_exit = Some(exit);
         self.members.remove(id);
-        turn.change(stored::key(&self.id, ShareRecordKind::Member(id)), None);
-        self.next_epoch(turn);
+        step.change(stored::key(&self.id, ShareRecordKind::Member(id)), None);
+        self.next_epoch(step);
     }
 }

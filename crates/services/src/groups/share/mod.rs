@@ -39,7 +39,7 @@ use stored::ShareRecordKind;
 /// The share groups on one partition of the internal topic.
 #[derive(Debug, Default)]
 pub(super) struct ShareGroupTable {
-    all: BTreeMap<Arc<str>, ShareGroupState>,
+    groups: BTreeMap<Arc<str>, ShareGroupState>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
 }
@@ -52,24 +52,24 @@ struct ShareGroupState {
     members: BTreeMap<String, ShareMemberState>,
     partitions: BTreeMap<(TopicId, u32), PartitionDeliveryState>,
     settings: ShareSettings,
-    terms: ShareGroupConfig,
+    config: ShareGroupConfig,
     /// The waiting fetches, by session.
     waiters: BTreeMap<u64, PendingShareFetch>,
     /// The time since which the group has had members at this coordinator.
-    read_since: Duration,
+    has_members_since: Duration,
     last_exit: Option<MemberExit>,
     /// The catalogue version that the group's partitions were last checked against.
     reconciled: Option<TopicsVersion>,
-    wakes: Option<Duration>,
+    next_tick_at: Option<Duration>,
     /// Whether a newer release wrote one of the group's records.
     is_unreadable: bool,
 }
 
 /// Returns whether a topic is known to be deleted. A topic that is newer than this node's catalogue does not count as
 /// deleted, because an earlier coordinator or a partition's leader may have learned of it first.
-fn is_deleted(topic: TopicId, name: &TopicName, turn: &GroupStep) -> bool {
-    let newest = turn.topics.version().newest;
-    topic <= newest && turn.topics.number(name) != Some(topic)
+fn is_deleted(topic: TopicId, name: &TopicName, step: &GroupStep) -> bool {
+    let newest = step.topics.version().newest;
+    topic <= newest && step.topics.id_of(name) != Some(topic)
 }
 
 impl ShareGroupState {
@@ -83,10 +83,10 @@ impl ShareGroupState {
     }
 
     /// Forgets the partitions of deleted topics.
-    fn reconcile(&mut self, turn: &mut GroupStep) {
-        let version = Some(turn.topics.version());
+    fn reconcile(&mut self, step: &mut GroupStep) {
+        let version = Some(step.topics.version());
         if std::mem::replace(&mut self.reconciled, version) != version {
-            self.remove_partitions(is_deleted, turn);
+            self.remove_partitions(is_deleted, step);
         }
     }
 
@@ -94,22 +94,24 @@ impl ShareGroupState {
         if self.is_unreadable {
             return None;
         }
-        let sessions = self.members.values().map(|it| it.heard_at + self.terms.session_timeout);
+        let sessions =
+            self.members.values().map(|it| it.last_heartbeat_at + self.config.session_timeout);
         let locks = self.partitions.values().filter_map(PartitionDeliveryState::next_due);
         let waits = self.waiters.values().map(|waiter| waiter.until);
         let reconciles = self.reconciled.is_none().then_some(Duration::ZERO);
         sessions.chain(locks).chain(waits).chain(reconciles).min()
     }
 
-    fn tick(&mut self, turn: &mut GroupStep) {
-        self.reconcile(turn);
-        let is_over =
-            |it: &ShareMemberState| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
+    fn tick(&mut self, step: &mut GroupStep) {
+        self.reconcile(step);
+        let is_over = |it: &ShareMemberState| {
+            it.last_heartbeat_at + self.config.session_timeout <= step.now.monotonic
+        };
         let silent = self.members.iter().filter(|(_, member)| is_over(member));
         for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.remove_member(&id, MemberExit::TimedOut, turn);
+            self.remove_member(&id, MemberExit::TimedOut, step);
         }
-        self.expire(turn);
+        self.expire(step);
     }
 
     /// Applies one of the share group's stored records. If `value` is `None`, removes the state that `part` identifies.
@@ -134,7 +136,7 @@ impl ShareGroupState {
             }
             (ShareRecordKind::Settings, value) => {
                 let settings = value.map(stored::read_settings).transpose()?.unwrap_or_default();
-                self.terms = settings.to_config().map_err(|_| UnreadableGroupRecord)?;
+                self.config = settings.to_config().map_err(|_| UnreadableGroupRecord)?;
                 self.settings = settings;
             }
         }
@@ -146,20 +148,20 @@ impl ShareGroupTable {
     fn entry(&mut self, id: &str) -> &mut ShareGroupState {
         let new =
             |id: &Arc<str>| ShareGroupState { id: Arc::clone(id), ..ShareGroupState::default() };
-        self.all.entry(id.into()).or_insert_with_key(new)
+        self.groups.entry(id.into()).or_insert_with_key(new)
     }
 
     /// Whether a share group has this name.
     pub fn has(&self, id: &str) -> bool {
-        self.all.get(id).is_some_and(|share| share.epoch.is_some() || share.is_unreadable)
+        self.groups.get(id).is_some_and(|share| share.epoch.is_some() || share.is_unreadable)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.groups.is_empty()
     }
 
     pub fn listings(&self) -> impl Iterator<Item = (ListedGroup, GroupType)> {
-        let groups = self.all.values().filter(|share| share.epoch.is_some());
+        let groups = self.groups.values().filter(|share| share.epoch.is_some());
         groups.map(|share| (share.to_listing(), GroupType::Share))
     }
 
@@ -169,7 +171,7 @@ impl ShareGroupTable {
         let share = self.entry(id);
         let is_read = share.apply(part, value).is_ok();
         if share.has_no_state() {
-            self.all.remove(id);
+            self.groups.remove(id);
         }
         is_read
     }
@@ -177,7 +179,7 @@ impl ShareGroupTable {
     /// Returns the encoded value for `key`, if it is a share group's key.
     pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
         let (id, part) = stored::read_key(key)?;
-        let share = self.all.get(id)?;
+        let share = self.groups.get(id)?;
         match part {
             ShareRecordKind::Group => share.epoch.map(stored::encode_group),
             ShareRecordKind::Member(id) => share.members.get(id).map(stored::encode_member),
@@ -199,14 +201,14 @@ impl ShareGroupTable {
         for (id, _) in unreadable.filter_map(|key| stored::read_key(key)) {
             self.entry(id).is_unreadable = true;
         }
-        for share in self.all.values_mut() {
-            share.read_since = now;
-            share.members.values_mut().for_each(|member| member.heard_at = now);
+        for share in self.groups.values_mut() {
+            share.has_members_since = now;
+            share.members.values_mut().for_each(|member| member.last_heartbeat_at = now);
             for known in share.partitions.values_mut() {
                 known.active_at = now;
-                for lock in known.runs.iter_mut().filter_map(|run| run.lock.as_mut()) {
+                for lock in known.in_flight.iter_mut().filter_map(|run| run.lock.as_mut()) {
                     lock.since = now;
-                    lock.until = now + share.terms.lock;
+                    lock.until = now + share.config.lock;
                 }
             }
         }
@@ -215,7 +217,7 @@ impl ShareGroupTable {
 
     /// Makes the next ticks check every share group for topics that have been deleted from the catalogue.
     pub fn reconcile_soon(&mut self) {
-        for id in self.all.keys().cloned().collect::<Vec<_>>() {
+        for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.entry(&id).reconciled = None;
             self.reschedule_group(&id);
         }
@@ -223,16 +225,16 @@ impl ShareGroupTable {
 
     /// Schedules the share group's next tick, or removes the group if it has no state left.
     fn reschedule_group(&mut self, id: &str) {
-        let Some(share) = self.all.get_mut(id) else { return };
+        let Some(share) = self.groups.get_mut(id) else { return };
         let due = if share.has_no_state() { None } else { share.next_due() };
-        if due != share.wakes {
-            if let Some(before) = std::mem::replace(&mut share.wakes, due) {
+        if due != share.next_tick_at {
+            if let Some(before) = std::mem::replace(&mut share.next_tick_at, due) {
                 self.timers.remove(&(before, Arc::clone(&share.id)));
             }
             self.timers.extend(due.map(|due| (due, Arc::clone(&share.id))));
         }
         if share.has_no_state() {
-            self.all.remove(id);
+            self.groups.remove(id);
         }
     }
 
@@ -240,16 +242,16 @@ impl ShareGroupTable {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    pub fn tick(&mut self, turn: &mut GroupStep) {
+    pub fn tick(&mut self, step: &mut GroupStep) {
         for _ in 0..super::TICKED_MAX {
-            if turn.is_full() {
+            if step.is_full() {
                 break;
             }
-            let due = self.timers.first().filter(|(due, _)| *due <= turn.now.monotonic);
+            let due = self.timers.first().filter(|(due, _)| *due <= step.now.monotonic);
             let Some(id) = due.map(|(_, id)| Arc::clone(id)) else {
                 break;
             };
-            self.entry(&id).tick(turn);
+            self.entry(&id).tick(step);
             self.reschedule_group(&id);
         }
     }
@@ -289,13 +291,13 @@ pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGro
         return None;
     };
     let known = stored::read_deliveries(value).ok()?;
-    let offset = known.runs.first().map_or(known.next, |run| run.offsets.start).cast_signed();
+    let offset = known.in_flight.first().map_or(known.next, |run| run.offsets.start).cast_signed();
     Some(super::StoredGroupOffset {
         group: group.into(),
         is_share: true,
-        at: TopicPartition { topic: known.topic, partition },
+        topic_partition: TopicPartition { topic: known.topic, partition },
         topic: Some(topic),
-        position: CommittedOffset { offset, leader_epoch: -1, text: String::new() },
+        committed: CommittedOffset { offset, leader_epoch: -1, text: String::new() },
     })
 }
 

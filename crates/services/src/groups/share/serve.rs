@@ -20,23 +20,24 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         creates: bool,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
         act: impl FnOnce(&mut ShareGroupState, &mut GroupStep) -> Result<A, E>,
     ) -> Result<A, E> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
         }
-        if creates && self.shares.all.len() >= GROUPS_MAX && !self.shares.all.contains_key(id) {
+        if creates && self.shares.groups.len() >= GROUPS_MAX && !self.shares.groups.contains_key(id)
+        {
             return Err(GroupError::TooManyGroups.into());
         }
         let share = self.shares.entry(id);
         if share.is_unreadable {
             return Err(GroupError::Newer.into());
         }
-        share.reconcile(turn);
-        let answer = act(share, turn);
+        share.reconcile(step);
+        let response = act(share, step);
         self.shares.reschedule_group(id);
-        answer
+        response
     }
 
     pub(in crate::groups) fn handle_share_request(
@@ -44,26 +45,26 @@ impl GroupCoordinatorState {
         id: &str,
         request: ShareRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<ShareGroupResponse, ShareError> {
         if !self.shares.has(id) && (self.groups.contains_key(id) || self.pending.has(id)) {
             return Err(ShareError::OtherType);
         }
         let creates = matches!(request, ShareRequest::Heartbeat(_) | ShareRequest::SetStarts(_));
-        self.with_share(id, creates, turn, |share, turn| {
+        self.with_share(id, creates, step, |share, step| {
             Ok(match request {
-                ShareRequest::Heartbeat(beat) => {
-                    ShareGroupResponse::Assigned(share.heartbeat(beat, client, turn)?)
+                ShareRequest::Heartbeat(heartbeat) => {
+                    ShareGroupResponse::Assigned(share.heartbeat(heartbeat, client, step)?)
                 }
                 ShareRequest::Describe | ShareRequest::DescribeHint => {
-                    ShareGroupResponse::Described(Box::new(share.to_description(turn)?))
+                    ShareGroupResponse::Described(Box::new(share.to_description(step)?))
                 }
                 ShareRequest::SetStarts(starts) => {
-                    share.set_start_offsets(starts, client, turn)?;
+                    share.set_start_offsets(starts, client, step)?;
                     ShareGroupResponse::Done
                 }
                 ShareRequest::Forget(topics) => ShareGroupResponse::Forgotten(
-                    share.delete_topic_offsets(&topics, client, turn)?,
+                    share.delete_topic_offsets(&topics, client, step)?,
                 ),
             })
         })
@@ -73,9 +74,9 @@ impl GroupCoordinatorState {
         &mut self,
         id: &str,
         restored: RestoredGroupOffsets,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<(), GroupError> {
-        self.with_share(id, true, turn, |share, turn| share.restore_start_offsets(restored, turn))
+        self.with_share(id, true, step, |share, step| share.restore_start_offsets(restored, step))
     }
 
     /// Handles a share group request that a partition leader has relayed. Returns `None` if the response is deferred.
@@ -84,16 +85,16 @@ impl GroupCoordinatorState {
         ticket: RequestTicket,
         id: &str,
         request: RelayedShareRequest,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<Option<RelayedShareResponse>, RelayError> {
         if let RelayedShareRequest::Configured(_) = request {
-            let all = self.shares.all.values().filter(|share| !share.settings.0.is_empty());
+            let all = self.shares.groups.values().filter(|share| !share.settings.0.is_empty());
             return Ok(Some(RelayedShareResponse::Names(
                 all.map(|it| it.id.to_string()).collect(),
             )));
         }
         let creates = matches!(request, RelayedShareRequest::Configure { .. });
-        self.with_share(id, creates, turn, |share, turn| {
+        self.with_share(id, creates, step, |share, step| {
             match request {
                 RelayedShareRequest::Settings => {
                     return Ok(Some(RelayedShareResponse::Settings(
@@ -102,19 +103,19 @@ impl GroupCoordinatorState {
                     )));
                 }
                 RelayedShareRequest::Configure { edits, is_whole, is_trial } => {
-                    share.configure(edits, is_whole, is_trial, turn)?;
+                    share.configure(edits, is_whole, is_trial, step)?;
                 }
                 _ if share.epoch.is_none() => return Err(RelayError::UnknownGroup),
                 RelayedShareRequest::Exchange(asked) => {
                     return Ok(Some(RelayedShareResponse::Exchanged(
-                        share.acknowledge_and_acquire(asked, turn),
+                        share.acknowledge_and_acquire(asked, step),
                     )));
                 }
                 RelayedShareRequest::Wait(wait) => {
-                    share.wait(ticket, wait, turn);
+                    share.wait(ticket, wait, step);
                     return Ok(None);
                 }
-                RelayedShareRequest::Close(by) => share.close(&by, turn),
+                RelayedShareRequest::Close(by) => share.close(&by, step),
                 RelayedShareRequest::Configured(_) => {}
             }
             Ok(Some(RelayedShareResponse::Done))
@@ -127,11 +128,11 @@ impl GroupCoordinatorState {
         id: &str,
         request: GroupRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut GroupStep,
+        step: &mut GroupStep,
     ) -> Result<GroupResponse, GroupError> {
         match request {
             GroupRequest::Delete => {
-                let deleted = self.with_share(id, false, turn, |it, turn| it.delete(client, turn));
+                let deleted = self.with_share(id, false, step, |it, step| it.delete(client, step));
                 deleted.map(|()| GroupResponse::Done)
             }
             GroupRequest::Fetch(partitions) => {

@@ -2,7 +2,7 @@
 
 use super::deliveries::{AcquisitionLock, InFlightRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
-use crate::groups::stored::{Reader, UnreadableGroupRecord, put, put_len};
+use crate::groups::stored::{UnreadableGroupRecord, ValueReader, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::share::{ShareFetchId, ShareOffsetRange, ShareSettings};
 use duramen_model::{TopicId, TopicName};
@@ -52,19 +52,19 @@ pub(super) fn read_key(key: &[u8]) -> Option<(&str, ShareRecordKind<'_>)> {
     Some((std::str::from_utf8(group).ok()?, part))
 }
 
-fn reader(value: &[u8]) -> Result<Reader, UnreadableGroupRecord> {
-    Reader::new(Bytes::copy_from_slice(value), VERSION)
+fn reader(value: &[u8]) -> Result<ValueReader, UnreadableGroupRecord> {
+    ValueReader::new(Bytes::copy_from_slice(value), VERSION)
 }
 
 /// Reads a list without preallocating, so that a corrupt length cannot cause a large allocation.
 fn list<T, C: FromIterator<T>>(
-    reader: &mut Reader,
-    mut item: impl FnMut(&mut Reader) -> Result<T, UnreadableGroupRecord>,
+    reader: &mut ValueReader,
+    mut item: impl FnMut(&mut ValueReader) -> Result<T, UnreadableGroupRecord>,
 ) -> Result<C, UnreadableGroupRecord> {
     (0..reader.0.try_get_u32()?).map(|_| item(reader)).collect()
 }
 
-fn name(reader: &mut Reader) -> Result<TopicName, UnreadableGroupRecord> {
+fn name(reader: &mut ValueReader) -> Result<TopicName, UnreadableGroupRecord> {
     TopicName::new(&reader.text()?).map_err(|_| UnreadableGroupRecord)
 }
 
@@ -118,7 +118,7 @@ pub(super) fn read_member(value: &[u8]) -> Result<ShareMemberState, UnreadableGr
         host: reader.text()?,
         names: list(&mut reader, name)?,
         assigned: list(&mut reader, |it| Ok((TopicId(it.0.try_get_u32()?), it.0.try_get_u32()?)))?,
-        heard_at: Duration::ZERO,
+        last_heartbeat_at: Duration::ZERO,
     };
     reader.end(member)
 }
@@ -128,7 +128,7 @@ fn put_offsets(value: &mut Vec<u8>, offsets: &ShareOffsetRange) {
     value.put_u64(offsets.end);
 }
 
-fn offsets(reader: &mut Reader) -> Result<ShareOffsetRange, UnreadableGroupRecord> {
+fn offsets(reader: &mut ValueReader) -> Result<ShareOffsetRange, UnreadableGroupRecord> {
     Some(reader.0.try_get_u64()?..reader.0.try_get_u64()?)
         .filter(|it| !it.is_empty())
         .ok_or(UnreadableGroupRecord)
@@ -140,15 +140,16 @@ pub(super) fn encode_deliveries(all: &PartitionDeliveryState) -> Bytes {
     [all.next, all.term, all.redelivered, all.dropped].into_iter().for_each(|it| value.put_u64(it));
     put_len(&mut value, all.last_dropped.len());
     all.last_dropped.iter().for_each(|offsets| put_offsets(&mut value, offsets));
-    let holders = all.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.by.member.as_str()));
+    let holders =
+        all.in_flight.iter().filter_map(|run| Some(run.lock.as_ref()?.by.member.as_str()));
     let mut members: BTreeMap<&str, u32> = holders.map(|member| (member, 0)).collect();
     put_len(&mut value, members.len());
     for ((member, number), next) in members.iter_mut().zip(1..) {
         put(&mut value, member.as_bytes());
         *number = next;
     }
-    put_len(&mut value, all.runs.len());
-    for InFlightRange { offsets, count, lock, .. } in &all.runs {
+    put_len(&mut value, all.in_flight.len());
+    for InFlightRange { offsets, delivery_count: count, lock, .. } in &all.in_flight {
         put_offsets(&mut value, offsets);
         value.put_u16(*count);
         value.put_u32(lock.as_ref().map_or(0, |lock| members[lock.by.member.as_str()]));
@@ -171,8 +172,8 @@ pub(super) fn read_deliveries(
     all.dropped = reader.0.try_get_u64()?;
     all.last_dropped = list(&mut reader, offsets)?;
     all.is_changed = false;
-    let members: Vec<String> = list(&mut reader, Reader::text)?;
-    all.runs = list(&mut reader, |reader| {
+    let members: Vec<String> = list(&mut reader, ValueReader::text)?;
+    all.in_flight = list(&mut reader, |reader| {
         let offsets = offsets(reader)?;
         let count = reader.0.try_get_u16()?;
         let Some(index) = reader.0.try_get_u32()?.checked_sub(1) else {
@@ -185,7 +186,7 @@ pub(super) fn read_deliveries(
         let lock = Some(AcquisitionLock { by, since: Duration::ZERO, until: Duration::ZERO });
         Ok(InFlightRange::new(offsets, count, lock))
     })?;
-    let bounds = all.runs.iter().flat_map(|run| [run.offsets.start, run.offsets.end]);
+    let bounds = all.in_flight.iter().flat_map(|run| [run.offsets.start, run.offsets.end]);
     if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(UnreadableGroupRecord) }
 }
 

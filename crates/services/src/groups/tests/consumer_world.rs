@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A simulated consumer that applies each new assignment as soon as it receives it.
 #[derive(Debug, Clone)]
-pub struct Consumer {
+pub struct SimulatedConsumer {
     /// The heartbeat with which the client joins.
     pub join: ConsumerHeartbeat,
     pub epoch: i32,
@@ -21,7 +21,7 @@ pub fn names(topics: &[&str]) -> Option<Vec<TopicName>> {
     Some(topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect())
 }
 
-impl Consumer {
+impl SimulatedConsumer {
     /// Creates a client that subscribes to `t`.
     pub fn new(id: &str) -> Self {
         let member = id.into();
@@ -67,12 +67,12 @@ impl Consumer {
 
     /// Sends a heartbeat, and applies the response.
     pub fn beat(&mut self, world: &mut GroupHarness) -> Result<(), ConsumerError> {
-        let beat = match self.epoch {
+        let heartbeat = match self.epoch {
             JOINS => self.full(),
             _ => ConsumerHeartbeat { owned: Some(self.owned.clone()), ..self.bare() },
         };
         let HeartbeatAssignment { epoch, partitions, .. } =
-            world.heartbeat(beat, &self.by).unwrap()?;
+            world.heartbeat(heartbeat, &self.by).unwrap()?;
         self.epoch = epoch;
         self.owned = partitions.unwrap_or_else(|| self.owned.clone());
         Ok(())
@@ -98,26 +98,30 @@ impl GroupHarness {
             by: by.clone(),
         });
         match self.any_answer(ticket)? {
-            GroupCoordinatorResponse::Consumer(answer) => Some(answer),
+            GroupCoordinatorResponse::Consumer(response) => Some(response),
             other => panic!("{other:?}"),
         }
     }
 
     pub fn heartbeat(
         &mut self,
-        beat: ConsumerHeartbeat,
+        heartbeat: ConsumerHeartbeat,
         by: &CallerPermissions,
     ) -> Option<Result<HeartbeatAssignment, ConsumerError>> {
-        let beat = ConsumerHeartbeat { newest_topic: self.catalogue.version().newest.0, ..beat };
-        let answer = self.ask_consumer(ConsumerRequest::Heartbeat(Box::new(beat)), by)?;
-        Some(answer.map(|answer| match answer {
+        let heartbeat =
+            ConsumerHeartbeat { newest_topic: self.catalogue.version().newest.0, ..heartbeat };
+        let response = self.ask_consumer(ConsumerRequest::Heartbeat(Box::new(heartbeat)), by)?;
+        Some(response.map(|response| match response {
             ConsumerResponse::Assigned(assigned) => assigned,
             other => panic!("{other:?}"),
         }))
     }
 
     /// Lets the members send heartbeats for a while. Returns how many partitions each then reads.
-    pub fn settle<const N: usize>(&mut self, mut members: [&mut Consumer; N]) -> [usize; N] {
+    pub fn settle<const N: usize>(
+        &mut self,
+        mut members: [&mut SimulatedConsumer; N],
+    ) -> [usize; N] {
         for _ in 0..6 {
             members.iter_mut().for_each(|member| member.beat(self).unwrap());
             self.pass(Duration::from_millis(300));

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 /// Returns a group in which `a` was assigned all four partitions of `t`, and has been told to release two of them for
 /// `b`.
-fn revoking() -> (GroupHarness, Consumer, Consumer) {
+fn revoking() -> (GroupHarness, SimulatedConsumer, SimulatedConsumer) {
     let mut world = GroupHarness::new(1);
-    let mut a = Consumer::new("a");
-    let mut b = Consumer::new("b");
+    let mut a = SimulatedConsumer::new("a");
+    let mut b = SimulatedConsumer::new("b");
     assert_eq!(world.settle([&mut a]), [4]);
     b.beat(&mut world).unwrap();
     a.beat(&mut world).unwrap();
@@ -66,14 +66,14 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
     let commit_all =
         |world: &mut GroupHarness, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
             let position = CommittedOffset { offset: 1, leader_epoch: 0, text: String::new() };
-            let positions = partitions.iter().map(|at| (partition("t", *at), position.clone()));
-            let commit = CommitOffsets { by: by.clone(), positions: positions.collect() };
+            let offsets = partitions.iter().map(|at| (partition("t", *at), position.clone()));
+            let commit = CommitOffsets { by: by.clone(), offsets: offsets.collect() };
             world.ask(GroupRequest::Commit(commit)).is_ok()
         };
     for stores_epochs in [true, false] {
         let mut world = GroupHarness::new(1);
-        let mut a = Consumer::new("a");
-        let mut b = Consumer::new("b");
+        let mut a = SimulatedConsumer::new("a");
+        let mut b = SimulatedConsumer::new("b");
         world.catalogue.lock().stores_epochs = stores_epochs;
         world.settle([&mut a]);
         let first = a.membership();
@@ -98,10 +98,11 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
 #[test]
 fn a_new_topic_is_shared_from_the_start_among_the_members_that_may_consume_it() {
     let mut world = GroupHarness::new(1);
-    let by_pattern = |id| Consumer::with(id, |join| join.pattern = Some(r"new[\w-.]*".into()));
+    let by_pattern =
+        |id| SimulatedConsumer::with(id, |join| join.pattern = Some(r"new[\w-.]*".into()));
     let mut a = by_pattern("a");
     let mut b = by_pattern("b");
-    let mut c = Consumer::with("c", |join| join.names = names(&["t", "news"]));
+    let mut c = SimulatedConsumer::with("c", |join| join.names = names(&["t", "news"]));
     let mut d = by_pattern("d");
     assert_eq!(world.settle([&mut a, &mut b, &mut c, &mut d]), [1; 4]);
     world.catalogue.lock().create("news");
@@ -128,13 +129,13 @@ fn a_commit_is_stale_once_its_member_has_released_its_partition() {
     world.settle([&mut a, &mut b]);
     assert_eq!(world.ask(commit(before_gain, "t", 1)), Ok(GroupResponse::Done));
     let GroupRequest::Commit(mut late) = commit(before_release, "t", 0) else { panic!() };
-    late.positions[0].0.partition = b.owned.first().unwrap().1;
+    late.offsets[0].0.partition = b.owned.first().unwrap().1;
     assert_eq!(world.ask(GroupRequest::Commit(late)), Err(GroupError::IllegalGeneration));
     assert_eq!(world.ask(commit(None, "t", 0)), Err(GroupError::UnknownMember));
     let earlier_life = a.membership();
     a.stop(LEAVES, &mut world).unwrap();
     world.change_coordinator();
-    Consumer::new("a").beat(&mut world).unwrap();
+    SimulatedConsumer::new("a").beat(&mut world).unwrap();
     assert_eq!(world.ask(commit(earlier_life, "t", 0)), Err(GroupError::IllegalGeneration));
     b.epoch += 1;
     assert_eq!(b.beat(&mut world), Err(ConsumerError::FencedEpoch));
@@ -142,10 +143,10 @@ fn a_commit_is_stale_once_its_member_has_released_its_partition() {
 
 #[test]
 fn a_static_member_comes_back_to_its_partitions() {
-    let of = |id| Consumer::with(id, |join| join.instance = Some("i".into()));
+    let of = |id| SimulatedConsumer::with(id, |join| join.instance = Some("i".into()));
     let mut world = GroupHarness::new(1);
     let mut old = of("old");
-    let mut other = Consumer::new("other");
+    let mut other = SimulatedConsumer::new("other");
     assert_eq!(world.settle([&mut old, &mut other]), [2, 2]);
     let mut new = of("new");
     let owned = old.owned.clone();
@@ -160,7 +161,7 @@ fn a_static_member_comes_back_to_its_partitions() {
     assert_eq!(late.beat(&mut world), Err(GroupError::FencedInstance.into()));
 
     new.stop(PAUSES, &mut world).unwrap();
-    let [mut c, mut d] = ["c", "d"].map(Consumer::new);
+    let [mut c, mut d] = ["c", "d"].map(SimulatedConsumer::new);
     assert_eq!(world.settle([&mut other, &mut c, &mut d]), [1, 1, 1], "none waits for it");
     assert_eq!(world.ask(leave("", Some("i"))), Ok(GroupResponse::Left(vec![Ok(())])));
     assert_eq!(world.settle([&mut other, &mut c, &mut d]).iter().sum::<usize>(), 4);
@@ -169,7 +170,7 @@ fn a_static_member_comes_back_to_its_partitions() {
 #[test]
 fn members_follow_new_topics_new_partitions_and_deletions() {
     let mut world = GroupHarness::new(1);
-    let mut a = Consumer::with("a", |join| join.pattern = Some(r"_?shop\.\w".into()));
+    let mut a = SimulatedConsumer::with("a", |join| join.pattern = Some(r"_?shop\.\w".into()));
     assert_eq!(world.settle([&mut a]), [4]);
     for topic in ["shop.a", "shop.ab", "my.shop.a", "_shop.a"] {
         world.catalogue.lock().create(topic);
@@ -193,15 +194,18 @@ fn members_follow_new_topics_new_partitions_and_deletions() {
 fn an_invalid_heartbeat_leaves_nothing_behind() {
     let mut world = GroupHarness::new(1);
     for pattern in ["(", "a)|(b", "(?=a)", "(a{1000}){1000}", &"a".repeat(5_000)] {
-        let answer =
-            Consumer::with("a", |join| join.pattern = Some(pattern.into())).beat(&mut world);
-        assert!(matches!(answer, Err(ConsumerError::InvalidPattern(_))), "{answer:?}");
+        let response = SimulatedConsumer::with("a", |join| join.pattern = Some(pattern.into()))
+            .beat(&mut world);
+        assert!(matches!(response, Err(ConsumerError::InvalidPattern(_))), "{response:?}");
     }
-    let mut sticky = Consumer::with("a", |join| join.assignor = Some("sticky".into()));
+    let mut sticky = SimulatedConsumer::with("a", |join| join.assignor = Some("sticky".into()));
     assert_eq!(sticky.beat(&mut world), Err(ConsumerError::UnknownAssignor));
-    let answer = Consumer::with("a", |join| join.names = None).beat(&mut world);
-    assert!(matches!(answer, Err(ConsumerError::Invalid(_))));
-    assert_eq!(Consumer::new("a").stop(7, &mut world), Err(GroupError::UnknownMember.into()));
+    let response = SimulatedConsumer::with("a", |join| join.names = None).beat(&mut world);
+    assert!(matches!(response, Err(ConsumerError::Invalid(_))));
+    assert_eq!(
+        SimulatedConsumer::new("a").stop(7, &mut world),
+        Err(GroupError::UnknownMember.into())
+    );
     assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
     assert_eq!(world.log, []);
 }
@@ -209,7 +213,7 @@ fn an_invalid_heartbeat_leaves_nothing_behind() {
 #[test]
 fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
     let mut world = GroupHarness::new(1);
-    let mut a = Consumer::new("a");
+    let mut a = SimulatedConsumer::new("a");
     let classic = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&classic)), "t", 5)).unwrap();
     assert_eq!(a.beat(&mut world), Err(ConsumerError::Classic));
@@ -227,7 +231,7 @@ fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
 #[test]
 fn positions_of_subscribed_topics_stay_and_the_others_expire() {
     let mut world = GroupHarness::new(1);
-    let mut a = Consumer::new("a");
+    let mut a = SimulatedConsumer::new("a");
     world.settle([&mut a]);
     for topic in ["t", "u"] {
         world.ask(commit(a.membership(), topic, 5)).unwrap();
@@ -273,16 +277,16 @@ fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it
     let by = |topic| Some(Arc::new(SingleTopicPermissions(topic)) as Arc<dyn Permissions>);
     let all = |join: &mut ConsumerHeartbeat| join.pattern = Some(".*".into());
     assert_eq!(
-        Consumer { by: by("u"), ..Consumer::new("x") }.beat(&mut world),
+        SimulatedConsumer { by: by("u"), ..SimulatedConsumer::new("x") }.beat(&mut world),
         Err(denied.clone().for_subscription().into())
     );
-    let mut a = Consumer { by: by("t"), ..Consumer::with("a", all) };
+    let mut a = SimulatedConsumer { by: by("t"), ..SimulatedConsumer::with("a", all) };
     assert_eq!(world.settle([&mut a]), [4]);
     for _ in 0..2 {
-        let leaving = Consumer { epoch: LEAVES, ..a.clone() };
-        for stranger in [Consumer::with("x", all), a.clone(), leaving] {
+        let leaving = SimulatedConsumer { epoch: LEAVES, ..a.clone() };
+        for stranger in [SimulatedConsumer::with("x", all), a.clone(), leaving] {
             assert_eq!(
-                Consumer { by: by("u"), ..stranger }.beat(&mut world),
+                SimulatedConsumer { by: by("u"), ..stranger }.beat(&mut world),
                 Err(denied.clone().into())
             );
         }
@@ -302,13 +306,14 @@ fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it
 fn a_thousand_members_share_ten_thousand_partitions_with_few_records() {
     let mut world = GroupHarness::new(1);
     world.catalogue.lock().partitions.insert(TopicId(1), 10_000);
-    let mut all: Vec<_> = (0..MEMBERS_MAX).map(|id| Consumer::new(&id.to_string())).collect();
+    let mut all: Vec<_> =
+        (0..MEMBERS_MAX).map(|id| SimulatedConsumer::new(&id.to_string())).collect();
     for _ in 0..4 {
         all.iter_mut().for_each(|member| member.beat(&mut world).unwrap());
         world.pass(Duration::from_millis(500));
     }
     assert!(all.iter().all(|member| member.owned.len() == 10));
-    assert_eq!(Consumer::new("more").beat(&mut world), Err(ConsumerError::Full));
+    assert_eq!(SimulatedConsumer::new("more").beat(&mut world), Err(ConsumerError::Full));
     let written = world.log.len();
     all.pop().unwrap().stop(LEAVES, &mut world).unwrap();
     all.iter_mut().for_each(|member| member.beat(&mut world).unwrap());
@@ -320,19 +325,19 @@ fn a_thousand_members_share_ten_thousand_partitions_with_few_records() {
 fn damaged_records_are_kept_and_their_group_is_left_alone() {
     let (mut world, ..) = revoking();
     let log = world.log.clone();
-    let mut chance = Chance::new(7);
+    let mut rng = Chance::new(7);
     for KeyChange { key, value } in &log {
         let value = value.clone().unwrap();
         for at in 0..value.len() {
             let mut changed = value.to_vec();
-            changed[at] = chance.next_u64() as u8;
+            changed[at] = rng.next_u64() as u8;
             for damaged in [Bytes::from(changed), value.slice(..at)] {
                 world.log.clone_from(&log);
                 world.log.push(KeyChange { key: key.clone(), value: Some(damaged.clone()) });
                 world.load();
-                let answer = world.ask(GroupRequest::Describe);
+                let response = world.ask(GroupRequest::Describe);
                 if damaged.len() < value.len() {
-                    assert_eq!(answer, Err(GroupError::Newer));
+                    assert_eq!(response, Err(GroupError::Newer));
                     assert_eq!(world.groups.encoded(key, &Bytes::new()), Some(damaged));
                 }
             }

@@ -9,10 +9,10 @@ use duramen_model::{Chance, TopicId};
 use std::time::Duration;
 
 /// A client that takes time to apply a response, and reports only what has changed.
-struct Client {
-    consumer: Consumer,
+struct SlowConsumer {
+    consumer: SimulatedConsumer,
     /// The assignment that the client has not applied yet.
-    told: Option<TopicIdPartitionSet>,
+    pending_assignment: Option<TopicIdPartitionSet>,
     /// Whether the next heartbeat carries the client's full state.
     is_full: bool,
     /// Whether the next heartbeat reports the owned partitions.
@@ -21,33 +21,34 @@ struct Client {
     late: Option<ConsumerHeartbeat>,
 }
 
-impl Client {
-    fn new(id: u64, instance: Option<String>, chance: &mut Chance) -> Self {
-        let consumer = Consumer::with(&format!("m{id}"), |join| {
+impl SlowConsumer {
+    fn new(id: u64, instance: Option<String>, rng: &mut Chance) -> Self {
+        let consumer = SimulatedConsumer::with(&format!("m{id}"), |join| {
             join.instance = instance;
-            join.assignor = (chance.below(4) == 0).then(|| "range".into());
+            join.assignor = (rng.below(4) == 0).then(|| "range".into());
         });
-        Self { consumer, told: None, is_full: true, has_followed: false, late: None }
+        Self { consumer, pending_assignment: None, is_full: true, has_followed: false, late: None }
     }
 
     fn beat(&mut self, is_lost: bool, world: &mut GroupHarness) {
         let consumer = &mut self.consumer;
         let owned = std::mem::take(&mut self.has_followed).then(|| consumer.owned.clone());
-        let beat = if self.is_full {
+        let heartbeat = if self.is_full {
             consumer.full()
         } else {
             ConsumerHeartbeat { owned, ..consumer.bare() }
         };
-        if beat.epoch > JOINS && self.late.is_none() {
-            self.late = Some(ConsumerHeartbeat { owned: beat.owned.clone(), ..consumer.bare() });
+        if heartbeat.epoch > JOINS && self.late.is_none() {
+            self.late =
+                Some(ConsumerHeartbeat { owned: heartbeat.owned.clone(), ..consumer.bare() });
         }
-        let answer = world.heartbeat(beat, &None);
-        let answer = if is_lost { None } else { answer };
-        self.is_full = !matches!(answer, Some(Ok(_)));
-        match answer {
+        let response = world.heartbeat(heartbeat, &None);
+        let response = if is_lost { None } else { response };
+        self.is_full = !matches!(response, Some(Ok(_)));
+        match response {
             Some(Ok(assigned)) => {
                 consumer.epoch = assigned.epoch;
-                self.told = assigned.partitions.or(self.told.take());
+                self.pending_assignment = assigned.partitions.or(self.pending_assignment.take());
             }
             // A member that was killed keeps its instance id until its session expires.
             None | Some(Err(ConsumerError::UnreleasedInstance)) => {}
@@ -56,7 +57,7 @@ impl Client {
     }
 
     fn follow(&mut self) {
-        if let Some(told) = self.told.take() {
+        if let Some(told) = self.pending_assignment.take() {
             self.consumer.owned = told;
             self.has_followed = true;
         }
@@ -65,37 +66,37 @@ impl Client {
 
 struct ConsumerScenario {
     world: GroupHarness,
-    clients: Vec<Client>,
+    clients: Vec<SlowConsumer>,
     chance: Chance,
 }
 
 impl ConsumerScenario {
     fn step(&mut self, number: u64) {
-        let Self { world, clients, chance } = self;
-        let client = &mut clients[chance.below(5) as usize];
-        match chance.below(100) {
-            0..45 => client.beat(chance.below(5) == 0, world),
+        let Self { world, clients, chance: rng } = self;
+        let client = &mut clients[rng.below(5) as usize];
+        match rng.below(100) {
+            0..45 => client.beat(rng.below(5) == 0, world),
             45..70 => client.follow(),
             70..76 => drop(client.late.take().and_then(|late| world.heartbeat(late, &None))),
             76..82 => {
                 world.fate =
-                    [NextStepOutcome::Lost, NextStepOutcome::Unanswered][chance.below(2) as usize];
+                    [NextStepOutcome::Lost, NextStepOutcome::Unanswered][rng.below(2) as usize];
                 client.beat(false, world);
                 world.load();
             }
             82..86 => {
                 let instance = client.consumer.join.instance.clone();
                 let epoch = if instance.is_some() { PAUSES } else { LEAVES };
-                if chance.below(4) > 0 {
+                if rng.below(4) > 0 {
                     let left = client.consumer.stop(epoch, world);
                     let gone = [GroupError::UnknownMember, GroupError::FencedInstance];
                     assert!(left.is_ok() || gone.map(|it| Err(it.into())).contains(&left));
                 }
-                *client = Client::new(number, instance, chance);
+                *client = SlowConsumer::new(number, instance, rng);
             }
             86..90 => {
                 let topics: [&[&str]; 3] = [&["t"], &["u"], &["t", "u"]];
-                client.consumer.join.names = names(topics[chance.below(3) as usize]);
+                client.consumer.join.names = names(topics[rng.below(3) as usize]);
                 client.is_full = true;
             }
             90 => *world.catalogue.lock().partitions.entry(TopicId(1)).or_insert(4) += 1,
@@ -111,7 +112,7 @@ impl ConsumerScenario {
     fn check(&self, seed: u64) -> TopicIdPartitionSet {
         let mut all = TopicIdPartitionSet::new();
         for client in &self.clients {
-            let told = client.told.clone().unwrap_or_default();
+            let told = client.pending_assignment.clone().unwrap_or_default();
             for at in client.consumer.owned.union(&told) {
                 assert!(all.insert(*at), "seed {seed}: {at:?} has two owners");
             }
@@ -135,10 +136,10 @@ impl ConsumerScenario {
 #[test]
 fn no_partition_ever_has_two_owners() {
     for seed in 0..60 {
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let instance = |id: u64| (id < 2).then(|| format!("i{id}"));
-        let clients = (0..5).map(|id| Client::new(id, instance(id), &mut chance)).collect();
-        let mut scene = ConsumerScenario { world: GroupHarness::new(seed), clients, chance };
+        let clients = (0..5).map(|id| SlowConsumer::new(id, instance(id), &mut rng)).collect();
+        let mut scene = ConsumerScenario { world: GroupHarness::new(seed), clients, chance: rng };
         for number in 5..600 {
             scene.step(number);
             scene.check(seed);

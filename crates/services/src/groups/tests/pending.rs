@@ -9,10 +9,10 @@ use duramen_model::batch::Marker;
 /// Sends a request, and returns the number of pending offsets that the response lists.
 fn ask(world: &mut GroupHarness, request: TxnOffsetsRequest) -> Result<usize, GroupError> {
     let ticket = world.send(GroupCoordinatorRequest::Transactional("g".into(), request, None));
-    let Some(GroupCoordinatorResponse::Transactional(answer)) = world.any_answer(ticket) else {
+    let Some(GroupCoordinatorResponse::Transactional(response)) = world.any_answer(ticket) else {
         panic!()
     };
-    answer.map(|pending| pending.len())
+    response.map(|pending| pending.len())
 }
 
 fn hold(
@@ -22,7 +22,7 @@ fn hold(
     offset: i64,
 ) -> Result<usize, GroupError> {
     let GroupRequest::Commit(commit) = commit(by, "t", offset) else { panic!() };
-    ask(world, TxnOffsetsRequest::Commit { producer_id: 7, number, commit })
+    ask(world, TxnOffsetsRequest::Commit { producer_id: 7, transaction_number: number, commit })
 }
 
 fn mark(world: &mut GroupHarness, number: u32, is_commit: bool) {

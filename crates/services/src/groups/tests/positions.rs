@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::fold::Service;
-use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, Options};
+use crate::groups::{GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use std::time::Duration;
@@ -13,8 +13,9 @@ fn positions_are_those_last_committed_and_may_go_back() {
     for offset in [7, 5, -1, 6] {
         world.ask(commit(None, "t", offset)).unwrap();
     }
-    let asked = vec![partition("t", 0), partition("t", 1)];
-    let Ok(GroupResponse::Positions(found)) = world.ask(GroupRequest::Fetch(Some(asked))) else {
+    let requested = vec![partition("t", 0), partition("t", 1)];
+    let Ok(GroupResponse::Positions(found)) = world.ask(GroupRequest::Fetch(Some(requested)))
+    else {
         panic!("no positions")
     };
     let position = CommittedOffset { offset: 6, leader_epoch: 3, text: "note".into() };
@@ -64,7 +65,7 @@ fn an_idle_consumer_costs_no_writes() {
 #[test]
 fn a_group_without_members_keeps_its_positions_for_the_retention_time() {
     let mut world = GroupHarness::new(1);
-    let retention = Options::default().retention;
+    let retention = GroupCoordinatorOptions::default().retention;
     let patient = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("a") };
     let place = world.stable(patient);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
@@ -123,7 +124,7 @@ fn positions_that_no_member_reads_can_be_deleted_while_the_group_runs() {
 #[test]
 fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
     let mut world = GroupHarness::new(1);
-    let retention = Options::default().retention;
+    let retention = GroupCoordinatorOptions::default().retention;
     let place = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     let mut run = |time: Duration, request: GroupRequest| {
@@ -145,7 +146,7 @@ fn no_position_expires_while_a_members_subscription_cannot_be_read() {
     let opaque = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("no subscription") };
     let place = world.stable(opaque);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
-    for _ in 0..2 * Options::default().retention.as_secs() / 1_000 {
+    for _ in 0..2 * GroupCoordinatorOptions::default().retention.as_secs() / 1_000 {
         world.ask(heartbeat(&place)).unwrap();
         world.pass(seconds(1_000));
     }
@@ -157,7 +158,7 @@ fn commits_that_break_a_limit_change_nothing() {
     let mut world = GroupHarness::new(1);
     let position =
         |text: usize| CommittedOffset { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
-    let commit = |positions| GroupRequest::Commit(CommitOffsets { by: None, positions });
+    let commit = |offsets| GroupRequest::Commit(CommitOffsets { by: None, offsets });
     let long = vec![(partition("t", 0), position(1)), (partition("t", 1), position(4097))];
     assert_eq!(world.ask(commit(long)), Err(GroupError::PositionTextTooLong));
     let many =

@@ -13,18 +13,18 @@ const PARTITIONS: u32 = 4;
 
 /// A simulated consumer. Clients with an even number are static members.
 #[derive(Default)]
-struct Client {
+struct SimulatedGroupMember {
     number: usize,
     member: String,
     place: Option<JoinGroupOutcome>,
     /// The client's assignment in this generation.
     assigned: Option<String>,
-    asked: Option<(RequestTicket, GroupRequest)>,
+    pending_request: Option<(RequestTicket, GroupRequest)>,
 }
 
 /// Records the clients' responses, to detect contradictions.
 #[derive(Default)]
-struct Checker {
+struct ResponseConsistencyChecker {
     /// The group leader, keyed by coordinator and generation. The key includes the coordinator because a new
     /// coordinator may reuse a generation number that its predecessor did not store.
     leaders: BTreeMap<(u32, i32), usize>,
@@ -38,7 +38,7 @@ struct Checker {
     syncs: u32,
 }
 
-impl Client {
+impl SimulatedGroupMember {
     fn join(&self) -> JoinGroup {
         let is_static = self.number.is_multiple_of(2);
         let name = format!("{}c", self.number);
@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// Returns the consumer's next request: it joins, fetches its assignment, and then reads and commits.
-    fn next(&mut self, checker: &mut Checker, chance: &mut Chance) -> GroupRequest {
+    fn next(&mut self, checker: &mut ResponseConsistencyChecker, rng: &mut Chance) -> GroupRequest {
         let Some(place) = &self.place else { return join(self.join()) };
         if self.assigned.is_none() {
             checker.plan += 1;
@@ -73,24 +73,29 @@ impl Client {
             let by = self.by(place);
             return GroupRequest::Sync(SyncGroup { by, protocol_type, protocol, assignments });
         }
-        match chance.below(10) {
+        match rng.below(10) {
             0..5 => GroupRequest::Heartbeat(self.by(place)),
             5..9 => {
                 checker.offset += 1;
                 let partition =
-                    partition("t", u32::try_from(chance.below(PARTITIONS.into())).unwrap());
+                    partition("t", u32::try_from(rng.below(PARTITIONS.into())).unwrap());
                 let offset = checker.offset;
                 let leader_epoch = -1;
                 let position = CommittedOffset { offset, leader_epoch, text: String::new() };
-                let positions = vec![(partition, position)];
-                GroupRequest::Commit(CommitOffsets { by: Some(self.by(place)), positions })
+                let offsets = vec![(partition, position)];
+                GroupRequest::Commit(CommitOffsets { by: Some(self.by(place)), offsets })
             }
             _ => leave(&self.member, None),
         }
     }
 
-    fn take(&mut self, request: GroupRequest, answer: GroupTestResult, checker: &mut Checker) {
-        match (request, answer) {
+    fn take(
+        &mut self,
+        request: GroupRequest,
+        response: GroupTestResult,
+        checker: &mut ResponseConsistencyChecker,
+    ) {
+        match (request, response) {
             (_, Ok(GroupResponse::Joined(joined))) => {
                 if joined.leader == joined.member {
                     let key = (checker.coordinator, joined.generation);
@@ -113,7 +118,7 @@ impl Client {
                 checker.syncs += 1;
             }
             (GroupRequest::Commit(commit), Ok(_)) => {
-                let (partition, position) = &commit.positions[0];
+                let (partition, position) = &commit.offsets[0];
                 checker.committed[partition.partition as usize] = position.offset;
             }
             (GroupRequest::Leave(_), Ok(_)) => {
@@ -132,21 +137,26 @@ impl Client {
         }
     }
 
-    fn act(&mut self, world: &mut GroupHarness, checker: &mut Checker, chance: &mut Chance) {
-        if self.asked.is_none() {
-            let request = self.next(checker, chance);
-            self.asked = Some((world.begin(request.clone()), request));
+    fn act(
+        &mut self,
+        world: &mut GroupHarness,
+        checker: &mut ResponseConsistencyChecker,
+        rng: &mut Chance,
+    ) {
+        if self.pending_request.is_none() {
+            let request = self.next(checker, rng);
+            self.pending_request = Some((world.begin(request.clone()), request));
         }
-        if let Some((ticket, request)) = self.asked.take() {
+        if let Some((ticket, request)) = self.pending_request.take() {
             match world.answer(ticket) {
-                Some(answer) => self.take(request, answer, checker),
-                None => self.asked = Some((ticket, request)),
+                Some(response) => self.take(request, response, checker),
+                None => self.pending_request = Some((ticket, request)),
             }
         }
     }
 }
 
-fn check_positions(world: &mut GroupHarness, checker: &Checker) {
+fn check_positions(world: &mut GroupHarness, checker: &ResponseConsistencyChecker) {
     let found: BTreeMap<u32, i64> =
         world.positions().into_iter().map(|(_, p, at)| (p, at)).collect();
     for (partition, committed) in (0..).zip(checker.committed) {
@@ -160,14 +170,20 @@ fn check_positions(world: &mut GroupHarness, checker: &Checker) {
 
 fn run(seed: u64) -> u32 {
     let mut world = GroupHarness::new(seed);
-    let mut checker = Checker::default();
-    let mut chance = Chance::new(seed);
-    let mut clients: Vec<Client> =
-        (0..CLIENTS).map(|number| Client { number, ..Client::default() }).collect();
+    let mut checker = ResponseConsistencyChecker::default();
+    let mut rng = Chance::new(seed);
+    let mut clients: Vec<SimulatedGroupMember> = (0..CLIENTS)
+        .map(|number| SimulatedGroupMember { number, ..SimulatedGroupMember::default() })
+        .collect();
     for _ in 0..2_000 {
-        let client = &mut clients[usize::try_from(chance.below(CLIENTS as u64)).unwrap()];
-        match chance.below(200) {
-            0 => *client = Client { number: client.number, ..Client::default() },
+        let client = &mut clients[usize::try_from(rng.below(CLIENTS as u64)).unwrap()];
+        match rng.below(200) {
+            0 => {
+                *client = SimulatedGroupMember {
+                    number: client.number,
+                    ..SimulatedGroupMember::default()
+                }
+            }
             event @ 1..4 => {
                 if event == 1 {
                     world.change_coordinator();
@@ -177,20 +193,20 @@ fn run(seed: u64) -> u32 {
                     } else {
                         NextStepOutcome::Lost
                     };
-                    client.act(&mut world, &mut checker, &mut chance);
+                    client.act(&mut world, &mut checker, &mut rng);
                     world.load();
                 }
                 checker.coordinator += 1;
                 // Pending requests get no response, so the clients retry.
-                clients.iter_mut().for_each(|client| client.asked = None);
+                clients.iter_mut().for_each(|client| client.pending_request = None);
                 check_positions(&mut world, &checker);
             }
-            4 => world.pass(Duration::from_millis(chance.below(20_000))),
-            _ => client.act(&mut world, &mut checker, &mut chance),
+            4 => world.pass(Duration::from_millis(rng.below(20_000))),
+            _ => client.act(&mut world, &mut checker, &mut rng),
         }
-        world.pass(Duration::from_millis(chance.below(200)));
+        world.pass(Duration::from_millis(rng.below(200)));
     }
-    settle(&mut world, &mut clients, &mut checker, &mut chance);
+    settle(&mut world, &mut clients, &mut checker, &mut rng);
     check_positions(&mut world, &checker);
     checker.syncs
 }
@@ -198,18 +214,20 @@ fn run(seed: u64) -> u32 {
 /// Checks that without further faults all clients reach the same generation, and every request gets a response.
 fn settle(
     world: &mut GroupHarness,
-    clients: &mut [Client],
-    checker: &mut Checker,
-    chance: &mut Chance,
+    clients: &mut [SimulatedGroupMember],
+    checker: &mut ResponseConsistencyChecker,
+    rng: &mut Chance,
 ) {
     for _ in 0..400 {
         for client in &mut *clients {
             // A client that has its assignment sends only heartbeats from now on.
-            if let (Some(place), Some(_), None) = (&client.place, &client.assigned, &client.asked) {
+            if let (Some(place), Some(_), None) =
+                (&client.place, &client.assigned, &client.pending_request)
+            {
                 let request = GroupRequest::Heartbeat(client.by(place));
-                client.asked = Some((world.begin(request.clone()), request));
+                client.pending_request = Some((world.begin(request.clone()), request));
             }
-            client.act(world, checker, chance);
+            client.act(world, checker, rng);
         }
         world.pass(Duration::from_secs(1));
     }

@@ -46,7 +46,7 @@ fn damaged_records_are_errors_and_take_no_memory() {
     let place = world.stable(static_member);
     let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&place) };
     world.ask(commit(Some(by), "t", 1)).unwrap();
-    let mut chance = Chance::new(5);
+    let mut rng = Chance::new(5);
     for KeyChange { key, value } in &world.log {
         let value = value.clone().unwrap();
         for length in 0..value.len() {
@@ -55,8 +55,8 @@ fn damaged_records_are_errors_and_take_no_memory() {
         }
         for _ in 0..20_000 {
             let mut bytes = value.to_vec();
-            let at = usize::try_from(chance.below(bytes.len() as u64)).unwrap();
-            bytes[at] = chance.next_u64() as u8;
+            let at = usize::try_from(rng.below(bytes.len() as u64)).unwrap();
+            bytes[at] = rng.next_u64() as u8;
             let _ = (stored::read_group(bytes.clone().into()), stored::read_offset(&bytes));
             let _ = (stored::read_key(&bytes), stored::read_key(&key[..at.min(key.len())]));
         }

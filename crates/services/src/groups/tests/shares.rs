@@ -45,17 +45,18 @@ impl ShareGroupFixture {
 
     fn ask(&mut self, request: ShareRequest) -> Result<ShareGroupResponse, ShareError> {
         let ticket = self.world.send(GroupCoordinatorRequest::Share("g".into(), request, None));
-        let Some(GroupCoordinatorResponse::Share(answer)) = self.world.any_answer(ticket) else {
+        let Some(GroupCoordinatorResponse::Share(response)) = self.world.any_answer(ticket) else {
             panic!()
         };
-        answer
+        response
     }
 
     fn beat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatAssignment, ShareError> {
         let member = member.into();
         let names = (epoch == 0).then(|| vec![name("t")]);
-        let beat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
-        let ShareGroupResponse::Assigned(assigned) = self.ask(ShareRequest::Heartbeat(beat))?
+        let heartbeat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
+        let ShareGroupResponse::Assigned(assigned) =
+            self.ask(ShareRequest::Heartbeat(heartbeat))?
         else {
             panic!()
         };
@@ -71,10 +72,11 @@ impl ShareGroupFixture {
 
     fn relay(&mut self, request: RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
         let ticket = self.world.send(GroupCoordinatorRequest::Relayed("g".into(), request));
-        let Some(GroupCoordinatorResponse::Relayed(answer)) = self.world.any_answer(ticket) else {
+        let Some(GroupCoordinatorResponse::Relayed(response)) = self.world.any_answer(ticket)
+        else {
             panic!()
         };
-        answer
+        response
     }
 
     /// Returns the id for a member's next request. Each member uses the same share session for all of its requests.
@@ -102,13 +104,13 @@ impl ShareGroupFixture {
             readable_from: None,
         };
         let partitions = vec![PartitionAckAndAcquire { offer: one.offer.or(Some(offer)), ..one }];
-        let answer = self.relay(RelayedShareRequest::Exchange(AckAndAcquireRequest {
+        let response = self.relay(RelayedShareRequest::Exchange(AckAndAcquireRequest {
             by,
             records_max,
             partitions,
         }));
-        let Ok(RelayedShareResponse::Exchanged(mut exchanged)) = answer else {
-            panic!("{answer:?}")
+        let Ok(RelayedShareResponse::Exchanged(mut exchanged)) = response else {
+            panic!("{response:?}")
         };
         exchanged.partitions.remove(0)
     }
@@ -320,7 +322,7 @@ fn a_member_that_sits_on_its_locks_is_named_and_the_group_is_stuck_in_the_end() 
     it.fetch("a", 2);
     it.pass(15);
     assert!(
-        matches!(&it.findings()[..], [(GroupDiagnosisKind::HoldsLocks, why)] if why.contains("a at  holds 2 records"))
+        matches!(&it.findings()[..], [(GroupDiagnosisKind::HoldsLocks, reason)] if reason.contains("a at  holds 2 records"))
     );
     it.pass(16);
     assert_eq!(it.findings()[0].0, GroupDiagnosisKind::Stuck);
@@ -448,15 +450,16 @@ fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
 
 #[test]
 fn a_stranger_cannot_add_its_topic_to_an_open_group() {
-    let ask =
-        |it: &mut ShareGroupFixture, topics: &'static [&'static str], request: ShareRequest| {
-            let by = Some(Arc::new(ConsumePermissions(topics)) as _);
-            let ticket = it.world.send(GroupCoordinatorRequest::Share("g".into(), request, by));
-            let Some(GroupCoordinatorResponse::Share(answer)) = it.world.any_answer(ticket) else {
-                panic!()
-            };
-            answer.map(drop)
+    let ask = |it: &mut ShareGroupFixture,
+               topics: &'static [&'static str],
+               request: ShareRequest| {
+        let by = Some(Arc::new(ConsumePermissions(topics)) as _);
+        let ticket = it.world.send(GroupCoordinatorRequest::Share("g".into(), request, by));
+        let Some(GroupCoordinatorResponse::Share(response)) = it.world.any_answer(ticket) else {
+            panic!()
         };
+        response.map(drop)
+    };
     let join = |member: &str, topic| {
         let names = Some(vec![name(topic)]);
         ShareRequest::Heartbeat(ShareHeartbeat {
@@ -595,17 +598,17 @@ fn a_record_of_a_newer_program_is_kept_and_its_group_is_not_served() {
 fn random_requests_and_failovers_agree_with_a_plain_model() {
     for seed in 0..200 {
         let mut it = ShareGroupFixture::new(60, &[]);
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         // For each record: its delivery count, its lock holder, and whether it is settled.
         let mut model: Vec<(u16, Option<&str>, bool)> = vec![(0, None, false); 60];
         for _ in 0..150 {
-            let member = ["a", "b"][chance.below(2) as usize];
-            let first = chance.below(58);
-            match chance.below(8) {
+            let member = ["a", "b"][rng.below(2) as usize];
+            let first = rng.below(58);
+            match rng.below(8) {
                 0 => it.world.change_coordinator(),
                 1 | 2 => {
                     for AcquiredRecordRange(offsets, count) in
-                        it.fetch(member, 1 + chance.below(9) as u32)
+                        it.fetch(member, 1 + rng.below(9) as u32)
                     {
                         for record in &mut model[offsets.start as usize..offsets.end as usize] {
                             assert_eq!(*record, (count - 1, None, false), "seed {seed}");
@@ -615,7 +618,7 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
                 }
                 kind => {
                     let kind = [Accept, Release, Release, Release, Reject][kind as usize - 3];
-                    let end = first + 1 + chance.below(2);
+                    let end = first + 1 + rng.below(2);
                     let start = model.iter().position(|it| !it.2);
                     let live =
                         (first as usize).max(start.unwrap_or(60)).min(end as usize)..end as usize;

@@ -2,8 +2,8 @@
 
 use crate::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use crate::groups::{
-    GroupCoordinatorRequest, GroupCoordinatorResponse, GroupCoordinatorState, ListedTopic, Options,
-    TopicList, TopicLookup, TopicsVersion,
+    GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
+    GroupCoordinatorState, ListedTopic, TopicList, TopicLookup, TopicsVersion,
 };
 use bytes::Bytes;
 use duramen_api::groups::*;
@@ -28,7 +28,7 @@ pub enum NextStepOutcome {
 
 /// A stand-in for a node's catalogue, which tells the coordinator which topics exist.
 #[derive(Debug, Clone)]
-pub struct Catalogue {
+pub struct FakeTopicLookup {
     numbers: BTreeMap<TopicName, TopicId>,
     newest: u32,
     /// The partition counts. Topics that are not listed here have four partitions.
@@ -37,7 +37,7 @@ pub struct Catalogue {
     pub stores_epochs: bool,
 }
 
-impl Catalogue {
+impl FakeTopicLookup {
     pub fn create(&mut self, name: &str) {
         self.newest += 1;
         self.numbers.insert(TopicName::new(name).unwrap(), TopicId(self.newest));
@@ -54,25 +54,25 @@ impl Catalogue {
     }
 }
 
-impl TopicLookup for Mutex<Catalogue> {
-    fn number(&self, name: &TopicName) -> Option<TopicId> {
+impl TopicLookup for Mutex<FakeTopicLookup> {
+    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
         self.lock().numbers.get(name).copied()
     }
 
     fn version(&self) -> TopicsVersion {
-        let Catalogue { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
+        let FakeTopicLookup { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
         let deleted = *newest as usize - numbers.len();
         let stores_numbers = *stores_numbers;
         TopicsVersion {
             newest: TopicId(*newest),
             deleted,
-            stores_numbers,
+            stores_topic_ids: stores_numbers,
             stores_epochs: *stores_epochs,
         }
     }
 
     fn list(&self, _: &TopicList) -> Option<TopicList> {
-        let Catalogue { numbers, newest, partitions, .. } = &*self.lock();
+        let FakeTopicLookup { numbers, newest, partitions, .. } = &*self.lock();
         let topics = numbers.iter().map(|(name, id)| ListedTopic {
             id: *id,
             name: name.clone(),
@@ -85,17 +85,17 @@ impl TopicLookup for Mutex<Catalogue> {
 
 pub struct GroupHarness {
     /// The catalogue, which initially has the topics `t` and `u`.
-    pub catalogue: Arc<Mutex<Catalogue>>,
+    pub catalogue: Arc<Mutex<FakeTopicLookup>>,
     pub groups: GroupCoordinatorState,
     pub now: Duration,
     pub log: Vec<KeyChange>,
     /// The requests that have no response yet.
     pub waiting: BTreeSet<RequestTicket>,
-    answers: BTreeMap<RequestTicket, GroupCoordinatorResponse>,
+    responses: BTreeMap<RequestTicket, GroupCoordinatorResponse>,
     pub fate: NextStepOutcome,
     /// The largest number of changes in any step so far.
     pub largest_step: usize,
-    asked: u64,
+    requests_sent: u64,
     seed: u64,
 }
 
@@ -106,25 +106,41 @@ pub fn seconds(seconds: u64) -> Duration {
 impl GroupHarness {
     pub fn new(seed: u64) -> Self {
         let (numbers, partitions) = Default::default();
-        let mut catalogue =
-            Catalogue { numbers, partitions, newest: 0, stores_numbers: true, stores_epochs: true };
+        let mut catalogue = FakeTopicLookup {
+            numbers,
+            partitions,
+            newest: 0,
+            stores_numbers: true,
+            stores_epochs: true,
+        };
         catalogue.create("t");
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));
         let mut groups = GroupCoordinatorState::new(
-            Options::default(),
+            GroupCoordinatorOptions::default(),
             Arc::clone(&catalogue) as _,
             seed,
             Arc::default(),
         );
-        groups.lead(StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
+        groups.become_leader(StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
         let log = Vec::new();
         let waiting = BTreeSet::new();
-        let answers = BTreeMap::new();
+        let responses = BTreeMap::new();
         let now = Duration::ZERO;
         let fate = NextStepOutcome::Done;
         let asked = 0;
-        Self { catalogue, groups, now, log, waiting, answers, fate, largest_step: 0, asked, seed }
+        Self {
+            catalogue,
+            groups,
+            now,
+            log,
+            waiting,
+            responses,
+            fate,
+            largest_step: 0,
+            requests_sent: asked,
+            seed,
+        }
     }
 
     pub fn moment(&self) -> StepTime {
@@ -141,15 +157,15 @@ impl GroupHarness {
         if self.fate != NextStepOutcome::Done {
             return;
         }
-        for (ticket, answer) in step.answers {
-            assert!(self.waiting.remove(&ticket), "{ticket:?} was answered before: {answer:?}");
-            self.answers.insert(ticket, answer);
+        for (ticket, response) in step.responses {
+            assert!(self.waiting.remove(&ticket), "{ticket:?} was answered before: {response:?}");
+            self.responses.insert(ticket, response);
         }
     }
 
     pub fn send(&mut self, request: GroupCoordinatorRequest) -> RequestTicket {
-        self.asked += 1;
-        let ticket = RequestTicket(self.asked);
+        self.requests_sent += 1;
+        let ticket = RequestTicket(self.requests_sent);
         self.waiting.insert(ticket);
         let step = self.groups.handle(ticket, request, self.moment());
         self.finish(step);
@@ -162,13 +178,13 @@ impl GroupHarness {
     }
 
     pub fn any_answer(&mut self, ticket: RequestTicket) -> Option<GroupCoordinatorResponse> {
-        self.answers.remove(&ticket)
+        self.responses.remove(&ticket)
     }
 
     /// Returns the coordinator's response to the request `ticket`, if it has arrived.
     pub fn answer(&mut self, ticket: RequestTicket) -> Option<GroupTestResult> {
         match self.any_answer(ticket)? {
-            GroupCoordinatorResponse::Group(answer) => Some(answer),
+            GroupCoordinatorResponse::Group(response) => Some(response),
             other => panic!("{other:?}"),
         }
     }
@@ -206,7 +222,7 @@ impl GroupHarness {
 
     fn without_groups(&self) -> GroupCoordinatorState {
         GroupCoordinatorState::new(
-            Options::default(),
+            GroupCoordinatorOptions::default(),
             Arc::clone(&self.catalogue) as _,
             self.seed,
             Arc::default(),
@@ -220,7 +236,7 @@ impl GroupHarness {
         for change in &self.log {
             self.groups.apply(&change.key, change.value.as_deref());
         }
-        self.groups.lead(self.moment());
+        self.groups.become_leader(self.moment());
         self.waiting.clear();
         self.fate = NextStepOutcome::Done;
     }
@@ -228,7 +244,7 @@ impl GroupHarness {
     /// Joins, waits for the initial rebalance delay, and returns the join response.
     pub fn joined(&mut self, client: JoinGroup) -> JoinGroupOutcome {
         let ticket = self.begin(join(client));
-        self.pass(Options::default().gather);
+        self.pass(GroupCoordinatorOptions::default().initial_rebalance_delay);
         joined(self.answer(ticket).expect("a generation begins"))
     }
 
@@ -336,18 +352,18 @@ pub fn partition(topic: &str, partition: u32) -> TopicPartition {
 
 pub fn commit(by: Option<GroupMemberIdentity>, topic: &str, offset: i64) -> GroupRequest {
     let position = CommittedOffset { offset, leader_epoch: 3, text: "note".into() };
-    GroupRequest::Commit(CommitOffsets { by, positions: vec![(partition(topic, 0), position)] })
+    GroupRequest::Commit(CommitOffsets { by, offsets: vec![(partition(topic, 0), position)] })
 }
 
-pub fn joined(answer: GroupTestResult) -> JoinGroupOutcome {
-    match answer {
+pub fn joined(response: GroupTestResult) -> JoinGroupOutcome {
+    match response {
         Ok(GroupResponse::Joined(joined)) => joined,
         other => panic!("{other:?}"),
     }
 }
 
-pub fn synced(answer: GroupTestResult) -> String {
-    match answer {
+pub fn synced(response: GroupTestResult) -> String {
+    match response {
         Ok(GroupResponse::Synced(synced)) => String::from_utf8(synced.assignment.to_vec()).unwrap(),
         other => panic!("{other:?}"),
     }

@@ -13,7 +13,7 @@ fn fail(world: &mut QueueShardHarness, errors: &[(MessageId, &str)], delay: Dura
     let settle = |(id, error): &(MessageId, &str)| SettleMessageRequest {
         id: *id,
         attempt: None,
-        verdict: SettleAction::Return(delay),
+        action: SettleAction::Return(delay),
         produce: None,
         error: (*error).to_owned(),
     };
@@ -97,19 +97,19 @@ fn only_the_last_failure_counts_and_a_lease_that_ends_is_one() {
 fn a_new_leader_knows_the_same_failures() {
     for seed in 0..20 {
         let mut world = QueueShardHarness::new();
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let new = NewMessage { attempts_max: 3, ..message("q", "x") };
         let ids: Vec<_> = world.enqueue(vec![new; 6]).iter().map(|added| added.id).collect();
         for round in 0..200 {
-            let [one, other] = [(); 2].map(|()| ids[chance.below(6) as usize]);
-            let error = if chance.below(3) == 0 { String::new() } else { round.to_string() };
-            match chance.below(8) {
+            let [one, other] = [(); 2].map(|()| ids[rng.below(6) as usize]);
+            let error = if rng.below(3) == 0 { String::new() } else { round.to_string() };
+            match rng.below(8) {
                 0 | 1 => drop(world.lease("q", 3)),
                 2 => drop(world.lease("q.dead", 1)),
                 3 | 4 => {
-                    fail(&mut world, &[(one, &error), (other, "other")], seconds(chance.below(2)))
+                    fail(&mut world, &[(one, &error), (other, "other")], seconds(rng.below(2)))
                 }
-                5 => world.pass(seconds(chance.below(40))),
+                5 => world.pass(seconds(rng.below(40))),
                 6 => drop(world.settle(one, SettleAction::Release)),
                 _ => drop(sweep(&mut world, one, "", QueueSweepKind::Redrive)),
             }

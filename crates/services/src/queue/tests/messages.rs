@@ -123,9 +123,9 @@ fn a_unique_key_is_taken_until_its_message_is_done() {
     let mut world = QueueShardHarness::new();
     let with_key = |queue| NewMessage { unique_key: "k".into(), ..message(queue, "a") };
     let first = world.add(with_key("q"));
-    let answers = world.enqueue(vec![with_key("q"), with_key("other")]);
-    assert_eq!(answers[0], EnqueueOutcome { id: first, is_new: false });
-    assert!(answers[1].is_new);
+    let responses = world.enqueue(vec![with_key("q"), with_key("other")]);
+    assert_eq!(responses[0], EnqueueOutcome { id: first, is_new: false });
+    assert!(responses[1].is_new);
     world.change_leader();
     assert!(!world.enqueue(vec![with_key("q")])[0].is_new);
     assert_eq!(world.work("q", 10).len(), 1);
@@ -137,22 +137,22 @@ fn a_worker_that_waits_gets_the_next_message_and_one_that_left_loses_none() {
     let mut world = QueueShardHarness::new();
     let [first, second] = [1, 1].map(|limit| world.begin(dequeue("q", limit, seconds(5))));
     world.add(message("q", "a"));
-    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&first) else {
+    let Some(QueueShardResponse::Leased(leased)) = world.responses.remove(&first) else {
         panic!("no answer")
     };
     assert_eq!(world.payload(&leased[0]), "a");
     // The first client has stopped waiting, so the next one gets the message, and the attempt does not count.
     let moment = world.moment();
-    let step = world.shard.take_back(QueueShardResponse::Leased(leased), moment);
+    let step = world.shard.undo_undelivered(QueueShardResponse::Leased(leased), moment);
     world.store(step);
-    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&second) else {
+    let Some(QueueShardResponse::Leased(leased)) = world.responses.remove(&second) else {
         panic!("no answer")
     };
     assert_eq!((world.payload(&leased[0]).as_str(), leased[0].attempt), ("a", 1));
     let third = world.begin(dequeue("q", 1, seconds(5)));
-    assert_eq!(world.answers.get(&third), None);
+    assert_eq!(world.responses.get(&third), None);
     world.pass(seconds(5));
-    assert_eq!(world.answers.remove(&third), Some(QueueShardResponse::Leased(Vec::new())));
+    assert_eq!(world.responses.remove(&third), Some(QueueShardResponse::Leased(Vec::new())));
 }
 
 #[test]

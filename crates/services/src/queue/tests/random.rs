@@ -68,9 +68,9 @@ impl QueueScenario {
 
     /// Checks the messages that were delivered to long-polling workers against the model.
     fn look(&mut self) {
-        for (ticket, answer) in std::mem::take(&mut self.world.answers) {
+        for (ticket, response) in std::mem::take(&mut self.world.responses) {
             let queue = self.waiting.remove(&ticket).expect("somebody asked");
-            let QueueShardResponse::Leased(leased) = answer else { panic!("{answer:?}") };
+            let QueueShardResponse::Leased(leased) = response else { panic!("{response:?}") };
             self.delivered(queue, &leased.iter().map(|leased| leased.id).collect::<Vec<_>>());
         }
     }

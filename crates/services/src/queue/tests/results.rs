@@ -22,7 +22,7 @@ fn result(
     SettleMessageRequest {
         id,
         attempt: None,
-        verdict: SettleAction::Done,
+        action: SettleAction::Done,
         produce,
         error: String::new(),
     }
@@ -69,7 +69,7 @@ fn refused(
     is_upgraded: bool,
 ) -> Vec<OutgoingJobResult> {
     let refused = Some(RejectedJobResult { id: result.id.xid, epoch: result.epoch, cause });
-    advance(world, OutboxProgress { refused, is_upgraded, ..OutboxProgress::default() })
+    advance(world, OutboxProgress { rejected: refused, is_upgraded, ..OutboxProgress::default() })
 }
 
 fn numbers(next: &[OutgoingJobResult]) -> Vec<(u32, i32)> {

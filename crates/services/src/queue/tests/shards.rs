@@ -5,7 +5,7 @@ use crate::queue::{QueueShardRequest, QueueShardResponse};
 use duramen_api::queue::*;
 
 fn look(wait: u64) -> QueueShardRequest {
-    QueueShardRequest::Look(DeliveryPreviewRequest {
+    QueueShardRequest::Preview(DeliveryPreviewRequest {
         queue: "q".into(),
         limit: 10,
         wait: seconds(wait),
@@ -20,14 +20,20 @@ fn an_offer_waits_for_a_message_and_changes_nothing() {
     let short = world.begin(look(1));
     let long = world.begin(look(9));
     world.pass(seconds(2));
-    assert_eq!(world.answers[&short], QueueShardResponse::Offered(ShardDeliveryPreview::default()));
+    assert_eq!(
+        world.responses[&short],
+        QueueShardResponse::Previewed(ShardDeliveryPreview::default())
+    );
     world.enqueue(vec![of("a"), of("a")]);
-    let QueueShardResponse::Offered(offer) = &world.answers[&long] else { panic!("no offer") };
+    let QueueShardResponse::Previewed(offer) = &world.responses[&long] else { panic!("no offer") };
     assert_eq!((offer.ranks.len(), offer.fairness_key.as_deref()), (2, Some("a")));
     world.add(of("b"));
     assert_eq!(
         world.ask(look(0)),
-        QueueShardResponse::Offered(ShardDeliveryPreview { ranks: vec![0; 3], fairness_key: None })
+        QueueShardResponse::Previewed(ShardDeliveryPreview {
+            ranks: vec![0; 3],
+            fairness_key: None
+        })
     );
     assert_eq!(world.work("q", 10), ["a", "b", "a"]);
 }
@@ -36,8 +42,8 @@ fn an_offer_waits_for_a_message_and_changes_nothing() {
 fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
     let mut world = QueueShardHarness::new();
     let accepts = |world: &mut QueueShardHarness, generation| {
-        let answer = world.ask(QueueShardRequest::Enqueue(vec![message("q", "x")], generation));
-        matches!(answer, QueueShardResponse::Enqueued(Ok(_)))
+        let response = world.ask(QueueShardRequest::Enqueue(vec![message("q", "x")], generation));
+        matches!(response, QueueShardResponse::Enqueued(Ok(_)))
     };
     let id = world.add(message("q", "x"));
     world.lease("q", 1);

@@ -17,8 +17,8 @@ pub struct QueueShardHarness {
     pub now: Duration,
     pub log: BTreeMap<Offset, KeyChange>,
     live: LiveRecords<Xid>,
-    pub answers: BTreeMap<RequestTicket, QueueShardResponse>,
-    asked: u64,
+    pub responses: BTreeMap<RequestTicket, QueueShardResponse>,
+    requests_sent: u64,
 }
 
 pub fn seconds(seconds: u64) -> Duration {
@@ -36,8 +36,8 @@ impl QueueShardHarness {
             now: seconds(1_000_000),
             log: BTreeMap::new(),
             live: LiveRecords::from(Offset(0)),
-            answers: BTreeMap::new(),
-            asked: 0,
+            responses: BTreeMap::new(),
+            requests_sent: 0,
         }
     }
 
@@ -68,13 +68,13 @@ impl QueueShardHarness {
             self.log.insert(offset, change);
         }
         self.log = self.log.split_off(&self.live.needed_from());
-        self.answers.extend(step.answers);
+        self.responses.extend(step.responses);
     }
 
     /// Sends a request without waiting for the response.
     pub fn begin(&mut self, request: QueueShardRequest) -> RequestTicket {
-        self.asked += 1;
-        let ticket = RequestTicket(self.asked);
+        self.requests_sent += 1;
+        let ticket = RequestTicket(self.requests_sent);
         let step = self.shard.handle(ticket, request, self.moment());
         self.store(step);
         ticket
@@ -82,7 +82,7 @@ impl QueueShardHarness {
 
     pub fn ask(&mut self, request: QueueShardRequest) -> QueueShardResponse {
         let ticket = self.begin(request);
-        self.answers.remove(&ticket).expect("answered at once")
+        self.responses.remove(&ticket).expect("answered at once")
     }
 
     pub fn enqueue(&mut self, messages: Vec<NewMessage>) -> Vec<EnqueueOutcome> {
@@ -130,8 +130,13 @@ impl QueueShardHarness {
         attempt: Option<u16>,
         verdict: SettleAction,
     ) -> bool {
-        let settle =
-            SettleMessageRequest { id, attempt, verdict, produce: None, error: String::new() };
+        let settle = SettleMessageRequest {
+            id,
+            attempt,
+            action: verdict,
+            produce: None,
+            error: String::new(),
+        };
         match self.ask(QueueShardRequest::Settle(vec![settle])) {
             QueueShardResponse::Settled(done) => done.unwrap()[0],
             other => panic!("{other:?}"),
@@ -172,13 +177,13 @@ impl QueueShardHarness {
 
     /// Fails over to a new leader, which rebuilds its state from the log.
     pub fn change_leader(&mut self) {
-        self.asked += 1;
-        self.shard = QueueShard::new(NUMBER, self.asked);
+        self.requests_sent += 1;
+        self.shard = QueueShard::new(NUMBER, self.requests_sent);
         for change in self.log.values() {
             self.shard.apply(&change.key, change.value.as_deref());
         }
-        self.shard.lead(self.moment());
-        self.answers.clear();
+        self.shard.become_leader(self.moment());
+        self.responses.clear();
     }
 }
 

@@ -30,23 +30,23 @@ impl SimulatedFileContent {
     }
 
     /// Simulates torn writes: each unsynced sector and length change is randomly either persisted or lost.
-    pub(super) fn tear(&mut self, chance: &mut KernelRng) {
+    pub(super) fn tear(&mut self, rng: &mut KernelRng) {
         for edit in std::mem::take(&mut self.unsynced) {
             match edit {
                 UnsyncedFileEdit::Write { mut at, bytes } => {
                     let (head, rest) =
                         bytes.split_at(bytes.len().min(SECTOR_BYTES - at % SECTOR_BYTES));
                     for sector in std::iter::once(head).chain(rest.chunks(SECTOR_BYTES)) {
-                        if chance.one_in(2) {
+                        if rng.one_in(2) {
                             self.write(at, sector);
                         }
                         at += sector.len();
                     }
-                    if chance.one_in(2) {
+                    if rng.one_in(2) {
                         self.length = self.length.max(at);
                     }
                 }
-                UnsyncedFileEdit::Resize(length) if chance.one_in(2) => self.resize(length),
+                UnsyncedFileEdit::Resize(length) if rng.one_in(2) => self.resize(length),
                 UnsyncedFileEdit::Resize(_) => {}
             }
         }

@@ -18,22 +18,22 @@ pub(super) struct Inode(usize);
 pub(super) type DirectoryEntryKey = (Inode, OsString);
 
 #[derive(Debug)]
-struct NameChange {
+struct DirectoryEntryChange {
     inode: Inode,
     removed: Option<DirectoryEntryKey>,
     added: Option<DirectoryEntryKey>,
 }
 
 #[derive(Debug)]
-pub(super) struct Disk {
+pub(super) struct SimulatedDisk {
     /// The content of each inode, or `None` for a directory.
     contents: Vec<Option<SimulatedFileContent>>,
     names: BTreeMap<DirectoryEntryKey, Inode>,
     durable_names: BTreeMap<DirectoryEntryKey, Inode>,
-    unsynced_names: Vec<NameChange>,
+    unsynced_names: Vec<DirectoryEntryChange>,
 }
 
-impl NameChange {
+impl DirectoryEntryChange {
     fn apply(&self, names: &mut BTreeMap<DirectoryEntryKey, Inode>) {
         if let Some(entry) = &self.removed {
             names.remove(entry);
@@ -48,8 +48,8 @@ impl NameChange {
     }
 }
 
-impl Disk {
-    pub(super) const TOP: Inode = Inode(0);
+impl SimulatedDisk {
+    pub(super) const ROOT_INODE: Inode = Inode(0);
 
     pub(super) fn new() -> Self {
         let (names, durable_names) = Default::default();
@@ -73,7 +73,7 @@ impl Disk {
         removed: Option<DirectoryEntryKey>,
         added: Option<DirectoryEntryKey>,
     ) {
-        let change = NameChange { inode, removed, added };
+        let change = DirectoryEntryChange { inode, removed, added };
         change.apply(&mut self.names);
         self.unsynced_names.push(change);
     }
@@ -101,15 +101,15 @@ impl Disk {
         covered.iter().rev().for_each(|change| change.apply(&mut self.durable_names));
     }
 
-    pub(super) fn cut_power(&mut self, cut: PowerCut, chance: &mut KernelRng) {
+    pub(super) fn cut_power(&mut self, cut: PowerCut, rng: &mut KernelRng) {
         for change in std::mem::take(&mut self.unsynced_names) {
-            if cut == PowerCut::Torn && chance.one_in(2) {
+            if cut == PowerCut::Torn && rng.one_in(2) {
                 change.apply(&mut self.durable_names);
             }
         }
         for content in self.contents.iter_mut().flatten() {
             match cut {
-                PowerCut::Torn => content.tear(chance),
+                PowerCut::Torn => content.tear(rng),
                 PowerCut::Lost => content.unsynced.clear(),
             }
         }

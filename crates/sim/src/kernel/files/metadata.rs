@@ -30,7 +30,7 @@ pub(crate) fn working_directory(out: &mut [u8]) -> i64 {
 }
 
 /// Normalises a `statx` result: all timestamps are the start of the simulation, and files have no holes.
-pub(crate) fn fix_status(status: &mut libc::statx) {
+pub(crate) fn normalize_statx(status: &mut libc::statx) {
     let libc::statx { stx_atime, stx_btime, stx_ctime, stx_mtime, .. } = status;
     for time in [stx_atime, stx_btime, stx_ctime, stx_mtime] {
         time.tv_sec = WALL_START.as_secs() as i64;
@@ -43,7 +43,7 @@ pub(crate) fn fix_status(status: &mut libc::statx) {
 }
 
 /// Normalises a `statfs` result: every disk is an ext4 file system that is either half empty or full.
-pub(crate) fn fix_space(space: &mut libc::statfs) {
+pub(crate) fn normalize_statfs(space: &mut libc::statfs) {
     let free = if super::is_full() { 0 } else { BLOCKS / 2 };
     space.f_type = libc::EXT4_SUPER_MAGIC;
     space.f_bsize = BLOCK_BYTES;

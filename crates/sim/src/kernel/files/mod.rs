@@ -1,5 +1,5 @@
 //! Simulated files. Real files in the working directory act as the page cache, and are never really synced. Each change
-//! below a machine's directory is also recorded on its [`Disk`], which tracks what survives a power cut.
+//! below a machine's directory is also recorded on its [`SimulatedDisk`], which tracks what survives a power cut.
 //!
 //! Writes through a memory mapping cannot be observed, so `msync` is not supported.
 
@@ -12,7 +12,7 @@ use super::chance::KernelRng;
 use super::{Kernel, error, fatal, threads, with};
 use crate::{Machine, boundary};
 use content::UnsyncedFileEdit;
-use disk::{DirectoryEntryKey, Disk, Inode};
+use disk::{DirectoryEntryKey, Inode, SimulatedDisk};
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use std::time::Duration;
@@ -74,7 +74,7 @@ struct OpenFile {
 
 #[derive(Default)]
 pub(crate) struct SimulatedFileSystem {
-    disks: BTreeMap<Machine, Disk>,
+    disks: BTreeMap<Machine, SimulatedDisk>,
     open: BTreeMap<i32, OpenFile>,
 }
 
@@ -83,7 +83,7 @@ impl SimulatedFileSystem {
     pub(crate) fn mount(&mut self, machine: Machine) {
         self.disks.entry(machine).or_insert_with(|| {
             expect_io_success(std::fs::create_dir(machine.directory_name()));
-            Disk::new()
+            SimulatedDisk::new()
         });
     }
 
@@ -93,19 +93,19 @@ impl SimulatedFileSystem {
     }
 
     /// Simulates a power cut by replacing the machine's real files with the state that survives on its disk.
-    pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, chance: &mut KernelRng) {
+    pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, rng: &mut KernelRng) {
         let Some(mut old) = self.unmount(machine) else { return };
-        old.cut_power(cut, chance);
-        let mut new = Disk::new();
+        old.cut_power(cut, rng);
+        let mut new = SimulatedDisk::new();
         expect_io_success(old.restore(
-            Disk::TOP,
+            SimulatedDisk::ROOT_INODE,
             machine.directory_name().as_ref(),
-            (&mut new, Disk::TOP),
+            (&mut new, SimulatedDisk::ROOT_INODE),
         ));
         self.disks.insert(machine, new);
     }
 
-    fn unmount(&mut self, machine: Machine) -> Option<Disk> {
+    fn unmount(&mut self, machine: Machine) -> Option<SimulatedDisk> {
         let disk = self.disks.remove(&machine)?;
         expect_io_success(std::fs::remove_dir_all(machine.directory_name()));
         for file in self.open.values_mut() {
@@ -126,7 +126,10 @@ impl SimulatedFileSystem {
         let (machine, top) = match name.directory {
             libc::AT_FDCWD => {
                 let first = parts.next()?.as_os_str();
-                (*self.disks.keys().find(|it| first == it.directory_name().as_str())?, Disk::TOP)
+                (
+                    *self.disks.keys().find(|it| first == it.directory_name().as_str())?,
+                    SimulatedDisk::ROOT_INODE,
+                )
             }
             descriptor => self.open.get(&descriptor)?.location?,
         };
@@ -172,7 +175,7 @@ impl SimulatedFileSystem {
         }
     }
 
-    fn on_disk(&mut self, descriptor: i32, work: impl FnOnce(&mut Disk, Inode)) {
+    fn on_disk(&mut self, descriptor: i32, work: impl FnOnce(&mut SimulatedDisk, Inode)) {
         if let Some((machine, inode)) = self.open.get(&descriptor).and_then(|file| file.location)
             && let Some(disk) = self.disks.get_mut(&machine)
         {
@@ -243,7 +246,7 @@ pub(crate) fn sync(descriptor: i32) -> i64 {
     let (before, after) = with(|kernel| {
         kernel.count_disk_step();
         let max = kernel.timing.sync_max + kernel.machine(kernel.threads.machine()).disk_delay_max;
-        (kernel.chance.up_to(max * 3 / 4), kernel.chance.up_to(max / 4))
+        (kernel.rng.up_to(max * 3 / 4), kernel.rng.up_to(max / 4))
     });
     threads::sleep(Deadline::After(before));
     while with(|kernel| kernel.machine(kernel.threads.machine()).is_disk_stalled) {
@@ -252,15 +255,15 @@ pub(crate) fn sync(descriptor: i32) -> i64 {
     if is_failing() {
         return error(libc::EIO);
     }
-    with(|kernel| kernel.files.on_disk(descriptor, Disk::sync));
+    with(|kernel| kernel.files.on_disk(descriptor, SimulatedDisk::sync));
     threads::sleep(Deadline::After(after));
     0
 }
 
 /// Whether the running thread's next write or sync fails.
 pub(crate) fn is_failing() -> bool {
-    with(|kernel| match kernel.machine(kernel.threads.machine()).disk_trouble {
-        Some(SimulatedDiskFault::Failing { one_in }) => kernel.chance.one_in(one_in),
+    with(|kernel| match kernel.machine(kernel.threads.machine()).disk_fault {
+        Some(SimulatedDiskFault::Failing { one_in }) => kernel.rng.one_in(one_in),
         Some(SimulatedDiskFault::Full) | None => false,
     })
 }
@@ -268,7 +271,7 @@ pub(crate) fn is_failing() -> bool {
 /// Whether the running thread's disk is full.
 pub(crate) fn is_full() -> bool {
     with(|kernel| {
-        kernel.machine(kernel.threads.machine()).disk_trouble == Some(SimulatedDiskFault::Full)
+        kernel.machine(kernel.threads.machine()).disk_fault == Some(SimulatedDiskFault::Full)
     })
 }
 
@@ -280,7 +283,7 @@ pub(crate) fn before_rename() {
 
 /// Randomly decides whether a non-blocking read misses the page cache.
 pub(crate) fn is_cache_miss() -> bool {
-    with(|kernel| kernel.chance.one_in(CACHE_MISS_ONE_IN))
+    with(|kernel| kernel.rng.one_in(CACHE_MISS_ONE_IN))
 }
 
 fn expect_io_success(outcome: std::io::Result<()>) {

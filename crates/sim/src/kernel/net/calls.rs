@@ -2,7 +2,7 @@
 
 use super::readiness::{await_events, retry};
 use super::{SocketId, SocketKind, UNBOUND};
-use crate::kernel::call::{AddressOut, Deadline, SocketCall};
+use crate::kernel::call::{Deadline, SockaddrOutParams, SocketCall};
 use crate::kernel::{Kernel, error, with};
 use libc::{SO_RCVTIMEO, SO_SNDTIMEO, SOL_SOCKET};
 use std::net::SocketAddrV4;
@@ -32,10 +32,10 @@ pub(in crate::kernel) fn serve(descriptor: i32, call: SocketCall<'_>) -> i64 {
             blocking(id, SO_RCVTIMEO, |kernel| kernel.accept(id, from.as_mut(), flags))
         }
         SocketCall::Connect(to) => connect(id, to),
-        SocketCall::AwaitEvents(out, deadline) => await_events(id, out, deadline),
+        SocketCall::EpollWait(out, deadline) => await_events(id, out, deadline),
         SocketCall::Bind(address) => with(|kernel| kernel.net.bind(id, address)),
         SocketCall::Shutdown(how) => with(|kernel| kernel.shut_down(id, how)),
-        SocketCall::Watch(watched, event) => with(|kernel| kernel.watch(id, watched, event)),
+        SocketCall::EpollControl(watched, event) => with(|kernel| kernel.watch(id, watched, event)),
         SocketCall::Duplicate => {
             with(|kernel| kernel.net.open(id, 0, kernel.threads.machine()).into())
         }
@@ -119,13 +119,13 @@ impl Kernel {
         id: SocketId,
         buffer: &mut [u8],
         is_peek: bool,
-        from: Option<&mut AddressOut<'_>>,
+        from: Option<&mut SockaddrOutParams<'_>>,
     ) -> i64 {
         match (self.net[id].kind, buffer.first_chunk_mut()) {
             (SocketKind::Stream, _) => self.receive_stream(id, buffer, is_peek),
             (SocketKind::Datagram, _) => self.receive_datagram(id, buffer, is_peek, from),
-            (SocketKind::Counter, Some(_)) if self.net[id].counter == 0 => error(libc::EAGAIN),
-            (SocketKind::Counter, Some(out)) => {
+            (SocketKind::EventFd, Some(_)) if self.net[id].counter == 0 => error(libc::EAGAIN),
+            (SocketKind::EventFd, Some(out)) => {
                 *out = std::mem::take(&mut self.net[id].counter).to_ne_bytes();
                 8
             }
@@ -139,7 +139,7 @@ impl Kernel {
             (SocketKind::Datagram, _) => {
                 self.send_datagram(id, bytes, to.unwrap_or(self.net[id].remote))
             }
-            (SocketKind::Counter, Some(value)) => {
+            (SocketKind::EventFd, Some(value)) => {
                 self.net[id].counter += u64::from_ne_bytes(*value);
                 self.notify(id);
                 8
@@ -148,7 +148,12 @@ impl Kernel {
         }
     }
 
-    fn accept(&mut self, id: SocketId, from: Option<&mut AddressOut<'_>>, flags: i32) -> i64 {
+    fn accept(
+        &mut self,
+        id: SocketId,
+        from: Option<&mut SockaddrOutParams<'_>>,
+        flags: i32,
+    ) -> i64 {
         let Some(backlog) = &mut self.net[id].stream.backlog else { return error(libc::EINVAL) };
         let Some(accepted) = backlog.pop_front() else { return error(libc::EAGAIN) };
         if let Some(from) = from {

@@ -2,7 +2,7 @@
 
 use super::{NetworkEvent, SocketId, SocketKind, UNBOUND, destination};
 use crate::Machine;
-use crate::kernel::call::AddressOut;
+use crate::kernel::call::SockaddrOutParams;
 use crate::kernel::{Kernel, error};
 use std::net::SocketAddrV4;
 
@@ -38,7 +38,7 @@ impl Kernel {
             self.net.bind(id, UNBOUND);
         }
         self.trace.record_bytes(bytes);
-        if self.reaches(sender, machine) && !self.chance.one_in(self.timing.datagram_loss_one_in) {
+        if self.reaches(sender, machine) && !self.rng.one_in(self.timing.datagram_loss_one_in) {
             let datagram =
                 Datagram { from: self.net.source(id, to), to, machine, bytes: bytes.to_vec() };
             let at = self.arrival_time();
@@ -62,7 +62,7 @@ impl Kernel {
         id: SocketId,
         buffer: &mut [u8],
         is_peek: bool,
-        from: Option<&mut AddressOut<'_>>,
+        from: Option<&mut SockaddrOutParams<'_>>,
     ) -> i64 {
         let queue = &mut self.net[id].datagrams;
         let Some(datagram) = queue.front() else { return error(libc::EAGAIN) };

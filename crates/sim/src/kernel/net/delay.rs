@@ -11,7 +11,7 @@ pub enum DelayedDirection {
     /// reset.
     Request,
     /// Holds back everything that the receiver writes to the connection after the matching write.
-    Answer,
+    Response,
 }
 
 /// An injected fault that holds back the next TCP write that contains a pattern, or the response to that write. It
@@ -20,16 +20,16 @@ pub enum DelayedDirection {
 pub struct MessageDelay(usize);
 
 pub(super) enum MessageDelayState {
-    Waiting { pattern: Vec<u8>, part: DelayedDirection },
+    Waiting { pattern: Vec<u8>, direction: DelayedDirection },
     Holding(SocketId),
     Ended,
 }
 
 impl MessageDelay {
     /// Starts watching for a write that contains `pattern`.
-    pub fn new(pattern: Vec<u8>, part: DelayedDirection) -> Self {
+    pub fn new(pattern: Vec<u8>, direction: DelayedDirection) -> Self {
         with_kernel_mut(|kernel| {
-            kernel.net.delays.push(MessageDelayState::Waiting { pattern, part });
+            kernel.net.delays.push(MessageDelayState::Waiting { pattern, direction });
             Self(kernel.net.delays.len() - 1)
         })
     }
@@ -64,13 +64,13 @@ impl Kernel {
             return;
         }
         let wanted = self.net.delays.iter().enumerate().find_map(|(at, state)| match state {
-            MessageDelayState::Waiting { pattern, part } => {
-                bytes.windows(pattern.len()).any(|it| it == pattern).then_some((at, *part))
+            MessageDelayState::Waiting { pattern, direction } => {
+                bytes.windows(pattern.len()).any(|it| it == pattern).then_some((at, *direction))
             }
             MessageDelayState::Holding(_) | MessageDelayState::Ended => None,
         });
-        let Some((at, part)) = wanted else { return };
-        let held = if part == DelayedDirection::Answer {
+        let Some((at, direction)) = wanted else { return };
+        let held = if direction == DelayedDirection::Response {
             receiver
         } else {
             self.replace_end(sender, receiver)

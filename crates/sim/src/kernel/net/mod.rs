@@ -46,7 +46,7 @@ enum SocketKind {
     Stream,
     Datagram,
     Epoll,
-    Counter,
+    EventFd,
 }
 
 /// The object behind a simulated descriptor: a TCP or UDP socket, an epoll instance or an eventfd. Fields that do not
@@ -62,8 +62,8 @@ pub(super) struct Socket {
     /// The values of the socket options, keyed by level and option name. Timeouts are in microseconds.
     options: BTreeMap<(i32, i32), i64>,
     waiters: Vec<ThreadId>,
-    watches: Vec<readiness::EpollRegistration>,
-    stream: stream::Stream,
+    epoll_registrations: Vec<readiness::EpollRegistration>,
+    stream: stream::TcpState,
     datagrams: VecDeque<datagram::Datagram>,
     /// For an epoll instance, the sockets that have changed since it last reported them.
     changed: VecDeque<SocketId>,
@@ -78,7 +78,7 @@ pub(super) struct Network {
     descriptors: BTreeMap<i32, (SocketId, Machine)>,
     descriptors_opened: i32,
     bound: BTreeMap<(Machine, SocketKind, u16, Ipv4Addr), SocketId>,
-    ports_given: usize,
+    ports_allocated: usize,
     delays: Vec<delay::MessageDelayState>,
 }
 
@@ -107,8 +107,8 @@ impl Network {
             remote: UNBOUND,
             options: BTreeMap::new(),
             waiters: Vec::new(),
-            watches: Vec::new(),
-            stream: stream::Stream::default(),
+            epoll_registrations: Vec::new(),
+            stream: stream::TcpState::default(),
             datagrams: VecDeque::new(),
             changed: VecDeque::new(),
             counter: 0,
@@ -168,8 +168,8 @@ impl Network {
     }
 
     fn ephemeral_port(&mut self) -> u16 {
-        self.ports_given += 1;
-        EPHEMERAL_PORTS.start + (self.ports_given % EPHEMERAL_PORTS.len()) as u16
+        self.ports_allocated += 1;
+        EPHEMERAL_PORTS.start + (self.ports_allocated % EPHEMERAL_PORTS.len()) as u16
     }
 
     /// Returns the source address of a socket's packets to `to`.
@@ -203,8 +203,8 @@ impl Kernel {
         self.create(SocketKind::Epoll, 0).1
     }
 
-    pub(super) fn create_counter(&mut self, value: u64, flags: i32) -> i64 {
-        let (id, descriptor) = self.create(SocketKind::Counter, flags);
+    pub(super) fn create_eventfd(&mut self, value: u64, flags: i32) -> i64 {
+        let (id, descriptor) = self.create(SocketKind::EventFd, flags);
         self.net[id].counter = value;
         descriptor
     }
@@ -241,7 +241,7 @@ impl Kernel {
         let socket = &mut self.net[id];
         socket.references -= 1;
         if socket.references == 0 {
-            socket.watches.clear();
+            socket.epoll_registrations.clear();
             socket.datagrams.clear();
             self.net.bound.retain(|_, holder| *holder != id);
             self.close_stream(id);
@@ -261,7 +261,7 @@ impl Kernel {
     }
 
     fn arrival_time(&mut self) -> Duration {
-        self.timeline.now + LATENCY_MIN + self.chance.up_to(self.timing.latency_max)
+        self.timeline.now + LATENCY_MIN + self.rng.up_to(self.timing.latency_max)
     }
 
     fn reaches(&self, from: Machine, to: Machine) -> bool {

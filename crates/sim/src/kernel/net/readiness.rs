@@ -22,7 +22,7 @@ impl Socket {
         match self.kind {
             SocketKind::Stream => self.stream.events(),
             SocketKind::Datagram => readable_if(!self.datagrams.is_empty()) | libc::EPOLLOUT,
-            SocketKind::Counter => readable_if(self.counter > 0) | libc::EPOLLOUT,
+            SocketKind::EventFd => readable_if(self.counter > 0) | libc::EPOLLOUT,
             SocketKind::Epoll => readable_if(!self.changed.is_empty()),
         }
     }
@@ -34,8 +34,8 @@ impl Kernel {
         while let Some(thread) = self.net[id].waiters.pop() {
             self.wake(thread);
         }
-        for at in 0..self.net[id].watches.len() {
-            let epoll = self.net[id].watches[at].epoll;
+        for at in 0..self.net[id].epoll_registrations.len() {
+            let epoll = self.net[id].epoll_registrations[at].epoll;
             if !self.net[epoll].changed.contains(&id) {
                 self.net[epoll].changed.push_back(id);
             }
@@ -52,13 +52,15 @@ impl Kernel {
         event: Option<libc::epoll_event>,
     ) -> i64 {
         let Some(id) = self.net.socket_of(descriptor) else { return error(libc::EPERM) };
-        self.net[id].watches.retain(|watch| (watch.epoll, watch.descriptor) != (epoll, descriptor));
+        self.net[id]
+            .epoll_registrations
+            .retain(|watch| (watch.epoll, watch.descriptor) != (epoll, descriptor));
         if let Some(event) = event {
             let events = event.events as i32;
             if events & (libc::EPOLLET | libc::EPOLLONESHOT) != libc::EPOLLET {
                 fatal("only edge-triggered epoll is simulated");
             }
-            self.net[id].watches.push(EpollRegistration {
+            self.net[id].epoll_registrations.push(EpollRegistration {
                 epoll,
                 descriptor,
                 events,
@@ -75,7 +77,8 @@ impl Kernel {
             && let Some(id) = self.net[epoll].changed.pop_front()
         {
             let socket = &self.net[id];
-            let Some(watch) = socket.watches.iter().find(|watch| watch.epoll == epoll) else {
+            let Some(watch) = socket.epoll_registrations.iter().find(|watch| watch.epoll == epoll)
+            else {
                 continue;
             };
             let events = socket.events() & (watch.events | ALWAYS_REPORTED);

@@ -11,17 +11,17 @@ use std::time::Duration;
 
 /// The maximum number of bytes that are sent but not yet read.
 const WINDOW_BYTES: usize = 256 << 10;
-const RETRANSMISSION: Duration = Duration::from_millis(200);
+const RETRANSMISSION_INTERVAL: Duration = Duration::from_millis(200);
 
 enum Packet {
     Connect,
     Data(Vec<u8>),
-    End,
+    Fin,
     Reset,
 }
 
 #[derive(Default)]
-pub(super) struct Stream {
+pub(super) struct TcpState {
     /// For a listener, the connections that have not been accepted yet.
     pub(super) backlog: Option<VecDeque<SocketId>>,
     pub(super) peer: Option<SocketId>,
@@ -34,22 +34,22 @@ pub(super) struct Stream {
     outbox: VecDeque<(Duration, Packet)>,
     /// The number of sent bytes that the peer has not read yet.
     unread_bytes: usize,
-    has_received_end: bool,
-    has_sent_end: bool,
+    has_received_fin: bool,
+    has_sent_fin: bool,
     is_broken: bool,
     is_probing: bool,
 }
 
-impl Stream {
+impl TcpState {
     pub(super) fn events(&self) -> i32 {
         let has_input =
             !self.inbox.is_empty() || self.backlog.as_ref().is_some_and(|it| !it.is_empty());
         let has_room = self.peer.is_some() && self.unread_bytes < WINDOW_BYTES;
-        let is_closed = self.is_broken || self.has_received_end && self.has_sent_end;
+        let is_closed = self.is_broken || self.has_received_fin && self.has_sent_fin;
         let conditions = [
             (has_input, libc::EPOLLIN),
             (has_room, libc::EPOLLOUT),
-            (self.has_received_end, libc::EPOLLIN | libc::EPOLLRDHUP),
+            (self.has_received_fin, libc::EPOLLIN | libc::EPOLLRDHUP),
             (is_closed, libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLHUP),
             (self.error != 0, libc::EPOLLERR),
         ];
@@ -94,7 +94,7 @@ impl Kernel {
 
     pub(super) fn send_stream(&mut self, id: SocketId, bytes: &[u8]) -> i64 {
         let stream = &mut self.net[id].stream;
-        if stream.is_broken || stream.has_sent_end {
+        if stream.is_broken || stream.has_sent_fin {
             return stream.take_error().unwrap_or(error(libc::EPIPE));
         }
         if stream.peer.is_none() || stream.unread_bytes == WINDOW_BYTES {
@@ -103,9 +103,9 @@ impl Kernel {
         let bytes = &bytes[..bytes.len().min(WINDOW_BYTES - stream.unread_bytes)];
         stream.unread_bytes += bytes.len();
         self.trace.record_bytes(bytes);
-        let is_split = bytes.len() > 1 && self.chance.one_in(self.timing.split_one_in);
+        let is_split = bytes.len() > 1 && self.rng.one_in(self.timing.split_one_in);
         let (first, second) =
-            bytes.split_at(if is_split { self.chance.below(bytes.len()) } else { 0 });
+            bytes.split_at(if is_split { self.rng.below(bytes.len()) } else { 0 });
         for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
             self.queue_packet(id, Packet::Data(part.to_vec()));
         }
@@ -117,7 +117,7 @@ impl Kernel {
         let stream = &mut self.net[id].stream;
         if stream.inbox.is_empty() {
             let otherwise = if stream.is_broken { 0 } else { error(libc::EAGAIN) };
-            return if stream.has_received_end {
+            return if stream.has_received_fin {
                 0
             } else {
                 stream.take_error().unwrap_or(otherwise)
@@ -140,9 +140,9 @@ impl Kernel {
         if stream.peer.is_none() || stream.is_broken {
             return error(libc::ENOTCONN);
         }
-        stream.has_received_end |= how != libc::SHUT_WR;
-        if how != libc::SHUT_RD && !std::mem::replace(&mut stream.has_sent_end, true) {
-            self.queue_packet(id, Packet::End);
+        stream.has_received_fin |= how != libc::SHUT_WR;
+        if how != libc::SHUT_RD && !std::mem::replace(&mut stream.has_sent_fin, true) {
+            self.queue_packet(id, Packet::Fin);
         }
         self.notify(id);
         0
@@ -158,7 +158,7 @@ impl Kernel {
         if is_off || stream.peer.is_none() {
             stream.outbox.clear();
         } else if !stream.is_broken {
-            self.queue_packet(id, if unread.is_empty() { Packet::End } else { Packet::Reset });
+            self.queue_packet(id, if unread.is_empty() { Packet::Fin } else { Packet::Reset });
         }
     }
 
@@ -203,7 +203,7 @@ impl Kernel {
         let is_open = is_open && !self.net[id].stream.is_held;
         while let Some(&(at, _)) = self.net[id].stream.outbox.front() {
             if at > self.timeline.now || !is_open {
-                let at = if is_open { at } else { self.timeline.now + RETRANSMISSION };
+                let at = if is_open { at } else { self.timeline.now + RETRANSMISSION_INTERVAL };
                 return self.schedule_network_event(at, NetworkEvent::Deliver(id));
             }
             match (self.net[id].stream.outbox.pop_front(), peer) {
@@ -218,7 +218,7 @@ impl Kernel {
         match packet {
             Packet::Data(_) if is_gone => return self.queue_packet(id, Packet::Reset),
             Packet::Data(bytes) => self.net[id].stream.inbox.extend(&bytes),
-            Packet::End => self.net[id].stream.has_received_end = true,
+            Packet::Fin => self.net[id].stream.has_received_fin = true,
             Packet::Reset | Packet::Connect => self.break_stream(id, libc::ECONNRESET),
         }
         self.notify(id);
@@ -271,7 +271,7 @@ impl Kernel {
         let (seconds, unanswered) = if self.reaches(near, far) && self.reaches(far, near) {
             let has_forgotten =
                 self.net[peer].references == 0 && self.net[peer].stream.outbox.is_empty();
-            if has_forgotten && !socket.stream.has_received_end {
+            if has_forgotten && !socket.stream.has_received_fin {
                 return self.break_stream(id, libc::ECONNRESET);
             }
             (option(libc::TCP_KEEPIDLE, 7200), 0)
