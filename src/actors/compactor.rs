@@ -6,7 +6,7 @@
 //! decides when to retry.
 
 use crate::history::CompactionRunOutcome;
-use crate::history::runner::pass::CompactionRunTask;
+use crate::history::runner::compaction_run::CompactionRunTask;
 use actix::prelude::*;
 use duramen_observe::{Mail, MailLoad, Recorder, Stamp};
 use duramen_supervision::{

@@ -20,13 +20,13 @@ macro_rules! mail_named {
     };
 }
 
-pub(crate) mod absent;
 pub(crate) mod compactor;
 pub mod controller;
 pub(crate) mod housekeeping;
 pub(crate) mod journal;
 pub mod log;
 pub(crate) mod membership;
+pub(crate) mod placeholder;
 pub mod plugins;
 pub mod raft;
 pub mod replicator;

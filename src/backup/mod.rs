@@ -25,9 +25,9 @@ pub mod kafka;
 mod layout;
 mod lease;
 mod manifest;
-mod meter;
 pub(crate) mod node;
 mod nodes;
+mod progress;
 #[doc(hidden)] // internal: public for the binary
 pub mod restore;
 mod reuse;
@@ -48,5 +48,5 @@ pub use into_cluster::{ClusterTarget, RestoredTopic, RestoredTopics, restore_int
 pub use layout::{names, open, unfinished_after};
 pub use lease::LEASE;
 pub use manifest::{LoweredPosition, Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
-pub use meter::ProgressReporter;
 pub use nodes::BackupSource;
+pub use progress::ProgressReporter;

@@ -3,7 +3,7 @@
 
 use crate::replicas::LocalReplicaRegistry;
 use duramen_api::control::ControlApi;
-use duramen_api::ends::{EndOffsetsApi, PartitionExtent};
+use duramen_api::end_offsets::{EndOffsetsApi, PartitionExtent};
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::cluster::Usage;

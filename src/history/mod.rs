@@ -10,7 +10,7 @@ mod copies;
 mod events;
 mod expiry;
 mod followers;
-mod passes;
+mod housekeeping_plan;
 pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ pub use copies::{ColdCopySource, CopyOutcome};
 pub use events::{CompactionFailure, Event, HistoryCommand, HistoryInputs, LocalRecords};
 pub use expiry::{TombstoneExpiryLimit, TombstoneExpiryState};
 pub use followers::FollowerTracker;
-pub use passes::{
+pub use housekeeping_plan::{
     BacklogMeasurement, BacklogMeasurementPlan, CompactionRunOutcome, HousekeepingOutcome,
     HousekeepingPlan, RemovalConstraints,
 };
@@ -29,7 +29,7 @@ use crate::tiering::{TierSettings, TierState};
 use copies::PendingColdCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
-use passes::{CompactionRequestState, CompactionRunState, PendingBacklogMeasurement};
+use housekeeping_plan::{CompactionRequestState, CompactionRunState, PendingBacklogMeasurement};
 use std::time::Duration;
 
 /// The delay before a failed compaction run or a failed copy of cold files is retried automatically.

@@ -14,8 +14,8 @@ use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
 use duramen_model::{Clock, GroupId, TopicId, TopicName, with_causes};
-use duramen_services::fold::Service;
 use duramen_services::host::{self, ServiceHandle};
+use duramen_services::state_machine::Service;
 use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
 use parking_lot::Mutex;
 use slog::{Logger, warn};

@@ -5,7 +5,7 @@ use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::peers::links::{ON_OWN_BEHALF, PeerConnectionPool};
+use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
 use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_model::NodeId;
 use futures_util::future::BoxFuture;

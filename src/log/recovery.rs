@@ -1,5 +1,5 @@
 //! The repair phase of log recovery. Before the log is used, it durably makes the repairs that the read-only inspection
-//! in `survey.rs` has planned. If a crash interrupts a repair, the next recovery plans that repair again.
+//! in `recovery_plan.rs` has planned. If a crash interrupts a repair, the next recovery plans that repair again.
 
 use super::checkpoint::Checkpoint;
 use super::commit_log::{ActiveSegment, RecoveredLogState, sync_failed, write_failed};
@@ -10,9 +10,9 @@ use super::error::{LogError, is_full};
 use super::index::{IndexEntry, SegmentIndex};
 use super::options::LogOptions;
 use super::producers;
+use super::recovery_plan::{LogDirectoryInspector, LogRecoveryPlan, SegmentInspection};
 use super::roll::{self, BLOCK_BYTES, SegmentStart};
 use super::segment::{Segment, SegmentFileKind};
-use super::survey::{LogDirectoryInspector, LogRecoveryPlan, SegmentInspection};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
 use std::path::Path;

@@ -16,7 +16,7 @@ use duramen_frontends::grpc::{GroupsServiceDeps, PeerService};
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::Authenticator;
 use duramen_frontends::net::listener::ConnectionCounters;
-use duramen_frontends::peers::links::PeerConnectionPool;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_guards::tls::Tls;
 use duramen_model::Clock;
 use duramen_observe::{Instruments, InvalidRequestLog};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use duramen_api::partition::PartitionState;
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::peers::links::PeerConnectionPool;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_frontends::storage::compaction::{CompactionApi, to_pb};
 use duramen_metadata::cluster::Topic;
 use duramen_model::{GroupId, NodeId, TopicId, TopicName, with_causes};

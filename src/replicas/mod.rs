@@ -5,13 +5,14 @@
 //! Start with `partition.rs`, which adds one replica to the supervision tree. `reconcile.rs` is the task that follows
 //! the catalogue, and `topics.rs` shows all topics to the front ends.
 
+mod case_conflicts;
 mod changes;
 mod cold_plan;
 pub(crate) mod compaction;
-pub(crate) mod ends;
 pub(crate) mod files;
 pub(crate) mod group_health;
 pub(crate) mod journal;
+pub(crate) mod offset_lookup;
 pub(crate) mod partition;
 mod plans;
 pub(crate) mod plugins;
@@ -25,7 +26,6 @@ mod tables;
 pub(crate) mod tombstones;
 pub(crate) mod topic_settings;
 pub(crate) mod topics;
-mod twins;
 
 use crate::log::Priority;
 use crate::partition::handle::PartitionHandle;
@@ -342,13 +342,14 @@ impl Partitions {
                 "replica" => %plan.replica_id);
             let Some((topic, partition)) = plan.topic_partition.clone() else { continue };
             let inner = Arc::clone(&self.0);
-            let local =
-                if plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
-                    // Check the files first: the replica must not start empty, nor on the files of another replica.
-                    blocking(move || recover(&inner.parent, &inner.context, plan)).await
-                } else {
-                    start(&inner.parent, &inner.context, plan)
-                };
+            let local = if plan.starts_from_uploaded_files()
+                || case_conflicts::has_case_collision(&plan, &names)
+            {
+                // Check the files first: the replica must not start empty, nor on the files of another replica.
+                blocking(move || recover(&inner.parent, &inner.context, plan)).await
+            } else {
+                start(&inner.parent, &inner.context, plan)
+            };
             started.push((topic, partition, local));
         }
         self.0.registry.put(started);
@@ -396,7 +397,7 @@ impl Partitions {
         let data_dir = Arc::clone(&self.0.data_dir);
         let registry = self.0.registry.clone();
         blocking(move || {
-            let new = twins::with_own_directory(&new, &registry, &context);
+            let new = case_conflicts::with_own_directory(&new, &registry, &context);
             let claim = new.first().map(|first| {
                 let bytes = NEW_REPLICA_BYTES * new.len() as u64;
                 context.space.claim(bytes, Priority::Upkeep).map_err(|error| {
@@ -489,7 +490,7 @@ fn delete(
     context: &SharedReplicaContext,
     data_dir: &DataDir,
 ) -> Result<(), ReconcileError> {
-    let with_files = twins::with_own_directory(plans, registry, context);
+    let with_files = case_conflicts::with_own_directory(plans, registry, context);
     let space = &context.space;
     change_in_parallel(&with_files, |plan| {
         space.using_ballast(Priority::Freeing, || plan.drop_files(context))

@@ -3,7 +3,7 @@
 use super::files::{self, ReplicaDirectoryMarker};
 use super::partition::{PartitionPlan, RunningReplica, SharedReplicaContext};
 use super::{LocalReplica, ReplicaSlot};
-use crate::actors::absent::{self, ReplicaPlaceholderActor};
+use crate::actors::placeholder::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
 use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
 use slog::warn;
@@ -56,7 +56,7 @@ fn spawn_absent(
     let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, &context.settings);
     let path = parent.path().child(&plan.name());
     if let Ok(supervisor) = parent.try_supervisor(spec.named(plan.name())) {
-        let _ = supervisor.child(absent::spec(), ActorThread::Control, move |_, env| {
+        let _ = supervisor.child(placeholder::spec(), ActorThread::Control, move |_, env| {
             ReplicaPlaceholderActor::new(env, reason.clone())
         });
     }

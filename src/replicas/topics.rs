@@ -16,7 +16,7 @@ use duramen_api::topics::{
     TopicError, TopicView, TopicsApi,
 };
 use duramen_frontends::peers::RemoteNodeClient;
-use duramen_frontends::peers::links::PeerConnectionPool;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;

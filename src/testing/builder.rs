@@ -3,9 +3,9 @@
 use super::address::free_port;
 use super::chance::seed;
 use super::control::ControlThread;
-use super::machine::SwitchableDisk;
+use super::failure_output::NodeMessageLog;
 use super::node::{TestNode, TestNodeIncarnation};
-use super::story::NodeMessageLog;
+use super::switchable_disk::SwitchableDisk;
 use super::wait::{PATIENCE, until_or};
 use crate::log::disk::{Disk, RealDisk, SimDisk};
 use crate::node::{NodeError, Surroundings};

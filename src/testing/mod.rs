@@ -34,17 +34,17 @@ mod builder;
 mod chance;
 mod cluster;
 mod control;
+mod failure_output;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzz;
 mod history;
 mod leaks;
 mod load;
-mod machine;
 mod node;
 mod settle;
 mod stopped;
-mod story;
+mod switchable_disk;
 mod wait;
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use super::control::{ControlThread, TestNodeHandles};
 use super::history::{EventLine, Mark, What};
 use super::leaks::NodeLeakChecker;
 use super::load::{Load, LoadPlan, LoadTarget};
-use super::machine::SwitchableDisk;
 use super::stopped::Stopped;
+use super::switchable_disk::SwitchableDisk;
 use super::wait::{block_on, until_or};
-use super::{settle, story};
+use super::{failure_output, settle};
 use crate::actors::replicator::Peers;
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
@@ -524,7 +524,7 @@ impl TestNode {
 
 impl Drop for TestNode {
     fn drop(&mut self) {
-        story::print_if_panicking();
+        failure_output::print_if_panicking();
         if let Some(TestNodeIncarnation { thread, .. }) = self.incarnation.take() {
             // Ignore whether the node stops in time. Only `stop`, `crash` and `power_cut` check that.
             thread.end(Some(Duration::ZERO), Duration::from_secs(10));

@@ -1,9 +1,9 @@
 //! A stopped node, which can be checked for leaks and started again.
 
 use super::builder::TestNodeInstallation;
+use super::failure_output;
 use super::leaks::{Leak, NodeLeakChecker};
 use super::node::TestNode;
-use super::story;
 use super::wait::{eventually, until_or};
 use crate::log::disk::SimDisk;
 use crate::node::NodeError;
@@ -91,6 +91,6 @@ impl Stopped {
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        story::print_if_panicking();
+        failure_output::print_if_panicking();
     }
 }

@@ -254,7 +254,7 @@ fn a_failure_prints_the_seed_and_the_messages_of_all_nodes_in_the_order_of_sendi
         second.append(value).unwrap();
     }
     let _past = first.stop();
-    let printed = super::story::format_merged_messages();
+    let printed = super::failure_output::format_merged_messages();
     assert!(
         printed.contains("node 1: seed 41") && printed.contains("DURAMEN_SEED=42"),
         "{printed}"

@@ -2,7 +2,7 @@
 //!
 //! Start with `state.rs`, which holds a replica's knowledge of its objects. It is a pure state machine, and a part of
 //! [`crate::history`]. A replica works on the store in *sync cycles* (also called turns), each a short sequence of
-//! requests: `plan.rs` decides when a cycle is due, and `turn.rs` which requests it needs. [`crate::actors::tiering`]
+//! requests: `plan.rs` decides when a cycle is due, and `sync_cycle.rs` which requests it needs. [`crate::actors::tiering`]
 //! makes those requests. `object.rs` and `listing.rs` interpret the names in the store. Readers enter through
 //! `read.rs`, and share `cache.rs`.
 
@@ -19,9 +19,9 @@ mod read;
 mod replica;
 mod state;
 mod status;
+mod sync_cycle;
 #[cfg(test)]
 mod tests;
-mod turn;
 
 pub(crate) use cache::{CachedObjectRange, ObjectRangeLoad, PART_BYTES, TieredObjectCache};
 pub use floor::{read_floor, save_floor};
@@ -31,4 +31,4 @@ pub use object::{TieredObject, conflict_name, partition_prefix, start_name};
 pub use objects::{copy_partition, list_again, list_objects, stored_end};
 pub(crate) use replica::{TierConfig, TieredReplica};
 pub use state::{TierSettings, TierState, TieringLogEvent};
-pub use turn::{ObjectStoreResponse, StoreRequest};
+pub use sync_cycle::{ObjectStoreResponse, StoreRequest};

@@ -1,7 +1,7 @@
 //! What a tiered replica knows about its objects in the object store. `plan.rs` decides from this state which requests
-//! are due, and `turn.rs` issues them one after another.
+//! are due, and `sync_cycle.rs` issues them one after another.
 
-use super::turn::TieringSyncCycle;
+use super::sync_cycle::TieringSyncCycle;
 use crate::history::{HistoryCommand, HistoryInputs};
 use crate::tiering::{PartitionObjectListing, TieredRetentionLimits};
 use duramen_model::{Offset, Term};

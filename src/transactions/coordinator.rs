@@ -15,7 +15,7 @@ use duramen_api::transactions::{
     TransactionParticipant, TransactionRequest, TransactionsApi, WriteMarkersFuture,
 };
 use duramen_frontends::peers::RemoteNodeClient;
-use duramen_frontends::peers::links::PeerConnectionPool;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::transactions::{

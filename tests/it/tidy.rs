@@ -23,7 +23,7 @@ const BORDERS: &[Border] = &[
             "src/history",
             "src/tiering/state.rs",
             "src/tiering/plan.rs",
-            "src/tiering/turn.rs",
+            "src/tiering/sync_cycle.rs",
             "src/tiering/status.rs",
             "src/tiering/listing.rs",
             "src/tiering/object.rs",
@@ -306,7 +306,7 @@ fn unsafe_code_is_kept_to_its_few_files() {
                 "src/log/disk",
                 "src/cli/allocator.rs",
                 "src/cli/resolver.rs",
-                "src/testing/fuzz/replay/meter.rs",
+                "src/testing/fuzz/replay/counting_allocator.rs",
                 "crates/sim/src/boundary",
             ];
             let is_allowed = places.iter().any(|place| source.path.starts_with(place));

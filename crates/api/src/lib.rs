@@ -16,7 +16,7 @@ pub mod control;
 #[doc(hidden)]
 pub mod current_topic;
 pub mod directory;
-pub mod ends;
+pub mod end_offsets;
 pub mod groups;
 #[doc(hidden)]
 pub mod keys;

@@ -3,19 +3,19 @@
 //!
 //! ```text
 //! serve.rs      connections
-//! answer.rs     one request: from memory, from the origin, or passed through
+//! handler.rs     one request: from memory, from the origin, or passed through
 //! forwarded.rs  the forwarding headers, which tell the origin about the client (no I/O)
-//! ask.rs        one request to the origin, for all clients that wait for the same URL
+//! origin_fetch.rs        one request to the origin, for all clients that wait for the same URL
 //! variants.rs   the cached responses for one URL (no I/O)
 //! stored.rs     which responses may be cached, and when they may be served (no I/O)
 //! ```
 
-mod answer;
-mod ask;
 mod forwarded;
 #[cfg(any(debug_assertions, fuzzing))]
 pub mod fuzz;
+mod handler;
 mod headers;
+mod origin_fetch;
 mod serve;
 mod stored;
 mod variants;
@@ -35,7 +35,7 @@ use stored::RETENTION_MAX;
 use tokio::sync::Semaphore;
 use variants::{CAPACITY_DIVISOR, ResponseVariants};
 
-pub use answer::LIST_PATH;
+pub use handler::LIST_PATH;
 
 /// The maximum total size of the bodies being buffered for the cache, in bytes. Further bodies are streamed without
 /// being cached.

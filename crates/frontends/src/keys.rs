@@ -3,7 +3,7 @@
 //! `KeyRequestHandler::put`.
 
 use crate::net::authenticator::AuthContext;
-use crate::peers::links::{PeerCallError, PeerConnectionPool, with_topic_id};
+use crate::peers::connection_pool::{PeerCallError, PeerConnectionPool, with_topic_id};
 use crate::refusal::Refusal;
 use crate::route::PartitionRouter;
 use bytes::Bytes;

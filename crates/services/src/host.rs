@@ -7,7 +7,7 @@
 //! Requests, and rounds that store something, appear as messages in the flight recorder of the actor that runs the
 //! service, so that `duramen tap` shows them.
 
-use super::fold::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};

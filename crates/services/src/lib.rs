@@ -1,12 +1,12 @@
-//! Replicated services: state machines whose input is the committed records of a partition. Start with `fold`, which
+//! Replicated services: state machines whose input is the committed records of a partition. Start with `state_machine`, which
 //! defines the `Service` trait, and `host`, which runs a service. Each other module is one service.
 //!
 //! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 
 pub mod directory;
-pub mod fold;
 pub mod groups;
 pub mod host;
 pub mod queue;
 pub mod schemas;
+pub mod state_machine;
 pub mod transactions;

@@ -1,7 +1,7 @@
 //! The schema registry's storage as a replicated service. The front ends decide what to change, and
 //! `SchemaStoreService` stores it in the format of `docs/formats/schemas.md`.
 
-use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::schemas::{RegistryEdit, RegistryState};
 use duramen_metadata::injected::{InjectedBug, is_injected};

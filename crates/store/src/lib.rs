@@ -13,8 +13,8 @@ mod keys;
 mod location;
 mod memory;
 mod options;
-mod patience;
 mod rejection;
+mod retry;
 mod s3;
 mod store;
 #[cfg(test)]
@@ -28,7 +28,7 @@ pub use error::StoreError;
 pub use location::Location;
 pub use memory::Faults;
 pub use options::{Secret, StoreOptions};
-pub use patience::Patience;
+pub use retry::Patience;
 pub use s3::is_endpoint;
 pub use store::{Object, Store};
 pub use tls::{CaFileVerifier, REISSUE_ADVICE, outdated_certificate};

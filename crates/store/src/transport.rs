@@ -1,7 +1,7 @@
 //! The HTTP client that `object_store` uses: hyper and rustls, with timeouts and size limits.
 
 use crate::error::{BackendError, StoreErrorKind, sources};
-use crate::patience::current_idle_timeout;
+use crate::retry::current_idle_timeout;
 use crate::{READ_BYTES_MAX, tls};
 use bytes::Bytes;
 use http::Response;

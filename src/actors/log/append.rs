@@ -2,7 +2,7 @@
 //! writes the entries, in that order. It then makes the writes durable and reports the result.
 
 use super::background::Work;
-use super::measured::FlushMeasurement;
+use super::flush_metrics::FlushMeasurement;
 use super::open_log::OpenLog;
 use super::plan::CounterGuard;
 use super::pool::PoolThreadHandle;

@@ -14,7 +14,7 @@ use super::plan::{CounterGuard, LogPlan};
 use super::pool::PoolThreadHandle;
 use super::queue::{LogJobQueue, NextLogStep};
 use super::rounds::JournalRoundWaiter;
-use super::saved::{read_hard_state, recover_producers};
+use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::HistorySession;

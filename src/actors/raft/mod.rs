@@ -18,13 +18,13 @@ mod receive;
 mod replica;
 mod resets;
 mod send;
-mod sick_node;
 pub(crate) mod snapshots;
 mod start;
 mod table;
 mod tail;
 mod ticks;
 mod traces;
+mod unhealthy_node;
 mod writes;
 
 pub use crate::transactions::sequences::{BatchTransactionContext, RecoveredProducerState};
@@ -136,7 +136,7 @@ pub struct RaftActor {
     /// Whether this replica has stopped ticking because its Raft group is idle.
     is_quiesced: bool,
     hand_over: Option<Box<send::DeferredHandOver>>,
-    hand_over_attempts: sick_node::HandOverAttempts,
+    hand_over_attempts: unhealthy_node::HandOverAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerTracker,
     pump_queued: bool,
@@ -184,7 +184,7 @@ impl RaftActor {
             election_permit: None,
             is_quiesced: false,
             hand_over: None,
-            hand_over_attempts: sick_node::HandOverAttempts::default(),
+            hand_over_attempts: unhealthy_node::HandOverAttempts::default(),
             pump_queued: false,
             is_linger_requested: false,
             has_lingered: false,

@@ -2,8 +2,8 @@
 //!
 //! All queued messages are batched into the next frame, so one frame can carry the heartbeats of many Raft groups.
 
-use super::fill::{DequeuedMessage, PayloadLoader, UnreadableMessage};
 use super::outbox::Outbox;
+use super::payload_loader::{DequeuedMessage, PayloadLoader, UnreadableMessage};
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
 use duramen_api::conditions::NodeCondition;

@@ -5,9 +5,9 @@
 //! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message
 //! go straight to the outbox, unless the replicator's messages are being observed.
 
-mod fill;
 mod link;
 mod outbox;
+mod payload_loader;
 mod registry;
 
 pub use duramen_api::replicas::PeerMessageInbox;

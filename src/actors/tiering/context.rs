@@ -1,7 +1,7 @@
 //! The dependencies of the tiering actor, and its background work.
 
 use super::StoreAccess;
-use super::marking::ProposedMarkerId;
+use super::store_marker::ProposedMarkerId;
 use crate::history::runner::BackupHoldCounter;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;

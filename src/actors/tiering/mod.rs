@@ -9,8 +9,8 @@ mod activities;
 mod context;
 mod deleted;
 mod loads;
-mod marking;
 mod requests;
+mod store_marker;
 
 pub(crate) use access::StoreAccess;
 pub(crate) use context::TieringContext;

@@ -2,8 +2,8 @@
 //! catalogue and performs the next step. If the command is killed, running it again therefore resumes the restore.
 
 mod calls;
+mod committed_offsets;
 mod files;
-mod positions;
 mod records;
 mod schemas;
 
@@ -13,13 +13,13 @@ use super::{
     BackupError, LoweredPosition, Manifest, Partition, ProgressReporter, VerifyDepth, check,
 };
 use calls::{RestoreConnections, make_retriable};
+use committed_offsets::OffsetsToRestore;
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
-use positions::OffsetsToRestore;
 use schemas::{BackupSchemas, SchemaSelection};
 use serde::Serialize;
 use std::cell::Cell;

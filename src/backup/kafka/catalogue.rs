@@ -3,7 +3,7 @@
 
 use super::brokers::{SourceBrokers, SourceTopic};
 use super::error::check;
-use super::survey::SourceSnapshot;
+use super::source_snapshot::SourceSnapshot;
 use super::{KafkaError, KafkaFault};
 use crate::backup::error::failed;
 use crate::backup::lease::now_ms;

@@ -3,7 +3,7 @@
 use super::brokers::SourceBrokers;
 use super::catalogue::CopiedTopic;
 use super::reader::{FetchAmount, FetchOutcome, PartitionReader};
-use super::survey::SourceOffsetBounds;
+use super::source_snapshot::SourceOffsetBounds;
 use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;
 use crate::backup::reuse::reusable;

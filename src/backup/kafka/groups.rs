@@ -1,7 +1,7 @@
 //! Reads the committed offsets of Kafka's groups for the selected topics.
 
 use super::brokers::{SourceBrokers, SourceTopicListing, kafka_name};
-use super::earlier::EarlierCopies;
+use super::earlier_copies::EarlierCopies;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
 use duramen_api::groups::{

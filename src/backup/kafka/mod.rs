@@ -9,7 +9,7 @@ mod catalogue;
 pub(crate) mod committed;
 mod connection;
 mod copy;
-mod earlier;
+mod earlier_copies;
 mod encrypted_key;
 mod error;
 mod groups;
@@ -17,7 +17,7 @@ pub(crate) mod properties;
 mod reader;
 mod security;
 mod selection;
-mod survey;
+mod source_snapshot;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -26,7 +26,7 @@ pub use catalogue::CopyKind;
 pub use error::{KafkaError, KafkaFault};
 pub use security::KafkaSecurityConfig;
 pub use selection::TopicSelection;
-pub use survey::SCHEMAS_TOPIC;
+pub use source_snapshot::SCHEMAS_TOPIC;
 
 use super::lease::now_ms;
 use super::run::{BackupDestination, COPIES_MAX, run_with_lease};
@@ -37,10 +37,10 @@ use brokers::SourceBrokers;
 use catalogue::KafkaCopyLayout;
 use copy::{CopyProgress, KafkaPartitionCopier};
 use duramen_store::Store;
-use earlier::EarlierCopies;
+use earlier_copies::EarlierCopies;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use source_snapshot::SourceSnapshot;
 use std::time::Duration;
-use survey::SourceSnapshot;
 use tokio::time::{Instant, sleep_until};
 
 /// The minimum time for which Kafka must be seen not to change before a backup counts as final.

@@ -8,7 +8,7 @@ use super::brokers::{SourceBrokers, kafka_name};
 use super::catalogue::CopiedTopic;
 use super::committed::{CommittedBatches, extract_committed};
 use super::error::check;
-use super::survey::{stable_end_of, start_of};
+use super::source_snapshot::{stable_end_of, start_of};
 use super::throttle::ThrottleTime;
 use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;

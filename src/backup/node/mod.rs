@@ -1,11 +1,11 @@
 //! The node's side of a backup. The node retains its records, reports the end offsets of the partitions that it leads,
 //! and serves reads up to those offsets. The client, `crate::backup`, decides the order of the steps.
 
-mod last;
-mod noted;
+mod cut_history;
+mod last_backup;
 mod restores;
 
-pub(crate) use last::LastBackup;
+pub(crate) use last_backup::LastBackup;
 pub(crate) use restores::NodeRestores;
 
 use crate::actors::log::Work;
@@ -18,6 +18,7 @@ use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::transactions::pause::CommitPauseGuard;
 use crate::tree::task::blocking;
 use bytes::Bytes;
+use cut_history::BackupCutHistory;
 use duramen_admin::backup::{BackupApi, BackupHoldHandle};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
@@ -28,7 +29,6 @@ use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
 use duramen_model::{GroupId, Offset, Timestamp, TopicId, with_causes};
 use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use noted::BackupCutHistory;
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
 use std::fmt;

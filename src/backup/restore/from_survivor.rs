@@ -3,10 +3,10 @@
 
 use super::catalogue::keeps_records;
 use super::node::{DataDirBuilder, OldClusterState};
+use super::offset_corrections::{OffsetCorrections, TopicEndOffsets};
 use super::old_log::SurvivorLog;
 use super::overlay::OverlayDisk;
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::positions::{OffsetCorrections, TopicEndOffsets};
 use super::replica::ReplicaBuilder;
 use super::target::{LOCK, io_error_at};
 use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};

@@ -2,8 +2,8 @@
 //! replicas, and writing its directory in the right order.
 
 use super::catalogue::{NODE, build_new_catalogue, first_term};
+use super::offset_corrections::{OffsetCorrections, TopicEndOffsets};
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::positions::{OffsetCorrections, TopicEndOffsets};
 use super::replica::{ReplicaBuilder, new_log, write_log};
 use super::target::{TargetDirectory, io_error_at};
 use super::{

@@ -2,7 +2,7 @@
 
 use duramen::node::Node;
 use duramen_commands::Failure;
-use duramen_commands::support::misdirected;
+use duramen_commands::support::wrong_port;
 use duramen_ops::settings::GossipSettings;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub async fn no_node_to_join(node: &Node, gossip: GossipSettings) -> Failure {
         tokio::time::sleep(pause).await;
         pause *= 2;
         if node.data_dir().cluster().is_none()
-            && let Some(failure) = misdirected::no_gossip(&join).await
+            && let Some(failure) = wrong_port::no_gossip(&join).await
         {
             return failure;
         }

@@ -7,10 +7,10 @@ mod actor;
 mod cluster;
 mod compaction;
 mod damage;
+mod early_warnings;
 mod facts;
 mod group;
 mod journal;
-mod outlook;
 mod partition;
 mod quotas;
 mod retention;
@@ -24,13 +24,13 @@ mod tests;
 pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};
+pub use early_warnings::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
 pub use facts::{
     ClusterObservations, DamagedReplicaInfo, GroupFacts, NodeObservations, OverloadFacts,
     PartitionFacts, PortConnectionUsage, RemotePartitionInfo, ResultAppendFailure,
     StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};
-pub use outlook::{CERTIFICATE_WARNING_PERIOD, EarlyWarningInputs};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
 pub use quotas::ThrottledClientInfo;
 pub use rules::explain;

@@ -6,7 +6,7 @@ use super::cluster::{cluster_problems, explain_remote_partition, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
 use super::wording::{blank_explanation, format_duration, plural};
-use super::{Explanation, NodeObservations, Reason, Subject, damage, journal, outlook};
+use super::{Explanation, NodeObservations, Reason, Subject, damage, early_warnings, journal};
 use crate::actors::log::{SlowFlush, Work};
 use duramen_observe::InvalidRequests;
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +127,7 @@ fn node(facts: &NodeObservations) -> Explanation {
     }
     let path = facts.tree.path.to_string();
     let mut found = diagnose_components(facts);
-    found.extend(outlook::early_warnings(facts).into_iter().map(|(_, finding)| finding));
+    found.extend(early_warnings::early_warnings(facts).into_iter().map(|(_, finding)| finding));
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(super::stall::stalled_disk(facts));
     }

@@ -2,7 +2,7 @@
 
 use super::rules::diagnose_components;
 use super::stall::{STALL_MIN, stalled_disk};
-use super::{Explanation, NodeObservations, PartitionFacts, Reason, outlook, partition};
+use super::{Explanation, NodeObservations, PartitionFacts, Reason, early_warnings, partition};
 use crate::tiering;
 use crate::transactions;
 use duramen_observe::alerts::kinds::{self, Kind};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
-    let mut found = outlook::early_warnings(facts);
+    let mut found = early_warnings::early_warnings(facts);
     found.extend(stalled_disk(facts).map(|explanation| (&kinds::STALLED, explanation)));
     let all = diagnose_components(facts);
     let is_leaderless = |one: &&Explanation| {

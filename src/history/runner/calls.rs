@@ -1,7 +1,7 @@
 //! The log actor's requests to the compactor and to the tiering actor. Each completes with exactly one outcome, even if
 //! the other actor crashes or is quarantined.
 
-use super::pass::CompactionRunTask;
+use super::compaction_run::CompactionRunTask;
 use crate::actors::compactor::{CompactorActor, QueuePass};
 use crate::actors::tiering::{CallStore, TieringActor};
 use crate::history::{CompactionFailure, CompactionRunOutcome};

@@ -1,7 +1,7 @@
 //! Runs the state machine for old records inside the log actor. For each event, it gathers the inputs, publishes the
 //! new state, and executes the resulting commands.
 
-use super::pass::CompactionRunTask;
+use super::compaction_run::CompactionRunTask;
 use super::{ColdCopyTask, HistorySession, PendingColdListChange, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;

@@ -1,7 +1,7 @@
 //! Carries out what [`crate::history`] decides about a replica's old records.
 //!
 //! Start with [`log_actor`], where the log actor runs the state machine. It calls two other actors ([`calls`]):
-//! [`crate::actors::compactor`] executes compaction runs ([`pass`]), and [`crate::actors::tiering`] makes the requests
+//! [`crate::actors::compactor`] executes compaction runs ([`compaction_run`]), and [`crate::actors::tiering`] makes the requests
 //! to the store.
 //!
 //! Compaction and the copying of a leader's cold files ([`copy`]) write only new files, which are not in the replica's
@@ -9,21 +9,21 @@
 //! other writes.
 
 mod calls;
+pub(crate) mod compaction_run;
 mod context;
 mod copy;
 mod list;
 mod log_actor;
 mod measure;
-pub(crate) mod pass;
 mod published;
 mod session;
 
+pub(crate) use compaction_run::PendingColdListChange;
 pub(crate) use context::{
     BackupHoldCounter, BackupHoldGuard, ColdFileClusterAccess, HistoryContext,
 };
 pub(crate) use copy::ColdCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::HistoryRunner;
-pub(crate) use pass::PendingColdListChange;
 pub(crate) use published::PublishedHistory;
 pub(crate) use session::HistorySession;

@@ -3,7 +3,7 @@
 
 use crate::hosting::groups::stuck_group::{LastGroupActivity, StuckGroupAlert};
 use arc_swap::ArcSwap;
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::share::{PROTOCOL_TYPE, ShareGroup, ShareGroupResponse, ShareRequest};
 use duramen_api::groups::{DescribedGroup, GroupResponse, GroupState, GroupsApi, ListedGroup};
 use duramen_api::lag::{
@@ -362,7 +362,7 @@ async fn describe(
 mod tests {
     use super::*;
     use crate::hosting::groups::stuck_group::ALERT_AFTER;
-    use duramen_api::ends::{EndOffsetsFuture, PartitionExtent};
+    use duramen_api::end_offsets::{EndOffsetsFuture, PartitionExtent};
     use duramen_api::groups::{
         CallerPermissions, CommittedOffset, DescribedMember, GroupFuture, GroupRequest,
         TopicPartition, consumer,

@@ -9,7 +9,7 @@ use super::hosts::{ServiceHostPlacement, ServiceHosts};
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::{
     ConsumerError, ConsumerRequest, ConsumerResponseFuture, GroupType,
 };
@@ -23,7 +23,7 @@ use duramen_api::groups::{
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::TxnOffsetsRequest;
-use duramen_frontends::peers::links::PeerConnectionPool;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use duramen_model::{

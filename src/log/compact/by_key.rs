@@ -3,7 +3,7 @@
 
 use super::Rules;
 use super::key_map::KeyMap;
-use super::pass::RewrittenOffsetRange;
+use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, DecompressedBatch, RawRecord};

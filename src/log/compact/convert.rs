@@ -1,7 +1,7 @@
 //! The compaction step for modes that keep all committed records: one segment becomes one cold file. These files are
 //! never merged, so that retention removes them as it would have removed the segments.
 
-use super::pass::RewrittenOffsetRange;
+use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use super::{Mode, Rules};
 use crate::log::LogError;

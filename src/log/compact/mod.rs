@@ -14,11 +14,11 @@ mod backlog;
 mod by_key;
 mod convert;
 mod key_map;
-mod pass;
 mod rules;
+mod run;
 mod source;
 
 pub use backlog::{Backlog, Verdict, Wait};
 pub(crate) use key_map::key_hash;
-pub use pass::{CompactionRun, CompactionRunProgress, CompactionStepOutcome};
 pub use rules::{Mode, Rules};
+pub use run::{CompactionRun, CompactionRunProgress, CompactionStepOutcome};

@@ -15,7 +15,7 @@ mod page_cache;
 mod patient;
 mod real;
 pub mod sim;
-mod watched;
+mod stall_tracking;
 mod write_behind;
 
 pub use patient::PatientDisk;
@@ -23,7 +23,7 @@ pub use real::RealDisk;
 #[cfg(test)]
 pub(in crate::log) use real::write_all;
 pub use sim::SimDisk;
-pub(crate) use watched::{PendingWrites, StallTrackingDisk};
+pub(crate) use stall_tracking::{PendingWrites, StallTrackingDisk};
 
 use std::fmt;
 use std::io;

@@ -14,7 +14,7 @@ mod format;
 mod harness;
 mod journal;
 mod model;
-mod parts;
+mod partial_reads;
 mod reset;
 mod short_writes;
 mod times;

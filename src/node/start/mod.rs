@@ -50,7 +50,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::observe::{LogLevelControl, ObserveApi};
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::kafka::KafkaFaults;
-use duramen_frontends::peers::links::PeerConnectionPool;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
 use duramen_model::Clock;

@@ -20,7 +20,7 @@ use duramen_admin::grpc::BackupBackends;
 use duramen_admin::schemas::SchemaRegistry;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::queue::QueueApi;
 use duramen_frontends::grpc::GroupsServiceDeps;
 use duramen_model::with_causes;

@@ -2,7 +2,9 @@
 
 use super::server::Server;
 use crate::harness::{PATIENCE, one_record};
-use duramen::frontends::peers::links::{ON_OWN_BEHALF, PeerCallError, PeerConnectionPool};
+use duramen::frontends::peers::connection_pool::{
+    ON_OWN_BEHALF, PeerCallError, PeerConnectionPool,
+};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::PeerProof;
 use pb::log_client::LogClient;

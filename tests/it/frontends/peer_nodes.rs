@@ -11,7 +11,7 @@ use duramen::api::addresses::{Addresses, LocalIdentity};
 use duramen::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen::api::ends::{EndOffsetsApi, EndOffsetsFuture};
+use duramen::api::end_offsets::{EndOffsetsApi, EndOffsetsFuture};
 use duramen::api::groups::TopicPartition;
 use duramen::api::leadership::Leadership;
 use duramen::api::presence::PresenceBoard;

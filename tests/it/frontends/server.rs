@@ -8,7 +8,7 @@ use duramen::api::readiness::{NodeInfo, Readiness};
 use duramen::api::topics::Topics;
 use duramen::frontends::backend::Backend;
 use duramen::frontends::grpc::{GrpcFrontend, PROTOCOL, PeerService, RpcLimits};
-use duramen::frontends::peers::links::PeerConnectionPool;
+use duramen::frontends::peers::connection_pool::PeerConnectionPool;
 use duramen::model::{ManualClock, Timestamp};
 use duramen::net::authenticator::Authenticator;
 use duramen::net::drain::{DrainSwitch, DrainWatch};

@@ -3,7 +3,7 @@
 use duramen_api::directory::DIRECTORY_TOPIC;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_frontends::peers::links::{FORWARDED, on_behalf_of};
+use duramen_frontends::peers::connection_pool::{FORWARDED, on_behalf_of};
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
 use std::time::Duration;

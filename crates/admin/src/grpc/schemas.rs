@@ -6,7 +6,7 @@ use crate::schemas::{self, SchemaRegistry};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_frontends::peers::links::FORWARDED;
+use duramen_frontends::peers::connection_pool::FORWARDED;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};

@@ -22,7 +22,7 @@ mod tests;
 use duramen_api::schemas::{RegistryState, SchemasApi, SchemasError};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_frontends::peers::links::{PeerCallError, PeerConnectionPool};
+use duramen_frontends::peers::connection_pool::{PeerCallError, PeerConnectionPool};
 use duramen_frontends::refusal::Refusal;
 use duramen_schemas::limits::STACK_BYTES;
 use error::RegistryApiError;

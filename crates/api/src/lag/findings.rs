@@ -1,7 +1,7 @@
 //! Diagnoses a consumer group from its current state and its history.
 
 use super::history::{GroupLagHistory, OffsetSampleSeries, REBALANCE_USUAL, REBALANCE_WINDOW};
-use super::pace::{ReadAndArrivalRates, trend};
+use super::rates::{ReadAndArrivalRates, trend};
 use super::wording::{
     format_partition, format_partitions, join_names, rate, start_consumers_advice, time,
 };

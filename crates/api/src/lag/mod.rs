@@ -10,8 +10,8 @@
 
 mod findings;
 mod history;
-mod pace;
 mod progress;
+mod rates;
 pub mod share;
 #[cfg(test)]
 mod tests;

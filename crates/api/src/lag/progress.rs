@@ -1,6 +1,6 @@
 //! A snapshot of a group's progress in each partition.
 
-use crate::ends::{EndOffsetsApi, PartitionExtent, TIMES_MAX};
+use crate::end_offsets::{EndOffsetsApi, PartitionExtent, TIMES_MAX};
 use crate::groups::{CommittedOffset, DescribedGroup, TopicPartition, consumer};
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use std::cmp::Reverse;

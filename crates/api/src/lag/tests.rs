@@ -1,7 +1,7 @@
 //! Tests the lag diagnoses by simulating a consumer group for a few minutes, one second at a time.
 
 use super::*;
-use crate::ends::PartitionExtent;
+use crate::end_offsets::PartitionExtent;
 use crate::groups::{DescribedGroup, DescribedMember, GroupState, TopicPartition};
 use duramen_model::{Offset, Payload, TopicName};
 
@@ -248,19 +248,19 @@ fn a_name_in_advice_is_one_word() {
 #[derive(Debug)]
 struct EndsWithMarker(u64);
 
-impl crate::ends::EndOffsetsApi for EndsWithMarker {
+impl crate::end_offsets::EndOffsetsApi for EndsWithMarker {
     fn local_end_offsets(&self, _: &[TopicPartition]) -> Vec<Option<Offset>> {
         Vec::new()
     }
 
-    fn end_offsets(&self, _: Vec<TopicPartition>) -> crate::ends::EndOffsetsFuture {
+    fn end_offsets(&self, _: Vec<TopicPartition>) -> crate::end_offsets::EndOffsetsFuture {
         Box::pin(std::future::ready(Vec::new()))
     }
 
     fn extents(
         &self,
-        sought: Vec<crate::ends::ExtentQuery>,
-    ) -> crate::ends::PartitionExtentsFuture {
+        sought: Vec<crate::end_offsets::ExtentQuery>,
+    ) -> crate::end_offsets::PartitionExtentsFuture {
         let extent = |(_, offset): (_, Option<Offset>)| match offset {
             Some(offset) if offset.0 > self.0 => Some(PartitionExtent::from_end_offset(offset)),
             _ => Some(PartitionExtent {

@@ -1,13 +1,13 @@
 //! A client of a whole cluster. It discovers the nodes and partition leaders from any seed address, keeps a connection
 //! to each node that it needs, and follows leader changes. Start reading at `ClusterClient`.
 
-mod choice;
 mod fetch;
 mod groups;
 mod keys;
-mod lane;
 mod member;
+mod node_finder;
 mod options;
+mod partition_sender;
 mod partitions;
 mod producer;
 mod routes;

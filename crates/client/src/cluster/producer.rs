@@ -1,7 +1,7 @@
 //! Appends to the partitions of a topic. Each batch is stored once and in order, even if leaders change.
 
 use super::ClusterClient;
-use super::lane::{self, PartitionSender, SubmittedBatch};
+use super::partition_sender::{self, PartitionSender, SubmittedBatch};
 use super::stamp::sequences;
 use crate::{Ack, ClientError, Refusal, Target};
 use bytes::Bytes;
@@ -83,9 +83,9 @@ impl Future for Receipt {
     type Output = Result<Delivered, ClientError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0)
-            .poll(cx)
-            .map(|outcome| outcome.unwrap_or_else(|_| Err(lane::producer_stopped_error())))
+        Pin::new(&mut self.0).poll(cx).map(|outcome| {
+            outcome.unwrap_or_else(|_| Err(partition_sender::producer_stopped_error()))
+        })
     }
 }
 

@@ -4,17 +4,17 @@
 //! subcommand's checks, errors and permissions. Start reading at `session`, which handles JSON-RPC, and `tool`, which
 //! runs a call.
 
-mod answer;
-mod changing;
 mod error;
 mod manual;
 mod parameters;
 mod program;
-mod reading;
+mod read_tools;
 mod records;
+mod response;
 mod server;
 mod session;
 mod tool;
+mod write_tools;
 
 pub use manual::ManualPages;
 

@@ -1,8 +1,8 @@
 //! The tool `read_records`. It filters the output of `duramen consume` itself, so that it knows how far a search got.
 
-use super::answer::{DATA_BYTES_MAX, ToolResponse, size};
 use super::parameters::ToolArguments;
 use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
+use super::response::{DATA_BYTES_MAX, ToolResponse, size};
 use super::tool::{ToolOutputKind, parse, run};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

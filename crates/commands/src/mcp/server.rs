@@ -4,7 +4,7 @@ use super::error::{INVALID_PARAMS, METHOD_NOT_FOUND, RpcError, UNSUPPORTED_PROTO
 use super::manual::{self, ManualPages};
 use super::program::SubcommandLauncher;
 use super::tool::Tool;
-use super::{changing, reading};
+use super::{read_tools, write_tools};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -130,12 +130,12 @@ impl McpServer {
     }
 
     fn tools(&self) -> impl Iterator<Item = &'static Tool> {
-        reading::TOOLS.iter().chain(if self.allows_changes { changing::TOOLS } else { &[] })
+        read_tools::TOOLS.iter().chain(if self.allows_changes { write_tools::TOOLS } else { &[] })
     }
 
     fn find(&self, name: &str) -> Result<&'static Tool, RpcError> {
         self.tools().find(|tool| tool.name == name).ok_or_else(|| {
-            let message = if changing::TOOLS.iter().any(|tool| tool.name == name) {
+            let message = if write_tools::TOOLS.iter().any(|tool| tool.name == name) {
                 format!("{name} changes the cluster, and needs `duramen mcp --allow-changes`")
             } else {
                 "there is no tool of this name; see tools/list".into()

@@ -1,9 +1,9 @@
 //! Defines tools, and turns a tool call into a command and the command's output into a result.
 
-use super::answer::ToolResponse;
 use super::parameters::{self, ToolArguments, ToolParameter};
 use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
 use super::records;
+use super::response::ToolResponse;
 use serde_json::{Map, Value, json};
 
 pub struct Tool {

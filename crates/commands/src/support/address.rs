@@ -1,6 +1,6 @@
 //! Locates the node, the cluster or the data directory that a command operates on.
 
-use super::{misdirected, path, secure};
+use super::{path, secure, wrong_port};
 use crate::{Failure, FailureClass};
 use clap::Args;
 use duramen_client::{
@@ -231,7 +231,7 @@ impl ClusterAddress {
         // Connecting fetches the cluster's node list. An empty list may mean that the user gave an HTTP port by
         // mistake.
         if cluster.knows_no_node()
-            && let Some(failure) = misdirected::http_port(&addresses).await
+            && let Some(failure) = wrong_port::http_port(&addresses).await
         {
             return Err(failure);
         }

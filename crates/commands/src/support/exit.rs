@@ -1,6 +1,6 @@
 //! Command failures. Each says what happened, why, and what to try, and has an exit code that scripts can test.
 
-use super::misdirected;
+use super::wrong_port;
 use duramen_client::{ClientError, Refusal, TlsRejection};
 use duramen_guards::tls::TlsError;
 use duramen_model::{DetailedReason, escape};
@@ -204,7 +204,7 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let failure = |class| Self { cause: causes(&error), ..Self::new(class, error.to_string()) };
         match &error {
-            _ if let Some(failure) = misdirected::http_port_within_tls(&error) => failure,
+            _ if let Some(failure) = wrong_port::http_port_within_tls(&error) => failure,
             ClientError::Address { .. } => failure(FailureClass::BadInput)
                 .advice("give the node's address as --addr HOST:PORT"),
             _ if let Some(rejection) = error.turned_away() => failure(FailureClass::Unavailable)

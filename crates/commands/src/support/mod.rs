@@ -6,11 +6,11 @@
 
 pub mod address;
 pub mod admin;
+pub mod command_span;
 pub mod consent;
 pub mod duration;
 pub mod exit;
 pub mod members;
-pub mod misdirected;
 pub(crate) mod names;
 pub(crate) mod observer;
 pub mod password;
@@ -22,4 +22,4 @@ pub mod shape;
 pub mod stdout;
 pub mod table;
 pub mod time;
-pub mod traced;
+pub mod wrong_port;

@@ -3,8 +3,8 @@
 //! These commands print tables on a terminal, and otherwise JSON with the field names of
 //! `proto/duramen/v1/observe.proto`.
 
-use super::misdirected;
 use super::shape::OutputFormatArgs;
+use super::wrong_port;
 use crate::{Failure, FailureClass, NodeAddress};
 use clap::Args;
 use duramen_client::{ClientError, Observer};
@@ -33,7 +33,7 @@ pub async fn connect(node: &NodeAddress) -> Result<Observer, Failure> {
 pub async fn diagnose_client_error(node: &NodeAddress, error: ClientError) -> Failure {
     let is_lost = matches!(error, ClientError::Lost { .. }) && error.turned_away().is_none();
     if is_lost {
-        misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error))
+        wrong_port::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error))
     } else {
         observe_failure(error)
     }

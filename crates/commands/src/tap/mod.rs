@@ -1,8 +1,8 @@
 //! `duramen tap`: prints the messages of a running node as they are handled, or draws one client request as a sequence
 //! diagram.
 
-mod many;
 mod merge;
+mod multi_node;
 mod sequence;
 
 use crate::support::address::addresses;
@@ -87,7 +87,7 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
         return Ok(());
     }
     if !args.from_log.is_empty() {
-        return many::from_logs(args);
+        return multi_node::from_logs(args);
     }
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let mut request = TapRequest {
@@ -103,7 +103,7 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
         request.queue_len = SEQUENCE_QUEUE;
     }
     let addresses = addresses(&args.addr);
-    let [address] = &addresses[..] else { return many::tap(args, &addresses, &request) };
+    let [address] = &addresses[..] else { return multi_node::tap(args, &addresses, &request) };
     let node = NodeAddress::one(address.clone(), args.secure.clone());
     block_on(async {
         let mut observer = connect(&node).await?;

@@ -1,7 +1,7 @@
 //! `duramen tls`: creates, shows, checks and revokes certificates for nodes and clients.
 
-mod look;
-pub(crate) mod make;
+mod inspect;
+pub(crate) mod issue;
 
 use crate::support::path::{path, path_or};
 use crate::support::shape::OutputFormatArgs;
@@ -136,11 +136,11 @@ struct RevokeArgs {
 /// Runs the subcommand.
 pub fn run(args: TlsArgs) -> Result<(), Failure> {
     match args.command {
-        TlsCommand::Init(args) => make::init(args),
-        TlsCommand::Client(args) => make::client(args),
-        TlsCommand::Node(args) => make::node(args),
-        TlsCommand::Revoke(args) => make::revoke(&args),
-        TlsCommand::Show(args) => look::show(&args),
-        TlsCommand::Verify(args) => look::verify(&args),
+        TlsCommand::Init(args) => issue::init(args),
+        TlsCommand::Client(args) => issue::client(args),
+        TlsCommand::Node(args) => issue::node(args),
+        TlsCommand::Revoke(args) => issue::revoke(&args),
+        TlsCommand::Show(args) => inspect::show(&args),
+        TlsCommand::Verify(args) => inspect::verify(&args),
     }
 }

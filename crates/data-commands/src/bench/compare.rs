@@ -5,11 +5,11 @@ use super::BenchError;
 use super::case::{BenchCase, BenchLoadKind};
 use super::connects;
 use super::disk_floor::{self, BaselineFileState, DiskBaseline};
-use super::guarded::{BenchSecurityMode, SecuredBenchNodes};
 use super::load::{self, LoadSample, MeasurementWindow, ProducerStopCondition};
+use super::multi_partition::{self, ProduceRequestTemplate};
 use super::process::{BenchServer, LogGrpcClient};
 use super::route::BenchTopicRoute;
-use super::spread::{self, ProduceRequestTemplate};
+use super::secured::{BenchSecurityMode, SecuredBenchNodes};
 use super::steady;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
@@ -248,11 +248,11 @@ async fn produce(
         BenchLoadKind::Steady(load) => steady::run(route, load, bytes, plan.window).await,
         BenchLoadKind::LockStep { connections, unary } if case.partitions > 1 => {
             let requests = ProduceRequestTemplate::lock_step(bytes, unary);
-            spread::produce(route, connections, requests, plan.window).await
+            multi_partition::produce(route, connections, requests, plan.window).await
         }
         BenchLoadKind::Pipelined { batch_records, outstanding } if case.partitions > 1 => {
             let requests = ProduceRequestTemplate::pipe(batch_records, bytes, outstanding);
-            spread::produce(route, 1, requests, plan.window).await
+            multi_partition::produce(route, 1, requests, plan.window).await
         }
         BenchLoadKind::LockStep { unary, .. } => {
             load::lock_step(producers, unary, bytes, plan.window).await

@@ -4,8 +4,8 @@
 use super::case::{BenchCase, BenchLoadKind};
 use super::compare::{BenchRunResult, LoadMeasurement, ProcessResourceUsage};
 use super::disk_floor::BaselineFileState;
-use super::guarded::BenchSecurityMode;
 use super::load::LoadSample;
+use super::secured::BenchSecurityMode;
 use serde_json::{Value, json};
 
 /// One row of the report: a benchmark case and the results of all its runs.

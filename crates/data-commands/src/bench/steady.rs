@@ -5,9 +5,9 @@
 
 use super::BenchError;
 use super::load::{self, LoadSample, MeasurementWindow, require_ack};
+use super::multi_partition::BenchProduceStream;
 use super::process::connect;
 use super::route::BenchTopicRoute;
-use super::spread::BenchProduceStream;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use parking_lot::Mutex;

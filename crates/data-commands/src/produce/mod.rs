@@ -1,16 +1,16 @@
 //! `duramen produce`: appends lines, values or the rows of a file as records.
 //!
-//! Start reading at `run`. `encode` turns the input into batches, `send` sends them, `ledger` tracks which were
+//! Start reading at `run`. `encode` turns the input into batches, `send` sends them, `tracker` tracks which were
 //! acknowledged, and `report` tells the user how to resume after a failure.
 
 mod encode;
 mod file;
-mod ledger;
+mod line_warnings;
 mod lines;
-mod notes;
 mod report;
 mod schemas;
 mod send;
+mod tracker;
 
 pub(super) use file::{ColumnNames, columns};
 pub(super) use lines::LineSplitter;
@@ -19,10 +19,10 @@ use crate::input::{InputFileReader, InputFormat};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use duramen_client::{ClusterClient, ProducerOptions};
+use duramen_commands::support::command_span::CommandSpan;
 use duramen_commands::support::path::path_text;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::stdout;
-use duramen_commands::support::traced::CommandSpan;
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_guards::chance_of_machine;
 use duramen_model::batch::Compression;
@@ -30,7 +30,6 @@ use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;
 use encode::{EncodeOptions, PartitionStrategy, PartitioningOptions, RecordSource};
 use file::FileArgs;
-use ledger::ProduceTracker;
 use report::{as_json, as_sentence, with_resume_advice};
 use schemas::{KeyValueSchemas, SchemaArgs};
 use send::ProduceCommandState;
@@ -41,6 +40,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::os::unix::ffi::OsStringExt;
 use std::sync::{Arc, Once};
 use std::time::Duration;
+use tracker::ProduceTracker;
 
 /// Arguments of `duramen produce`.
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! Formats the final output of `duramen produce`: the totals, or a failure and how to resume. This module does no I/O.
 
 use super::ProduceArgs;
-use super::ledger::ProduceTotals;
+use super::tracker::ProduceTotals;
 use duramen_commands::Failure;
 use duramen_model::Offset;
 use duramen_ops::settings::ByteSize;

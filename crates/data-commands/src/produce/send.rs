@@ -1,7 +1,7 @@
 //! Sends encoded batches to the cluster, and records their outcome in a `ProduceTracker`.
 
 use super::encode::EncodedBatchGroup;
-use super::ledger::{FailedBatchGroup, InFlightBatchGroup, ProduceTracker};
+use super::tracker::{FailedBatchGroup, InFlightBatchGroup, ProduceTracker};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};

@@ -1,6 +1,6 @@
 //! `duramen queue peek`, `show`, `redrive` and `delete`: inspect messages and handle dead letters.
 
-use super::printed::{self, print_with_details};
+use super::message_output::{self, print_with_details};
 use clap::Args;
 use duramen_api::queue::{DEAD_SUFFIX, MessageId};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -108,7 +108,7 @@ fn list(
 }
 
 pub(super) fn show(QueueShowArgs { id, common }: QueueShowArgs) -> Result<(), Failure> {
-    printed::show(&common, &get(&common, id)?)
+    message_output::show(&common, &get(&common, id)?)
 }
 
 pub(super) fn redrive(

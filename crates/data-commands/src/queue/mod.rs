@@ -5,7 +5,7 @@
 
 mod inspect;
 mod lines;
-mod printed;
+mod message_output;
 mod work;
 
 use clap::{Args, Subcommand};
@@ -18,8 +18,8 @@ use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::duration::duration;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::escape;
+use message_output::print;
 use pb::settled_message::Verdict;
-use printed::print;
 use std::time::Duration;
 
 /// The maximum wait of one dequeue request. A longer wait is split into several requests.

@@ -4,8 +4,8 @@
 //! Only [`CachedResponse::admit`] creates a cached response, and only [`CachedResponse::permits`] decides whether it
 //! may be served without contacting the origin.
 
-use super::answer::{CacheStatus, full};
 use super::forwarded::PublicSiteAddress;
+use super::handler::{CacheStatus, full};
 use super::headers::{directive, directive_time, initial_age, normalise, varies_by};
 use bytes::Bytes;
 use duramen_http_client::Body;

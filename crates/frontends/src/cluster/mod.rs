@@ -2,7 +2,7 @@
 //! at `ClusterView` for descriptions, and at `change` for changes.
 
 pub mod health;
-mod troubles;
+mod problems;
 
 use crate::net::authenticator::AuthContext;
 use duramen_api::confirm::is_confirmed;

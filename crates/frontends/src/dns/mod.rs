@@ -3,20 +3,20 @@
 //!
 //! ```text
 //! serve.rs          packets and connections
-//! └─ answer.rs      one query: authorization, record lookup, response truncation
+//! └─ resolver.rs      one query: authorization, record lookup, response truncation
 //!    ├─ records.rs  the record file
 //!    ├─ members.rs  the names of nodes and topics
 //!    ├─ upstream.rs all other names: another server, and a cache
-//!    ├─ machine.rs  the targets of aliases, by this machine's own resolver
+//!    ├─ system_resolver.rs  the targets of aliases, by this machine's own resolver
 //!    └─ faults.rs   fault injection, for testing clients
 //! ```
 
-mod answer;
 mod faults;
-mod machine;
 mod members;
 mod records;
+mod resolver;
 mod serve;
+mod system_resolver;
 mod upstream;
 
 pub use faults::{DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults, FAULTS_MAX, TooManyFaults};

@@ -1,11 +1,11 @@
 //! Serves the DNS port over UDP and TCP.
 
 use super::PROTOCOL;
-use super::answer::{Resolver, Transport};
 use super::faults::DnsFaults;
-use super::machine::SystemResolver;
 use super::members::ClusterZone;
 use super::records::DnsRecordFile;
+use super::resolver::{Resolver, Transport};
+use super::system_resolver::SystemResolver;
 use super::upstream::{UpstreamResolver, read_packet, write_packet};
 use crate::backend::Backend;
 use crate::calls::CallRecorder;

@@ -1,6 +1,6 @@
 //! The client and server sides of `Peer.Share`, which sends a request to a share group's coordinator on another node.
 
-use crate::peers::links::ON_OWN_BEHALF;
+use crate::peers::connection_pool::ON_OWN_BEHALF;
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::share::{RelayError, RelayedShareRequest, RelayedShareResponse};

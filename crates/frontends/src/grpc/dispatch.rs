@@ -12,9 +12,9 @@ use crate::calls::{CallLabels, CallRecorder, InFlightCallGuard, basic_auth_heade
 use crate::net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
 use crate::net::call_limit::{CallLimit, CallPermit, ConnectionCalls, TooManyCalls};
 use crate::net::connections::{ConnectionCallGuard, ConnectionUsageTracker};
+use crate::net::drain_on_drop::DrainOnDrop;
 use crate::net::request_body::{BodyError, MessageSizeLimit, RequestBody, RequestBudget};
-use crate::net::unread::DrainOnDrop;
-use crate::peers::links::is_forwarded;
+use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
 use duramen_client::wire::pb::log::v1::log_server as log_v1;

@@ -3,7 +3,7 @@
 use super::{GrpcResult, deadline};
 use crate::keys::{KeyRequestContext, KeyRequestHandler};
 use crate::net::authenticator::AuthContext;
-use crate::peers::links::{FORWARDED, forwarded_topic_id};
+use crate::peers::connection_pool::{FORWARDED, forwarded_topic_id};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;

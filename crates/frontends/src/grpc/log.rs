@@ -8,7 +8,7 @@ use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
 use crate::net::authenticator::{AuthContext, CachedPermissions};
 use crate::net::drain::DrainWatch;
-use crate::peers::links::is_forwarded;
+use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::{self, Refusal};
 use crate::route::{AppendPayload, PartitionRouter};
 use duramen_api::confirm::catch_up_if_unknown;

@@ -9,7 +9,7 @@ use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::net::authenticator::{AuthContext, CachedPermissions};
 use crate::net::drain::DrainWatch;
-use crate::peers::links::is_forwarded;
+use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
 use crate::route::{AppendPayload, PartitionRouter, RouteAppendError};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};

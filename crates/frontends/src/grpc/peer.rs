@@ -13,7 +13,7 @@ use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::TopicPartition;
 use duramen_api::leadership::Leadership;

@@ -2,7 +2,7 @@
 
 use super::{GrpcResult, deadline};
 use crate::net::authenticator::AuthContext;
-use crate::peers::links::{forwarded_topic_id, is_forwarded, on_behalf_of};
+use crate::peers::connection_pool::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::queue::{QueueCaller, QueueRouter, requested_shard};
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueSweepKind;

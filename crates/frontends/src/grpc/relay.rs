@@ -3,7 +3,7 @@
 //! coordinates and the replicas that it hosts.
 
 use crate::net::authenticator::AuthContext;
-use crate::peers::links::{CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of};
+use crate::peers::connection_pool::{CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of};
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::control::ControlApi;

@@ -1,5 +1,5 @@
 //! The interface to the administrative routes, which are in `duramen-admin`. Their requests go through the same
-//! permission check (`admit.rs`) as all other requests.
+//! permission check (`auth.rs`) as all other requests.
 
 use super::HttpLimits;
 use crate::backend::Backend;

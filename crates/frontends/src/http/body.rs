@@ -1,7 +1,7 @@
 //! Reads a request's body, of any content type, within the limits on its size and time.
 
 use super::error::HttpError;
-use super::measured::PROTOCOL;
+use super::request_metrics::PROTOCOL;
 use super::serve::HttpLimits;
 use crate::net::request_body::{BodyError, RETRY_AFTER};
 use axum::body::Body;

@@ -4,7 +4,7 @@
 
 use super::body;
 use super::error::{HttpError, InvalidRequestReason, without_quotes};
-use super::measured;
+use super::request_metrics;
 use super::serve::HttpAppState;
 use crate::net::authenticator::AuthContext;
 use crate::route::{AppendPayload, RouteAppendError, RouteReadError};
@@ -159,7 +159,7 @@ async fn consume(
 /// a more precise outcome.
 fn not_stored(error: RouteAppendError) -> Response {
     let mut response = text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
-    response.extensions_mut().insert(measured::outcome_of(HttpError::from(error).status));
+    response.extensions_mut().insert(request_metrics::outcome_of(HttpError::from(error).status));
     response
 }
 

@@ -3,9 +3,8 @@
 //! port. Start reading at `serve.rs`, which has the router.
 
 mod admin;
-mod admit;
+mod auth;
 pub mod body;
-mod crowding;
 pub mod error;
 pub mod fields;
 #[cfg(any(debug_assertions, fuzzing))]
@@ -14,18 +13,19 @@ mod health;
 mod json;
 mod keys;
 mod log_v1;
-mod measured;
 mod metrics_only;
+mod multi_partition;
 pub mod openapi;
 mod origin;
+mod overload;
 mod queue;
 mod records;
+mod request_metrics;
 pub mod schemas;
 mod serve;
-mod spread;
 
 pub use admin::AdminRoutes;
-pub use measured::PROTOCOL;
 pub use metrics_only::serve_metrics;
 pub use origin::HostNames;
+pub use request_metrics::PROTOCOL;
 pub use serve::{HEADER_READ_MAX, HttpFrontend, HttpLimits};

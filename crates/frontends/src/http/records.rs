@@ -3,8 +3,8 @@
 use super::body;
 use super::error::HttpError;
 use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
+use super::multi_partition::{self, MultiPartitionAppend};
 use super::serve::HttpAppState;
-use super::spread::{self, MultiPartitionAppend};
 use crate::net::authenticator::AuthContext;
 use crate::route::AppendPayload;
 use axum::Json;
@@ -166,7 +166,7 @@ pub async fn append(
         let by_key = partition == PartitionParam::Key;
         let multi_append =
             MultiPartitionAppend { topic: &topic, by_key, forward_for, auth: &auth, call };
-        return spread::append(&app, multi_append, records).await;
+        return multi_partition::append(&app, multi_append, records).await;
     };
     let pending = {
         let _for_it = app.calls.enter(call);

@@ -1,12 +1,12 @@
 //! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
 
 use super::admin::AdminRoutes;
-use super::crowding::{HttpOverloadLimiter, PROBE_CONNECTIONS, with_connection_close};
 use super::error::InvalidRequestReason;
-use super::measured::PROTOCOL;
 use super::origin::HostNames;
+use super::overload::{HttpOverloadLimiter, PROBE_CONNECTIONS, with_connection_close};
 use super::queue::{enqueue, inspect, namespaces, work};
-use super::{admit, error, health, keys, log_v1, measured, openapi, origin, records};
+use super::request_metrics::PROTOCOL;
+use super::{auth, error, health, keys, log_v1, openapi, origin, records, request_metrics};
 use crate::backend::Backend;
 use crate::calls::CallRecorder;
 use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWeb};
@@ -15,11 +15,11 @@ use crate::net::authenticator::{Authenticator, RequiredAccess};
 use crate::net::connections::ConnectionUsageTracker;
 use crate::net::counted::with_byte_counts;
 use crate::net::drain::DrainWatch;
+use crate::net::drain_on_drop::DrainOnDrop;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::{AcceptedConnection, Listener};
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::MaybeTlsStream;
-use crate::net::unread::DrainOnDrop;
 use crate::queue::QueueRouter;
 use crate::route::PartitionRouter;
 use axum::Router;
@@ -209,13 +209,15 @@ struct AcceptedHttpConnection {
 fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
     let admin_routes = admin.router(&app.backend, &app.limits);
     let authenticator = Arc::clone(&app.backend.authenticator);
-    let admission = admit::AuthMiddlewareState { authenticator, admin };
-    let admit = axum::middleware::from_fn_with_state(admission, admit::admit);
-    let note =
-        axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::instrument_request);
+    let admission = auth::AuthMiddlewareState { authenticator, admin };
+    let admit = axum::middleware::from_fn_with_state(admission, auth::admit);
+    let note = axum::middleware::from_fn_with_state(
+        Arc::clone(&app.calls),
+        request_metrics::instrument_request,
+    );
     Router::new()
         .route("/", any(log_v1::handle))
-        .route("/metrics", get(measured::metrics))
+        .route("/metrics", get(request_metrics::metrics))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .route("/openapi.json", get(openapi::serve))
@@ -290,7 +292,7 @@ impl HttpPortHandler {
         // A starting node must learn the access policy before it checks the `Host` header, because that check depends
         // on whether access control is on.
         if self.authenticator.holds_clients()
-            && super::admit::required_access(request.uri().path()) != RequiredAccess::Nothing
+            && super::auth::required_access(request.uri().path()) != RequiredAccess::Nothing
         {
             self.authenticator.until_released().await;
         }

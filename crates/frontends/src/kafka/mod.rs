@@ -15,6 +15,7 @@
 //! Stored batches are Kafka record batches, so they pass in and out unchanged.
 
 pub mod admin;
+mod batch_rejection;
 mod brokers;
 mod errors;
 mod faults;
@@ -38,7 +39,6 @@ mod producer_id;
 mod producers;
 mod racks;
 mod redirect;
-mod refusal;
 mod sasl;
 mod serve;
 mod session;

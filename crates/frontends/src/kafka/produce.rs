@@ -5,6 +5,7 @@
 //! a partition has too many requests in progress, its batches wait and the connection is not read. Batches for the
 //! request's other partitions are proposed without waiting for the overloaded one.
 
+use super::batch_rejection::BatchRejection;
 use super::brokers::BrokerAddressResolver;
 use super::errors::{Code, OK, denial_error_code, topic_error_code};
 use super::faults::{FaultTargetKind, InjectedFaultEffects};
@@ -13,7 +14,6 @@ use super::frame::{KafkaRequest, ResponseFrame};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::InFlightIdempotentBatch;
 use super::redirect::{CurrentLeader, LeaderRedirects};
-use super::refusal::BatchRejection;
 use super::session::KafkaSession;
 use super::table::{KafkaApiSpec, KafkaResponseFuture, RequestStartFuture};
 use super::topics::RequestTopicRef;

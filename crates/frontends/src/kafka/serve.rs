@@ -20,7 +20,7 @@ use crate::net::drain::DrainWatch;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::AcceptedConnection;
 use duramen_api::control::ControlApi;
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::transactions::TransactionsApi;
 use duramen_metadata::access::Denied;

@@ -24,7 +24,7 @@ use crate::net::quota::Quotas;
 use crate::net::request_body::RequestBudget;
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::{CallerPermissions, GroupsApi};
 use duramen_api::topics::{TopicError, Topics};
 use duramen_api::transactions::TransactionsApi;

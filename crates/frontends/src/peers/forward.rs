@@ -2,7 +2,7 @@
 //! forwarded again. Each thread has one stream to each leader, which carries the requests of that thread's clients in
 //! order.
 
-use super::links::{CONNECT_MAX, PeerConnectionPool};
+use super::connection_pool::{CONNECT_MAX, PeerConnectionPool};
 use crate::net::per_thread::PerThread;
 use crate::refusal::produce_error;
 use duramen_api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};

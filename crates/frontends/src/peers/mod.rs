@@ -1,10 +1,10 @@
 //! Calls to other nodes, which receive them in `grpc/peer.rs`. The folders `groups/`, `storage/` and `transactions/`
-//! add the calls of their features to [`RemoteNodeClient`]. Start reading at `links.rs`.
+//! add the calls of their features to [`RemoteNodeClient`]. Start reading at `connection_pool.rs`.
 
+pub mod connection_pool;
 pub mod forward;
-pub mod links;
 
-use crate::peers::links::PeerConnectionPool;
+use crate::peers::connection_pool::PeerConnectionPool;
 use std::time::Duration;
 
 /// The timeout of a call to another node.

@@ -7,10 +7,10 @@
 
 use super::QueueRouter;
 use super::convert::{millis, parse_settlement};
-use super::lateness::{ShardQueryPurpose, SlowShardTracker};
-use super::offers::with_shard_timeout;
 use super::order::ShardDeliveryOrder;
+use super::previews::with_shard_timeout;
 use super::shard::QueueRequestScope;
+use super::slow_shards::{ShardQueryPurpose, SlowShardTracker};
 use crate::refusal::Refusal;
 use duramen_api::queue::ANSWER_BYTES_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -4,24 +4,24 @@
 
 mod convert;
 mod inspect;
-mod lateness;
-mod links;
 mod merge;
-mod offers;
 mod order;
+mod previews;
+mod remote_shard;
 mod shard;
+mod slow_shards;
 mod spread;
 mod stream;
 
-pub use links::requested_shard;
 pub use merge::ShardMergeState;
+pub use remote_shard::requested_shard;
 
 use super::refusal::Refusal;
 use crate::net::authenticator::{AuthContext, CachedPermissions};
 use crate::net::drain::DrainWatch;
 use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
-use crate::peers::links::PeerConnectionPool;
+use crate::peers::connection_pool::PeerConnectionPool;
 use bytes::Bytes;
 use convert::{
     parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,

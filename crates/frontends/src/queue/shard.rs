@@ -2,7 +2,7 @@
 
 use super::QueueRouter;
 use super::convert::{limit, new_message, wire_delivery, wire_status};
-use super::links::RemoteQueueShard;
+use super::remote_shard::RemoteQueueShard;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
     Delivery, DeliveryPreviewRequest, LEASE_DEFAULT, LeaseMessagesRequest, Namespace,

@@ -1,7 +1,7 @@
 //! Distributes new messages over the queue shards of a namespace, and sums the shards' queue statistics.
 
 use super::QueueRouter;
-use super::offers::with_shard_timeout;
+use super::previews::with_shard_timeout;
 use super::shard::QueueRequestScope;
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;

@@ -1,7 +1,7 @@
 //! Calls to another node for the compaction status of its replicas, and for their cold files.
 
 use crate::peers::RemoteNodeClient;
-use crate::peers::links::ON_OWN_BEHALF;
+use crate::peers::connection_pool::ON_OWN_BEHALF;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, TopicId, TopicName};

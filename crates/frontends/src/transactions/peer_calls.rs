@@ -1,6 +1,6 @@
 //! Calls to the coordinators of transactions, and to their participants, on another node.
 
-use crate::peers::links::{ON_OWN_BEHALF, PeerCallError};
+use crate::peers::connection_pool::{ON_OWN_BEHALF, PeerCallError};
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{

@@ -9,23 +9,23 @@
 
 mod culprits;
 pub mod kinds;
-mod lasting;
 mod partition;
+mod planned_stops;
 mod services;
 mod signal;
 mod space;
-mod stops;
+mod symptoms;
 #[cfg(test)]
 mod tests;
 mod wording;
 
 pub use culprits::Culprit;
-pub use lasting::{Part, Symptom, SymptomTracker};
 pub use partition::{PartitionBaselines, ReplicaCounterSample};
+pub use planned_stops::PlannedStops;
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 pub use space::SpaceTrend;
-pub use stops::PlannedStops;
+pub use symptoms::{Part, Symptom, SymptomTracker};
 
 use super::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, Timestamp, TopicName};

@@ -10,12 +10,12 @@
 //! writer thread exists only while there is something to write. If its queue is full, events are dropped, and a later
 //! line reports how many.
 
-mod copied;
+mod copy_progress;
 mod read;
 #[cfg(test)]
 mod tests;
 
-pub use copied::{last_copied_line, set_copied};
+pub use copy_progress::{last_copied_line, set_copied};
 pub use read::{AuditTail, end, files, read};
 
 use crate::data_dir::sync_directory;

@@ -2,7 +2,7 @@
 //! key of a record is `NAME IP:PORT`, and its value is the registration's expiry time (milliseconds since 1970, 8
 //! bytes, big-endian).
 
-use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::directory::{
     ADDRESSES_MAX, DirectoryError, DirectoryRequest, DirectoryResult, Registration,

@@ -2,7 +2,7 @@
 //! in steps of limited size.
 
 use super::GroupCoordinatorState;
-use super::turn::GroupStep;
+use super::step::GroupStep;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;

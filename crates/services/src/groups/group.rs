@@ -1,11 +1,11 @@
 //! One consumer group: its members, its generation and its state.
 
+use super::committed_offsets::CommittedOffsetEntry;
 use super::consumer::ConsumerGroupState;
 use super::member::ClassicMemberState;
-use super::positions::CommittedOffsetEntry;
+use super::step::GroupStep;
 use super::stored::{self, UnreadableGroupRecord};
 use super::topics::TopicsVersion;
-use super::turn::GroupStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{

@@ -3,8 +3,8 @@
 
 use super::group::{Group, RebalancePhase, format_rebalance_cause};
 use super::member::{ClassicMemberState, PendingMemberRequest, bytes_of};
-use super::turn::GroupStep;
-use crate::fold::RequestTicket;
+use super::step::GroupStep;
+use crate::state_machine::RequestTicket;
 use duramen_api::groups::{GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroup, MEMBERS_MAX};
 
 /// The maximum number of characters of the client's name at the start of a member id.

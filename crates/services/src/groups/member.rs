@@ -1,6 +1,6 @@
 //! A member of a classic group: its metadata, its assignment and its pending request.
 
-use super::super::fold::RequestTicket;
+use super::super::state_machine::RequestTicket;
 use super::permission::MemberPrincipal;
 use duramen_api::groups::{
     AssignmentProtocol, GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX,

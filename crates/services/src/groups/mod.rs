@@ -16,6 +16,7 @@
 //! ```
 
 mod cleanup;
+mod committed_offsets;
 mod consumer;
 mod group;
 mod join;
@@ -23,25 +24,24 @@ mod member;
 mod names;
 mod pending;
 mod permission;
-mod positions;
 mod rebalance;
 mod restored;
 mod restoring;
 mod share;
+mod step;
 mod stored;
 #[cfg(test)]
 mod tests;
 mod topics;
-mod turn;
 
 pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
 pub use restored::{RestoredRecordCorrection, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
+pub use step::GroupCoordinatorOptions;
 pub use topics::{TopicLookup, TopicsVersion};
-pub use turn::GroupCoordinatorOptions;
 
-use super::fold::{RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use cleanup::OffsetCleanup;
 use duramen_api::groups::assigned::{ConsumerError, ConsumerRequest, ConsumerResponse, GroupType};
@@ -60,8 +60,8 @@ use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use step::GroupStep;
 use stored::GroupRecordKey;
-use turn::GroupStep;
 
 /// The possible names of the group coordinator's internal topic. The first is the one that Kafka's tools expect, and
 /// the second is the fallback if a user topic already has that name.

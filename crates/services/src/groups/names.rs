@@ -8,7 +8,7 @@ use duramen_api::transactions::TxnOffsetsRequest;
 
 impl GroupCoordinatorRequest {
     /// Returns the request's name and group for `duramen tap`. See
-    /// [`Service::describe`](crate::fold::Service::describe).
+    /// [`Service::describe`](crate::state_machine::Service::describe).
     pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
         Some(match self {
             Self::Group { group, request, .. } => (name_of(request), group),

@@ -2,10 +2,10 @@
 //! producer, until the transaction marker arrives. After that, the record keeps the ended transaction's number for a
 //! while, so that a delayed offset commit is rejected instead of creating pending offsets that no marker will resolve.
 
+use super::committed_offsets::CommittedOffsetEntry;
 use super::group::Group;
 use super::permission::check_consume_all;
-use super::positions::CommittedOffsetEntry;
-use super::turn::GroupStep;
+use super::step::GroupStep;
 use super::{GroupCoordinatorState, stored};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{

@@ -2,8 +2,8 @@
 
 use super::group::{Group, RebalancePhase};
 use super::member::{ClassicMemberState, PendingMemberRequest};
-use super::turn::GroupStep;
-use crate::fold::RequestTicket;
+use super::step::GroupStep;
+use crate::state_machine::RequestTicket;
 use duramen_api::groups::{
     GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember, MemberExit,
     SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,

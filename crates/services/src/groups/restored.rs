@@ -60,7 +60,7 @@ pub fn correction(
 
 #[cfg(test)]
 mod tests {
-    use super::super::positions::CommittedOffsetEntry;
+    use super::super::committed_offsets::CommittedOffsetEntry;
     use super::*;
     use duramen_api::groups::CommittedOffset;
 

@@ -1,12 +1,12 @@
 //! Decodes and encodes committed offset records for backups, and restores a group's offsets for a topic that is being
 //! restored.
 
+use super::committed_offsets::CommittedOffsetEntry;
 use super::group::Group;
-use super::positions::CommittedOffsetEntry;
+use super::step::GroupStep;
 use super::stored::{self, GroupRecordKey};
-use super::turn::GroupStep;
 use super::{GroupCoordinatorState, share};
-use crate::fold::KeyChange;
+use crate::state_machine::KeyChange;
 use duramen_api::groups::{
     CommittedOffset, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, RestoredGroupOffsets,
     TopicPartition,

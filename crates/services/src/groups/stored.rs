@@ -2,9 +2,9 @@
 //! kind, and a value with its format version. The decoder rejects any data that it does not know, so a change to any
 //! field needs a new version.
 
+use super::committed_offsets::CommittedOffsetEntry;
 use super::group::Group;
 use super::member::{ClassicMemberState, Subscription};
-use super::positions::CommittedOffsetEntry;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use duramen_api::groups::{
     AssignmentProtocol, CommittedOffset, MEMBERS_MAX, PROTOCOLS_MAX, TopicPartition,

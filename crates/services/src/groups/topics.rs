@@ -3,8 +3,8 @@
 
 use super::TopicList;
 use super::group::Group;
+use super::step::GroupStep;
 use super::stored;
-use super::turn::GroupStep;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{TopicId, TopicName};
 use std::fmt;

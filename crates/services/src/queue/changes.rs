@@ -4,7 +4,7 @@ use super::stored::{
     DeliveryHeader, MessageEventKind, MessageEventRecord, StoredMessage, StoredState as State,
 };
 use super::{QueueShardResponse, after};
-use crate::fold::{KeyChange, ServiceStep};
+use crate::state_machine::{KeyChange, ServiceStep};
 use bytes::Bytes;
 use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
 use prost::Message;

@@ -35,7 +35,7 @@ pub use recent::RecentMessageCache;
 pub use request::{QueueShardRequest, QueueShardResponse, ShardLeasedMessage};
 pub use sweep::SweepCursor;
 
-use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::{BufMut, Bytes, BytesMut};
 use changes::{SEAL, estimated_record_bytes, removal, store_event, to_stored_message};
 use duramen_api::queue::{

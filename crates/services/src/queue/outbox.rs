@@ -11,7 +11,7 @@
 
 use super::changes::removal;
 use super::stored::{StoredMessage, StoredResult, StoredSequenceNumbers};
-use crate::fold::KeyChange;
+use crate::state_machine::KeyChange;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, Xid};
 use duramen_model::Timestamp;

@@ -1,6 +1,6 @@
 //! Long-polling requests that wait for a message, in arrival order.
 
-use crate::fold::RequestTicket;
+use crate::state_machine::RequestTicket;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 

@@ -118,7 +118,7 @@ impl ShardLeasedMessage {
 
 impl QueueShardRequest {
     /// Returns the request's name and queue for `duramen tap`. See
-    /// [`Service::describe`](crate::fold::Service::describe).
+    /// [`Service::describe`](crate::state_machine::Service::describe).
     pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
         Some(match self {
             Self::Enqueue(..) => ("Enqueue", ""),

@@ -4,7 +4,7 @@ use super::changes::{removal, store_event, store_note};
 use super::failures::truncate_middle;
 use super::stored::{MessageEventKind, MessageEventRecord, StoredFailure, StoredState as State};
 use super::{QueueShard, QueueShardResponse, after};
-use crate::fold::ServiceStep;
+use crate::state_machine::ServiceStep;
 use duramen_api::queue::{QueueError, SettleAction, SettleMessageRequest, Xid};
 use duramen_model::Timestamp;
 use std::collections::HashSet;

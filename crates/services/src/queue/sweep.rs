@@ -3,7 +3,7 @@
 use super::changes::{removal, seal, store_event};
 use super::stored::{MessageEventKind, StoredState as State};
 use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
-use crate::fold::ServiceStep;
+use crate::state_machine::ServiceStep;
 use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, QueueSweepKind};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 

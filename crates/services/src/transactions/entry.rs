@@ -2,7 +2,7 @@
 //! nothing.
 
 use super::{MarkerDelivery, stored};
-use crate::fold::KeyChange;
+use crate::state_machine::KeyChange;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
     EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX,

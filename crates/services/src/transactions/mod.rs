@@ -19,7 +19,7 @@ mod tests;
 
 pub use stored::reencode;
 
-use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use super::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::transactions::{
     ID_BYTES_MAX, IDLE_MAX, IDS_MAX, TransactionCaller, TransactionDescription, TransactionError,

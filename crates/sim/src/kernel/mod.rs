@@ -4,11 +4,11 @@
 //! waits: a blocking call is a loop of [`with`] and [`threads::block`].
 
 pub(crate) mod call;
-mod chance;
 pub(crate) mod files;
 mod futex;
 mod host;
 pub(crate) mod net;
+mod rng;
 pub(crate) mod threads;
 mod time;
 mod trace;
@@ -17,7 +17,7 @@ pub use time::{SimulatedTiming, elapsed, set_timing};
 
 use crate::{Machine, boundary};
 use call::SystemCall;
-use chance::KernelRng;
+use rng::KernelRng;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
-//! Small programs that check the simulated kernel. Those in `alike` also run on the real one.
+//! Small programs that check the simulated kernel. Those in `conformance` also run on the real one.
 
 #![cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 #![allow(clippy::disallowed_methods, reason = "tests use files and clocks")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-mod alike;
+mod conformance;
 mod disks;
 mod machines;
 mod runs;

@@ -1,7 +1,7 @@
 //! Tests of the contract that all kinds of store share, and of the specifics of each kind.
 #![expect(clippy::disallowed_methods, reason = "the tests look at the directory's files")]
 
-mod answers;
+mod canned_responses;
 
 use crate::{Location, Store, StoreOptions};
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real files and clocks")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-mod meter;
+mod counting_allocator;
 
 use super::{TARGETS, Target, target};
 use duramen_model::Chance;
@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 #[global_allocator]
-static METER: meter::CountingAllocator = meter::CountingAllocator;
+static METER: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
 /// The total number of mutations per target.
 const MUTATIONS: u64 = 1_500;
@@ -44,7 +44,7 @@ fn corpus(name: &str) -> Vec<(String, Vec<u8>)> {
 /// Runs a target once. On failure, returns a description that includes the input.
 fn fault_of(target: &Target, input: &[u8]) -> Option<String> {
     let mut outcome = Ok(());
-    let most_bytes = meter::peak_bytes(|| {
+    let most_bytes = counting_allocator::peak_bytes(|| {
         outcome = catch_unwind(AssertUnwindSafe(|| (target.run)(input)));
     });
     let bytes_max = target.memory_bytes_max(input.len());

@@ -17,7 +17,7 @@ pub use settings::{
 
 use super::assigned::{HeartbeatAssignment, TopicPartitions};
 use super::{DescribedGroup, GroupError, TopicPartition};
-use crate::ends::PartitionExtent;
+use crate::end_offsets::PartitionExtent;
 use duramen_model::{TopicId, TopicName};
 use std::ops::Range;
 use std::pin::Pin;

@@ -1,11 +1,11 @@
 //! `duramen cluster health`: checks whether a cluster has all the redundancy that it was configured with.
 
+mod summary;
 #[cfg(test)]
 mod tests;
 mod tolerance;
-mod verdict;
 
-pub(super) use verdict::ClusterHealthSummary;
+pub(super) use summary::ClusterHealthSummary;
 
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::members::ClusterMembersClient;
@@ -68,7 +68,7 @@ impl ClusterHealthArgs {
             Ok((status_at(entry.clone()).await?, entry))
         });
         let (status, entry) = first.await?;
-        let others = verdict::members_to_query(&status);
+        let others = summary::members_to_query(&status);
         let others =
             ClusterMembersClient::of_status(entry, self.common.cluster.options()?, &status, others);
         let mut summary =

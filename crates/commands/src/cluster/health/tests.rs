@@ -1,6 +1,6 @@
 //! Tests of the health summary, using hand-written cluster states.
 
-use super::verdict::{ClusterHealthSummary, members_to_query};
+use super::summary::{ClusterHealthSummary, members_to_query};
 use crate::support::members::{Member, MemberReply};
 use duramen_client::wire::pb::duramen::v1 as pb;
 

@@ -1,11 +1,11 @@
 //! `duramen cluster init`: writes certificates and settings for the nodes of a new cluster. The command resolves host
 //! names, but contacts no node.
 
-mod machine;
+mod planned_node;
 mod texts;
 
 use crate::support::{path, stdout};
-use crate::tls::make::{self, CA_DAYS};
+use crate::tls::issue::{self, CA_DAYS};
 use crate::{Failure, FailureClass};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,7 +14,7 @@ use duramen_guards::tls::{Authority, CertificateOwner};
 use duramen_model::Timestamp;
 use duramen_ops::lookup;
 use duramen_ops::settings::SettingSources;
-use machine::PlannedNode;
+use planned_node::PlannedNode;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -48,7 +48,7 @@ pub(super) struct ClusterInitArgs {
 }
 
 pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Result<(), Failure> {
-    let machines = machine::read_all(nodes, |names| lookup::resolve(names))?;
+    let machines = planned_node::read_all(nodes, |names| lookup::resolve(names))?;
     let failed = |error| Failure::io(format!("cannot create {}", dir.display()), &error);
     if dir.symlink_metadata().is_ok() {
         return Err(Failure::new(
@@ -68,8 +68,10 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
     write(staging_dir.path(), &machines, *days)?;
     publish(staging_dir.path(), &target).map_err(failed)?;
     staging_dir.disable_cleanup(true);
-    make::warn_of_long_validity(*days);
-    for note in machines.iter().filter_map(|machine| machine.alias_note(machine::is_own_address)) {
+    issue::warn_of_long_validity(*days);
+    for note in
+        machines.iter().filter_map(|machine| machine.alias_note(planned_node::is_own_address))
+    {
         eprintln!("note: {note}");
     }
     stdout::write_text(&texts::steps(&machines, dir, &target.join(ADMIN_DIR), *days))
@@ -77,21 +79,21 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
 
 /// Writes the certificates, keys and settings into the empty directory `dir`.
 fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure> {
-    let now = make::now();
+    let now = issue::now();
     let gossip_key = gossip_key()?;
     let admin = dir.join(ADMIN_DIR);
     let (authority, ca) =
         Authority::new(&format!("duramen CA of {}", machines[0].name), now, CA_DAYS)?;
     let client = authority.issue(&CertificateOwner::Client { name: ADMIN.into() }, now, days)?;
     let issued = admin.join("issued");
-    make::make_directory(&issued)?;
-    make::put(&admin, "ca", &ca)?;
-    make::put(&admin, "client", &client)?;
-    make::create(&admin.join("gossip.key"), format!("{gossip_key}\n").as_bytes(), 0o600)?;
+    issue::make_directory(&issued)?;
+    issue::put(&admin, "ca", &ca)?;
+    issue::put(&admin, "client", &client)?;
+    issue::create(&admin.join("gossip.key"), format!("{gossip_key}\n").as_bytes(), 0o600)?;
     let gap_ms = expiry_gap_ms(days, machines.len());
     for (number, machine) in (1..).zip(machines) {
         let name = machine.name.clone();
-        let hosts = make::hosts(&[machine.host()])?;
+        let hosts = issue::hosts(&[machine.host()])?;
         let owner = CertificateOwner::Node { name, hosts, also_client: false };
         let node = authority.issue(&owner, Timestamp(now.0 - number * gap_ms), days)?;
         let settings = texts::settings(machine, machines, &gossip_key);
@@ -100,14 +102,14 @@ fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure>
         let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));
         SettingSources { file, ..SettingSources::default() }.merge_and_validate()?;
         let own = dir.join(&machine.name);
-        make::make_directory(&own)?;
-        make::create(&own.join("node.toml"), settings.as_bytes(), 0o600)?;
-        make::create(&own.join("ca.pem"), ca.certificate.as_bytes(), 0o644)?;
-        make::put(&own, "node", &node)?;
+        issue::make_directory(&own)?;
+        issue::create(&own.join("node.toml"), settings.as_bytes(), 0o600)?;
+        issue::create(&own.join("ca.pem"), ca.certificate.as_bytes(), 0o644)?;
+        issue::put(&own, "node", &node)?;
         // Give the administrator a copy of the certificate. Revoking a certificate requires the file, and the original
         // may be lost with the node's machine.
         let copy = issued.join(format!("{}.pem", machine.name));
-        make::create(&copy, node.certificate.as_bytes(), 0o644)?;
+        issue::create(&copy, node.certificate.as_bytes(), 0o644)?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The human-readable output of `duramen cluster init`: each node's settings, and the remaining setup steps.
 
-use super::machine::PlannedNode;
+use super::planned_node::PlannedNode;
 use super::{ADMIN, ADMIN_DIR};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -105,7 +105,7 @@ fn shell_quote(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::machine::{known_hosts, read_all};
+    use super::super::planned_node::{known_hosts, read_all};
     use super::*;
     use duramen_ops::settings::{SettingSources, Settings};
 

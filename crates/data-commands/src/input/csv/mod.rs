@@ -1,7 +1,7 @@
 //! The CSV reader. It buffers the first lines until they reveal the file's layout, and then streams the rows.
 
+mod ambiguity;
 mod comments;
-mod doubts;
 mod layout;
 mod rows;
 mod table;

@@ -1,6 +1,6 @@
 //! Turns the rows of a CSV file into JSON objects, once its layout is known.
 
-use super::doubts::CsvAmbiguityDetector;
+use super::ambiguity::CsvAmbiguityDetector;
 use super::layout::{CsvLayout, UNNAMED_FIRST_COLUMN, flag_value};
 use super::rows::CsvRowParser;
 use crate::input::text::InputLine;

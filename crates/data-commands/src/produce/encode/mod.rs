@@ -9,8 +9,8 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+use super::line_warnings::InputLineWarnings;
 use super::lines::LineSplitter;
-use super::notes::InputLineWarnings;
 use super::schemas::KeyValueSchemas;
 use crate::input::{InputError, InputFileReader, InputRecord, InputRecordSink};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The `duramen.v1.Groups` service, which describes consumer groups, commits their offsets, and lets clients join them.
 //! A group's coordinator handles its requests, and other nodes redirect the client there.
 
-mod judged;
+mod lag_report;
 mod member;
 mod range;
 mod share;
@@ -13,7 +13,7 @@ use crate::net::authenticator::AuthContext;
 use crate::net::drain::DrainWatch;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
-use duramen_api::ends::EndOffsetsApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
     CommitOffsets, CommittedOffset, DescribedGroup, DescribedMember, GroupError, GroupRequest,
@@ -25,7 +25,7 @@ use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Term, TopicName};
-use judged::{GroupLagReport, millis};
+use lag_report::{GroupLagReport, millis};
 use member::GrpcGroupMember;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -141,7 +141,7 @@ impl GroupsService {
             GroupLagReport::of(&group, &described, &all, &**histories);
         let select = |is_untouched: bool| {
             let selected = all.iter().filter(|entry| entry.is_untouched() == is_untouched);
-            selected.map(|entry| judged::partition(entry, wall)).collect::<Vec<_>>()
+            selected.map(|entry| lag_report::partition(entry, wall)).collect::<Vec<_>>()
         };
         let partitions = select(false);
         let other_partitions = select(true);

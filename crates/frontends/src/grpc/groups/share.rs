@@ -1,6 +1,6 @@
 //! Describes and lists share groups.
 
-use super::judged::{self, millis};
+use super::lag_report::{self, millis};
 use super::{GroupsService, member};
 use crate::groups::caller_permissions;
 use crate::net::authenticator::AuthContext;
@@ -89,7 +89,7 @@ fn description(
 ) -> pb::GroupDescription {
     let findings = share::diagnose_share_group(&share, measured)
         .into_iter()
-        .map(judged::diagnosis_to_pb)
+        .map(lag_report::diagnosis_to_pb)
         .collect();
     let ShareGroup { group, partitions, terms, .. } = share;
     let partitions = partitions
@@ -153,7 +153,7 @@ fn partition(
         unsettled: unsettled.collect(),
         last_dropped: share_partition.last_dropped.iter().map(range).collect(),
     };
-    let plain = judged::partition(measured, wall);
+    let plain = lag_report::partition(measured, wall);
     let oldest_unread_ms = if lag > Some(0) { plain.oldest_unread_ms } else { None };
     pb::GroupPartition {
         end: measured.extent.map(|extent| extent.end_for(config.reads_committed).0),

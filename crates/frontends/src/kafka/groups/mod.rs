@@ -1,14 +1,14 @@
 //! Consumer groups: finding their coordinator, and the requests of their members.
 
 mod admin;
-mod assigned;
-mod positions;
+mod committed_offsets;
+mod consumer_protocol;
 #[cfg(test)]
 mod tests;
 
 pub use admin::{delete_groups, describe_groups, list_groups};
-pub use assigned::{consumer_describe, consumer_heartbeat};
-pub use positions::{commit, delete_committed_offsets, fetch, validate_offset};
+pub use committed_offsets::{commit, delete_committed_offsets, fetch, validate_offset};
+pub use consumer_protocol::{consumer_describe, consumer_heartbeat};
 
 use bytes::Bytes;
 use duramen_api::groups::{

@@ -12,7 +12,7 @@
 //!
 //! Any node accepts acknowledgements, because the group's coordinator keeps the locks, not the partition's leader.
 
-use super::part::{CoordinatorRequestSummary, ShareFetchPartition, read_rejection};
+use super::fetch_partition::{CoordinatorRequestSummary, ShareFetchPartition, read_rejection};
 use super::read::{ResponseSizeBudget, ShareReadResult};
 use super::request::{ShareFetchLimits, ShareRequest, TopicIdPartition};
 use super::response::{self, ShareResponseHeader};

@@ -7,16 +7,16 @@
 //! request.rs    decodes ShareFetch and ShareAcknowledge
 //! sessions.rs   the share sessions that a node keeps between these requests
 //! fetch.rs      handles both requests, and calls the coordinator
-//! part.rs       the state of each partition in a request
+//! fetch_partition.rs       the state of each partition in a request
 //! stored.rs     loads records from the object store before they are locked
 //! read.rs       reads the batches that hold the locked records
 //! response.rs   encodes the responses
 //! ```
 
 mod fetch;
+mod fetch_partition;
 mod members;
 mod offsets;
-mod part;
 mod read;
 mod request;
 mod response;

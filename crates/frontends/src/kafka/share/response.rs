@@ -1,6 +1,6 @@
 //! Encodes the responses to `ShareFetch` and `ShareAcknowledge`.
 
-use super::part::ShareFetchPartition;
+use super::fetch_partition::ShareFetchPartition;
 use super::request::RENEWS_SINCE;
 use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
 use crate::kafka::fields::KafkaFieldWriter;

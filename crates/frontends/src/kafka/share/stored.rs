@@ -6,7 +6,7 @@
 //! records from there on.
 
 use super::fetch::ShareFetchLeaderPartition;
-use super::part::ShareFetchPartition;
+use super::fetch_partition::ShareFetchPartition;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
 use futures_util::stream::{FuturesUnordered, StreamExt};

@@ -5,13 +5,13 @@
 
 mod admin;
 mod batches;
-mod late_ends;
-mod positions;
+mod late_end_txn;
+mod offset_commit;
 
 pub use admin::{describe_transactions, list_transactions, write_markers};
 pub use batches::transactional_producer;
-pub use late_ends::{ApiVersionsTimestamp, LateEndTxnCheck};
-pub use positions::commit_offsets;
+pub use late_end_txn::{ApiVersionsTimestamp, LateEndTxnCheck};
+pub use offset_commit::commit_offsets;
 
 use super::errors::{Code, OK, topic_error_code};
 use super::groups::{self, GroupRequestContext};

@@ -3,18 +3,18 @@
 //! log.
 
 mod audit;
+mod cached_permissions;
 mod listing;
-mod named;
+mod named_resources;
 mod passwords;
 mod sign_in;
 mod start;
-mod stream_pass;
 mod tokens;
 
+pub use cached_permissions::CachedPermissions;
 pub use passwords::{PasswordCheckResult, is_basic};
 pub use sign_in::{PendingScram, alter_user};
 pub use start::START_HOLD_MAX;
-pub use stream_pass::CachedPermissions;
 
 use super::denials::AuthDenialCounters;
 use super::quota::QuotaClient;

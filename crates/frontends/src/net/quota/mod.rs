@@ -2,10 +2,10 @@
 //! limits come from the node's settings and from per-user quotas. A client is identified by its authenticated subject,
 //! or else by its IP address. Usage is counted across all ports of a node.
 
-mod slowed;
+mod throttled;
 mod usage;
 
-pub use slowed::ThrottledClient;
+pub use throttled::ThrottledClient;
 pub use usage::{OverQuota, QuotaClient, QuotaKind, QuotaLimits, QuotaUsage, UserRate};
 
 use super::authenticator::AuthContext;
@@ -16,10 +16,10 @@ use duramen_model::{Clock, SystemClock};
 use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
 use parking_lot::Mutex;
-use slowed::ThrottledClients;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use throttled::ThrottledClients;
 use tokio::sync::watch;
 
 /// The quotas of a node. Clones share them. While no quota is configured, a request costs one branch.

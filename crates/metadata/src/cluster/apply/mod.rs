@@ -1,7 +1,7 @@
 //! Applies commands to the catalogue, with the same result on every node. Retrying a command is harmless, which matters
 //! because the caller may not know whether it was applied.
 
-mod named;
+mod explicit_assignment;
 mod nodes;
 mod replicas;
 mod topics;

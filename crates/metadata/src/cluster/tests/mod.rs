@@ -1,12 +1,12 @@
 //! A simulated cluster, consisting of the catalogue, the set of live nodes, and groups whose leaders immediately adopt
 //! the catalogue's placement.
 
+mod authorization;
 mod balance;
 mod catalogue;
+mod explicit_assignment;
 mod hidden_settings;
 mod internal_topics;
-mod judged;
-mod named;
 mod placement;
 mod restoring;
 

@@ -6,7 +6,7 @@ use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
 use super::reconcile::HeartbeatEffect;
 use super::subscription::Subscription;
 use crate::groups::member::rebalance_timeout;
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
 use duramen_api::groups::assigned::{
     ConsumerError, ConsumerHeartbeat, HeartbeatAssignment, JOINS, LEAVES, PAUSES,
 };

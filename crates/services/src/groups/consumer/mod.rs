@@ -29,8 +29,8 @@ pub use pattern::compile_pattern;
 pub use stored::reencode_member;
 pub use topic_list::{ListedTopic, TopicList};
 
+use super::step::GroupStep;
 use super::stored::member_key;
-use super::turn::GroupStep;
 use assignors::Assignor;
 use duramen_api::groups::MemberExit;
 use duramen_api::groups::assigned::{ConsumerError, TopicIdPartitionSet};

@@ -3,7 +3,7 @@
 use super::assignors::{Assignor, AssignorMember};
 use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
 use super::{ASSIGN_INTERVAL, ConsumerGroupState};
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
 use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;

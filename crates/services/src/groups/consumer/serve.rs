@@ -2,11 +2,11 @@
 
 use super::member::CONFIRMATION_WAIT;
 use super::{ConsumerGroupState, heartbeat, stored};
-use crate::fold::ServiceStep;
 use crate::groups::GroupCoordinatorState;
 use crate::groups::group::{Group, RebalancePhase};
+use crate::groups::step::GroupStep;
 use crate::groups::stored::{UnreadableGroupRecord, group_key};
-use crate::groups::turn::GroupStep;
+use crate::state_machine::ServiceStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::{
     ConsumerError, ConsumerHeartbeat, ConsumerRequest, ConsumerResponse, HeartbeatAssignment, JOINS,

@@ -4,7 +4,7 @@ use super::ConsumerGroupState;
 use super::member::ConsumerMemberState;
 use super::pattern::compile_pattern;
 use super::topic_list::TopicList;
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
 use duramen_api::groups::Permissions;
 use duramen_api::groups::assigned::{
     ConsumerError, ConsumerHeartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,

@@ -5,7 +5,7 @@ use super::deliveries::{InFlightRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
 use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_consume_all;
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
 use duramen_api::groups::RestoredGroupOffsets;
 use duramen_api::groups::share::{
     PARTITIONS_MAX, PROTOCOL_TYPE, RelayError, ShareError, ShareGroup, ShareMember, SharePartition,

@@ -3,9 +3,9 @@
 use super::ShareGroupState;
 use super::deliveries::{DeliveryContext, PartitionDeliveryState};
 use super::stored::{self, ShareRecordKind};
-use crate::fold::RequestTicket;
 use crate::groups::GroupCoordinatorResponse;
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
+use crate::state_machine::RequestTicket;
 use duramen_api::groups::share::{
     AckAndAcquireRequest, AckAndAcquireResponse, AckError, AvailableOffsets, PARTITIONS_MAX,
     PartitionAckAndAcquire, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,

@@ -3,7 +3,7 @@
 use super::ShareGroupState;
 use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_consume_all;
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
 use duramen_api::groups::assigned::{HeartbeatAssignment, JOINS, LEAVES};
 use duramen_api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
 use duramen_api::groups::{

@@ -20,8 +20,8 @@ mod stored;
 pub use stored::reencode_share;
 
 use super::TopicsVersion;
+use super::step::GroupStep;
 use super::stored::UnreadableGroupRecord;
-use super::turn::GroupStep;
 use bytes::Bytes;
 use deliveries::PartitionDeliveryState;
 use duramen_api::groups::ListedGroup;

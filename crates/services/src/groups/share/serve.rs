@@ -1,9 +1,9 @@
 //! Dispatches share group requests, and other requests that use the name of a share group.
 
 use super::ShareGroupState;
-use crate::fold::RequestTicket;
 use crate::groups::GroupCoordinatorState;
-use crate::groups::turn::GroupStep;
+use crate::groups::step::GroupStep;
+use crate::state_machine::RequestTicket;
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
     ShareRequest,

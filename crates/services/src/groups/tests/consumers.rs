@@ -2,8 +2,8 @@
 
 use super::consumer_world::*;
 use super::world::*;
-use crate::fold::{KeyChange, Service};
 use crate::groups::GroupCoordinatorRequest;
+use crate::state_machine::{KeyChange, Service};
 use bytes::Bytes;
 use duramen_api::groups::assigned::*;
 use duramen_api::groups::*;

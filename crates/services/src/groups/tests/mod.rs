@@ -1,10 +1,10 @@
+mod committed_offsets;
 mod consumer_world;
 mod consumers;
 mod consumers_random;
 mod members;
 mod pending;
 mod permission;
-mod positions;
 mod random;
 mod records;
 mod shares;

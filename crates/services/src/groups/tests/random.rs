@@ -2,7 +2,7 @@
 //! responses that the clients get must always be consistent.
 
 use super::world::*;
-use crate::fold::{RequestTicket, Service};
+use crate::state_machine::{RequestTicket, Service};
 use duramen_api::groups::*;
 use duramen_model::Chance;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Tests that stored records can be read back, and that unreadable records are kept unchanged.
 
 use super::world::*;
-use crate::fold::{KeyChange, Service};
 use crate::groups::stored;
+use crate::state_machine::{KeyChange, Service};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use duramen_model::Chance;

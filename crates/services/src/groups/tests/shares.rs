@@ -2,9 +2,9 @@
 
 use super::permission::ConsumePermissions;
 use super::world::*;
-use crate::fold::RequestTicket;
 use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, correction};
-use duramen_api::ends::PartitionExtent;
+use crate::state_machine::RequestTicket;
+use duramen_api::end_offsets::PartitionExtent;
 use duramen_api::groups::assigned::HeartbeatAssignment;
 use duramen_api::groups::share::ShareAckKind::{Accept, Gap, Reject, Release, Renew};
 use duramen_api::groups::share::*;
@@ -572,7 +572,7 @@ fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     it.ack("a", &[ShareAcknowledgement(0..2, Accept)]).unwrap();
     let corrected = it.stored().into_iter().filter_map(|(key, value)| {
         let needed = correction(key, value, &|_, _| Some((TopicId(1), Offset(5))), Timestamp(0))?;
-        Some(crate::fold::KeyChange { key: key.to_vec().into(), value: needed.value })
+        Some(crate::state_machine::KeyChange { key: key.to_vec().into(), value: needed.value })
     });
     let corrected: Vec<_> = corrected.collect();
     it.world.log.extend(corrected);

@@ -2,8 +2,8 @@
 //! them.
 
 use super::world::*;
-use crate::fold::KeyChange;
 use crate::groups::GroupCoordinatorRequest;
+use crate::state_machine::KeyChange;
 use duramen_api::groups::*;
 
 fn recreate(world: &GroupHarness, topic: &str) {

@@ -1,10 +1,10 @@
 //! A test harness: a coordinator with its log, a manual clock, and clients that remember their requests.
 
-use crate::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use crate::groups::{
     GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse,
     GroupCoordinatorState, ListedTopic, TopicList, TopicLookup, TopicsVersion,
 };
+use crate::state_machine::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use duramen_model::{Timestamp, TopicId, TopicName};

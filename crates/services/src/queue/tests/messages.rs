@@ -1,8 +1,8 @@
 //! Tests of the guarantees that producers and workers rely on.
 
 use super::world::*;
-use crate::fold::Service;
 use crate::queue::{QueueShardRequest, QueueShardResponse, SweepCursor};
+use crate::state_machine::Service;
 use duramen_api::queue::*;
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 //! leased to two workers, and within each fairness key the best priority comes first.
 
 use super::world::*;
-use crate::fold::{RequestTicket, Service};
 use crate::queue::QueueShardResponse;
 use crate::queue::state::Message;
+use crate::state_machine::{RequestTicket, Service};
 use duramen_api::queue::*;
 use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,9 @@
 //! A test harness that runs a queue shard on an in-memory log, in place of the service host.
 
-use crate::fold::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
 use crate::queue::{
     QueueShard, QueueShardRequest, QueueShardResponse, ShardLeasedMessage, SweepCursor,
 };
+use crate::state_machine::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::queue::*;
 use duramen_model::{Offset, Timestamp};

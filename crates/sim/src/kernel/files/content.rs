@@ -1,6 +1,6 @@
 //! The contents of a simulated file: its durable bytes, and the changes that have not been synced yet.
 
-use crate::kernel::chance::KernelRng;
+use crate::kernel::rng::KernelRng;
 
 /// The unit that the disk writes atomically.
 const SECTOR_BYTES: usize = 512;

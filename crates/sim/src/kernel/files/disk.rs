@@ -5,7 +5,7 @@
 
 use super::PowerCut;
 use super::content::{SimulatedFileContent, UnsyncedFileEdit};
-use crate::kernel::chance::KernelRng;
+use crate::kernel::rng::KernelRng;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Write};

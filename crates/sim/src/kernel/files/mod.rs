@@ -8,7 +8,7 @@ mod disk;
 pub(crate) mod metadata;
 
 use super::call::Deadline;
-use super::chance::KernelRng;
+use super::rng::KernelRng;
 use super::{Kernel, error, fatal, threads, with};
 use crate::{Machine, boundary};
 use content::UnsyncedFileEdit;

@@ -1,8 +1,8 @@
 //! Tests of committed offsets: who may commit, and how long offsets are kept.
 
 use super::world::*;
-use crate::fold::Service;
 use crate::groups::{GroupCoordinatorOptions, GroupCoordinatorRequest, GroupCoordinatorResponse};
+use crate::state_machine::Service;
 use bytes::Bytes;
 use duramen_api::groups::*;
 use std::time::Duration;

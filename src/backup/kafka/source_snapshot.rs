@@ -2,7 +2,7 @@
 //! partitions' offsets.
 
 use super::brokers::{SourceBrokers, SourceTopic, SourceTopicListing, kafka_name};
-use super::earlier::EarlierCopies;
+use super::earlier_copies::EarlierCopies;
 use super::error::check;
 use super::groups::SourceGroupOffsets;
 use super::{KafkaError, KafkaFault};

@@ -4,7 +4,7 @@
 use super::topics::NodeTopics;
 use duramen_api::control::ControlApi;
 use duramen_api::current_topic::partition_by_id;
-use duramen_api::ends::{
+use duramen_api::end_offsets::{
     EndOffsetsApi, EndOffsetsFuture, ExtentQuery, PartitionExtent, PartitionExtentsFuture,
     TIMES_MAX,
 };
@@ -13,7 +13,7 @@ use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::{PartitionLookup, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
-use duramen_frontends::peers::links::{ON_OWN_BEHALF, PeerConnectionPool};
+use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
 use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;

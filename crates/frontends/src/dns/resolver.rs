@@ -2,9 +2,9 @@
 
 use super::PROTOCOL;
 use super::faults::{DnsFaultKind, DnsFaults};
-use super::machine::SystemResolver;
 use super::members::{self, ClusterZone, ZoneName, soa};
 use super::records::{self, DnsRecordFile};
+use super::system_resolver::SystemResolver;
 use super::upstream::{UDP_BYTES_MAX, UpstreamResolver};
 use crate::calls::{CallLabels, CallRecorder};
 use crate::net::authenticator::{Authenticator, Credentials};

@@ -6,8 +6,8 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
-use duramen_services::fold::KeyChange;
 use duramen_services::groups::{RestoredRecordCorrection, correction};
+use duramen_services::state_machine::KeyChange;
 use std::collections::BTreeMap;
 
 /// The id of each topic, and the end offsets of its partitions.

@@ -2,7 +2,7 @@
 
 use super::permission::MemberPrincipal;
 use super::{GroupCoordinatorResponse, TopicList, TopicLookup};
-use crate::fold::{KeyChange, RequestTicket, ServiceStep, StepTime};
+use crate::state_machine::{KeyChange, RequestTicket, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::groups::POSITIONS_RETENTION;
 use duramen_api::groups::{GroupError, GroupResponse};

@@ -2,8 +2,8 @@
 //! read its topic, and for a retention period afterwards.
 
 use super::group::{Group, RebalancePhase};
+use super::step::GroupStep;
 use super::stored;
-use super::turn::GroupStep;
 use duramen_api::groups::assigned::ConsumerError;
 use duramen_api::groups::{
     COMMIT_BYTES_MAX, CommitOffsets, CommittedOffset, GroupError, GroupResponse,

@@ -2,7 +2,7 @@
 
 use super::admin::AdminRoutes;
 use super::error::HttpError;
-use super::measured::PROTOCOL;
+use super::request_metrics::PROTOCOL;
 use crate::calls::{basic_auth_header, credentials};
 use crate::grpc::ConnectedClient;
 use crate::net::authenticator::{Authenticator, Credentials, RequiredAccess};

@@ -1,8 +1,8 @@
 //! Fetches responses from the origin, coalescing concurrent requests for the same URL into one.
 
 use super::EdgeCache;
-use super::answer::{CacheStatus, RESPONSE_TIMEOUT, full, origin_response, plain_text_response};
 use super::forwarded::rewrite_location;
+use super::handler::{CacheStatus, RESPONSE_TIMEOUT, full, origin_response, plain_text_response};
 use super::headers::remove_hop_by_hop;
 use super::stored::{CacheRequest, CacheReuseReason, CachedResponse};
 use bytes::Bytes;

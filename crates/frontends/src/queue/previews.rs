@@ -2,9 +2,9 @@
 
 use super::QueueRouter;
 use super::convert::limit;
-use super::lateness::{LATE_AFTER, RESPONSE_TIMEOUT, ShardQueryPlan, ShardQueryPurpose};
 use super::order::ShardDeliveryOrder;
 use super::shard::QueueRequestScope;
+use super::slow_shards::{LATE_AFTER, RESPONSE_TIMEOUT, ShardQueryPlan, ShardQueryPurpose};
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -1,6 +1,6 @@
 //! Forwards work queue requests to the node that leads their queue shard.
 
-use crate::peers::links::{PeerConnectionPool, with_topic_id};
+use crate::peers::connection_pool::{PeerConnectionPool, with_topic_id};
 use crate::refusal::Refusal;
 use duramen_api::partition::LeaderHint;
 use duramen_api::queue::QueueApi;

@@ -1,6 +1,6 @@
 //! Commits, fetches and deletes the committed offsets of groups.
 
-use super::assigned::check_epoch;
+use super::consumer_protocol::check_epoch;
 use super::{GroupRequestContext, OK, membership, rejection_code, result_code};
 use duramen_api::groups::{
     CommitOffsets, CommittedOffset, GroupError, GroupRequest, GroupResponse,

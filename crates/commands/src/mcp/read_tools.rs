@@ -1,9 +1,9 @@
 //! The read-only MCP tools, which are always enabled.
 
-use super::answer::ENTRIES_MAX;
 use super::parameters::ToolParameterKind::{Flag, Number, OneOf, Text};
 use super::parameters::{INDEX, ToolArguments, ToolParameter, optional, required};
 use super::program::ChildCommandLine;
+use super::response::ENTRIES_MAX;
 use super::tool::ToolImplementation::{Command, ReadRecords};
 use super::tool::ToolSideEffect::Reads;
 use super::tool::{Tool, ToolOutputKind};
